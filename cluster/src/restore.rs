@@ -46,9 +46,11 @@ impl Restart {
 /// # Errors
 /// When the state is empty, or the stores cannot be read or written. The call may be repeated.
 pub fn reinitialize(
-    (raftdb, statedb): (&RaftDb, &StateDb),
+    raftdb: &RaftDb,
+    statedb: &StateDb,
     group: GroupId,
-    (me, index): (&Peer, u64),
+    me: &Peer,
+    index: u64,
     changes: Vec<Change>,
 ) -> Result<(), Error> {
     let state = statedb.group(group);
@@ -118,7 +120,7 @@ pub fn apply_missed_cuts(state: &GroupState, cuts: &[(Cut, bool)]) -> Result<Vec
 ///
 /// # Errors
 /// When the stores cannot be written. The call may be repeated.
-pub fn erase((raftdb, statedb): (&RaftDb, &StateDb), group: GroupId) -> Result<(), Error> {
+pub fn erase(raftdb: &RaftDb, statedb: &StateDb, group: GroupId) -> Result<(), Error> {
     submit_durably(group, |done| {
         raftdb.drop_group(group, done);
         Ok(())

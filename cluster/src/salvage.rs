@@ -35,7 +35,8 @@ pub struct SurvivingReplica {
 /// # Errors
 /// When the stores cannot be read.
 pub fn inspect(
-    (raftdb, statedb): (&RaftDb, &StateDb),
+    raftdb: &RaftDb,
+    statedb: &StateDb,
     group: GroupId,
 ) -> Result<Option<SurvivingReplica>, Error> {
     let log = raftdb.group(group);
@@ -106,7 +107,7 @@ pub(crate) fn catch_up_with(
                 format!("the log of {group} ends before entry {next}"),
             ));
         };
-        membership = apply(statedb, group, (entries, membership), machine, commit)?;
+        membership = apply(statedb, group, entries, membership, machine, commit)?;
         next = newest + 1;
     }
     Ok(())
@@ -116,7 +117,8 @@ pub(crate) fn catch_up_with(
 fn apply(
     statedb: &StateDb,
     group: GroupId,
-    (entries, mut membership): (Vec<LogEntry>, StoredMembership),
+    entries: Vec<LogEntry>,
+    mut membership: StoredMembership,
     machine: &dyn StateMachine,
     commit: Commit<'_>,
 ) -> Result<StoredMembership, Error> {

@@ -233,7 +233,7 @@ impl Transport {
     }
 
     fn dial(&self, peer: &Peer, traffic: Traffic) -> Result<Channel, Error> {
-        dial(peer, traffic, (&self.config, &self.certificates))
+        dial(peer, traffic, &self.config, &self.certificates)
     }
 
     fn open(&self, peer: Peer) -> Result<Link, Error> {

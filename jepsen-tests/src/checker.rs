@@ -155,7 +155,7 @@ pub enum Exhausted {
 
 /// Checks the history of one object.
 pub fn check<M: Model>(model: &M, history: &[Operation<M::Call, M::Output>], limits: Limits) -> Verdict {
-    check_until(model, history, (deadline(limits), limits.states))
+    check_until(model, history, deadline(limits), limits.states)
 }
 
 /// Checks the histories of independent objects and returns the verdict on each.
@@ -167,12 +167,7 @@ pub fn check_each<M: Model, K: Ord + Clone>(
     let deadline = deadline(limits);
     histories
         .iter()
-        .map(|(key, history)| {
-            (
-                key.clone(),
-                check_until(model, history, (deadline, limits.states)),
-            )
-        })
+        .map(|(key, history)| (key.clone(), check_until(model, history, deadline, limits.states)))
         .collect()
 }
 
@@ -185,7 +180,8 @@ fn deadline(limits: Limits) -> Instant {
 fn check_until<M: Model>(
     model: &M,
     history: &[Operation<M::Call, M::Output>],
-    (deadline, states): (Instant, usize),
+    deadline: Instant,
+    states: usize,
 ) -> Verdict {
     search::Search::new(model, history, states).run(deadline)
 }

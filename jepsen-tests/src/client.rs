@@ -157,7 +157,7 @@ impl Client {
     }
 
     /// Records an operation that began at `called_us` and ends now.
-    pub(crate) fn record(&self, (workload, key): (&str, &str), call: Call, called_us: u64, outcome: Outcome) {
+    pub(crate) fn record(&self, workload: &str, key: &str, call: Call, called_us: u64, outcome: Outcome) {
         self.recorder.record(Event {
             client: self.name.clone(),
             node: self.node,

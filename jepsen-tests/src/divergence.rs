@@ -42,9 +42,9 @@ pub(crate) async fn find(fleet: &Fleet, history: &[Event]) -> Result<Vec<String>
         ),
     ] {
         for batch in items.chunks(READ_BATCH_SIZE) {
-            let first = read_local(fleet, 1, (service, batch)).await?;
+            let first = read_local(fleet, 1, service, batch).await?;
             for number in 2..=fleet.size() {
-                let other = read_local(fleet, number, (service, batch)).await?;
+                let other = read_local(fleet, number, service, batch).await?;
                 let pairs = batch.iter().zip(first.iter().zip(&other));
                 differences.extend(
                     pairs.filter(|(_, (a, b))| a != b).map(|(item, (a, b))| {
@@ -89,7 +89,8 @@ fn items(history: &[Event], kinds: &[WorkloadKind]) -> Vec<String> {
 async fn read_local(
     fleet: &Fleet,
     number: usize,
-    (service, items): (&str, &[String]),
+    service: &str,
+    items: &[String],
 ) -> Result<Vec<Vec<v1::Value>>> {
     let request = v1::GetOnlineFeaturesRequest {
         service: service.to_owned(),

@@ -184,14 +184,14 @@ impl Nemesis {
                 let victim = self.victim(&mut rng).await;
                 network::inject(&self.fleet, step, victim, &mut rng).await
             }
-            FaultKind::Latency => latency::inject((&self.fleet, &self.recorder), step, &mut rng).await,
+            FaultKind::Latency => latency::inject(&self.fleet, &self.recorder, step, &mut rng).await,
             FaultKind::Clock => {
                 let victim = self.victim(&mut rng).await;
                 clock::jump(&self.fleet, victim, duration, &mut rng).await
             }
             FaultKind::NextDay => {
                 let began_us = self.began_us;
-                next_day::begin((&self.fleet, &self.recorder), began_us, duration).await
+                next_day::begin(&self.fleet, &self.recorder, began_us, duration).await
             }
             FaultKind::Drain => {
                 let victim = self.victim(&mut rng).await;

@@ -117,9 +117,11 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
     write_json(&output.join(FAULTS), &injected)?;
     conclude(
         output,
-        (verdict, &config.faults),
+        verdict,
+        &config.faults,
         &injected,
-        (history, &config.workloads),
+        history,
+        &config.workloads,
     )
     .await
 }
@@ -231,9 +233,11 @@ impl Run {
 /// Checks a history, and writes the verdict and the timeline.
 async fn conclude(
     output: &Path,
-    (mut verdict, faults): (Verdict, &[FaultKind]),
+    mut verdict: Verdict,
+    faults: &[FaultKind],
     injected: &[InjectedFault],
-    (history, workloads): (Vec<Event>, &[WorkloadKind]),
+    history: Vec<Event>,
+    workloads: &[WorkloadKind],
 ) -> Result<Verdict> {
     let kinds = workloads.to_vec();
     let task = tokio::task::spawn_blocking(move || {
@@ -270,7 +274,7 @@ pub async fn recheck(output: &Path) -> Result<Verdict> {
         .filter_map(|findings| WorkloadKind::from_name(&findings.workload))
         .collect();
     let faults: Vec<FaultKind> = verdict.faults.keys().copied().collect();
-    conclude(output, (verdict, &faults), &injected, (history, &workloads)).await
+    conclude(output, verdict, &faults, &injected, history, &workloads).await
 }
 
 /// The clients, each with its workload.

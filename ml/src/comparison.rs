@@ -127,7 +127,7 @@ impl Criterion {
             let deviation = new.variance().sqrt() + old.variance().sqrt();
             deviation * deviation
         };
-        Ok(self.decide((&new, &old), variance, candidate.labels.len()))
+        Ok(self.decide(&new, &old, variance, candidate.labels.len()))
     }
 
     /// Compares two models on separate rows from the same population. This needs more rows than [`Criterion::paired`].
@@ -140,7 +140,7 @@ impl Criterion {
             self.metric.influence(baseline)?,
         );
         let rows = candidate.labels.len().min(baseline.labels.len());
-        Ok(self.decide((&new, &old), new.variance() + old.variance(), rows))
+        Ok(self.decide(&new, &old, new.variance() + old.variance(), rows))
     }
 
     /// Explains a result in one sentence.
@@ -169,7 +169,7 @@ impl Criterion {
         )
     }
 
-    fn decide(&self, (new, old): (&Influence, &Influence), variance: f64, rows: usize) -> Comparison {
+    fn decide(&self, new: &Influence, old: &Influence, variance: f64, rows: usize) -> Comparison {
         let scales = [self.tolerance.abs(), old.value.abs() / 100.0];
         let difference = Difference {
             improvement: match self.metric.direction() {

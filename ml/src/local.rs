@@ -107,7 +107,7 @@ fn fit(
                 seed: *seed,
             };
             let dataset = binary_dataset(design, labels)?;
-            let forest = trees::fit_forest(&dataset, (*trees, *depth_max), sampling, on_progress)?;
+            let forest = trees::fit_forest(&dataset, *trees, *depth_max, sampling, on_progress)?;
             (forest, BTreeMap::new())
         }
         Algorithm::NaiveBayes { variance_smoothing } => (
@@ -118,7 +118,7 @@ fn fit(
             clusters,
             iterations_max,
             seed,
-        } => clusters::fit(design, (*clusters as usize, *seed), *iterations_max, on_progress)?,
+        } => clusters::fit(design, *clusters as usize, *seed, *iterations_max, on_progress)?,
         Algorithm::LinearRegression { .. }
         | Algorithm::LogisticRegression { .. }
         | Algorithm::GrownTrees { .. }

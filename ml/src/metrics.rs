@@ -38,7 +38,7 @@ pub fn recall_at(labels: &[f64], scores: &[f64], rate: f64) -> Result<f64> {
 }
 
 /// Mean NDCG at 30 with exponential gains, as in LightGBM. Rows with the same value in `column` form a query.
-pub fn ndcg(labels: &[f64], scores: &[f64], (queries, column): (&Frame, &str)) -> Result<f64> {
+pub fn ndcg(labels: &[f64], scores: &[f64], queries: &Frame, column: &str) -> Result<f64> {
     check(labels, scores)?;
     if queries.rows() != labels.len() {
         return Err(Error::Shape {

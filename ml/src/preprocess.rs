@@ -278,7 +278,7 @@ fn fit_numeric(name: &str, sums: &NumericSums) -> FittedFeature {
     }
 }
 
-fn fit_categorical(name: &str, (sums, rows): (&CategoricalSums, u64), retained: &Counts) -> FittedFeature {
+fn fit_categorical(name: &str, sums: &CategoricalSums, rows: u64, retained: &Counts) -> FittedFeature {
     FittedFeature::Categorical {
         name: name.to_owned(),
         categories: retained.keys().cloned().collect(),
@@ -296,7 +296,7 @@ fn assemble(features: &[FeatureSpec], sums: &PreprocessSums, retained: &[Counts]
         .map(|((spec, feature_sums), retained)| match feature_sums {
             FeatureSums::Numeric(feature_sums) => fit_numeric(&spec.name, feature_sums),
             FeatureSums::Categorical(feature_sums) => {
-                fit_categorical(&spec.name, (feature_sums, sums.rows), retained)
+                fit_categorical(&spec.name, feature_sums, sums.rows, retained)
             }
         });
     Preprocessor {

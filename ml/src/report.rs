@@ -101,7 +101,8 @@ impl Report {
     pub fn new(
         (artifact, profile): (&Artifact, &ReferenceProfile),
         sums: &ReportSums,
-        (names, curve): (&[String], &Curve),
+        names: &[String],
+        curve: &Curve,
     ) -> Report {
         let names = match artifact.algorithm.classes() {
             [] => names,

@@ -76,7 +76,7 @@ impl PackedSymmetric {
 
     /// Adds `weight · x xᵀ`, without an intercept, to the block at row `first` and column `second`. A diagonal block has only its
     /// upper triangle.
-    pub(crate) fn add_block(&mut self, row: DesignRow<'_>, (first, second): (usize, usize), weight: f64) {
+    pub(crate) fn add_block(&mut self, row: DesignRow<'_>, first: usize, second: usize, weight: f64) {
         let numbers = row.numeric.iter().copied().enumerate();
         let set = row.set.iter().map(|column| (*column as usize, 1.0));
         for (index, (line, value)) in numbers.chain(set).enumerate() {
@@ -96,17 +96,17 @@ impl PackedSymmetric {
     }
 
     /// Adds `weight · x` to a column, starting at row `first`. The column index must exceed all affected rows.
-    pub(crate) fn add_to_column(&mut self, row: DesignRow<'_>, (first, column): (usize, usize), weight: f64) {
+    pub(crate) fn add_to_column(&mut self, row: DesignRow<'_>, first: usize, column: usize, weight: f64) {
         for (line, value) in row.numeric.iter().enumerate() {
-            self.add_at((first + line, column), weight * value);
+            self.add_at(first + line, column, weight * value);
         }
         for line in row.set {
-            self.add_at((first + *line as usize, column), weight);
+            self.add_at(first + *line as usize, column, weight);
         }
     }
 
     /// Adds a number to the element (row, column) with row ≤ column.
-    pub(crate) fn add_at(&mut self, (row, column): (usize, usize), number: f64) {
+    pub(crate) fn add_at(&mut self, row: usize, column: usize, number: f64) {
         let index = self.start(row) + column - row;
         self.upper[index] += number;
     }

@@ -88,7 +88,7 @@ fn conditional_output(tree: &Tree, index: usize, row: &[f64], known: usize, outp
 }
 
 /// Computes a SHAP value by brute force. `inputs` holds each input's column bitmask.
-fn brute_force_shap(forest: &Forest, row: &[f64], inputs: &[usize], (input, output): (usize, usize)) -> f64 {
+fn brute_force_shap(forest: &Forest, row: &[f64], inputs: &[usize], input: usize, output: usize) -> f64 {
     let evaluate = |known: usize| {
         let columns = inputs
             .iter()
@@ -126,7 +126,7 @@ fn compare(forest: &Forest, explainer: &Explainer<'_>, inputs: &[usize]) {
         let margins = forest.margins(&row);
         for (output, outputs) in outputs.chunks_exact(inputs.len() + 1).enumerate() {
             for (input, actual) in outputs[..inputs.len()].iter().enumerate() {
-                let expected = brute_force_shap(forest, &row, inputs, (input, output));
+                let expected = brute_force_shap(forest, &row, inputs, input, output);
                 assert!((actual - expected).abs() < 1e-13, "{actual} is not {expected}");
             }
             assert!((outputs.iter().sum::<f64>() - margins[output]).abs() < 1e-13);
@@ -143,7 +143,7 @@ fn shap_values_match_their_definition() {
 #[test]
 fn columns_of_one_input_are_grouped() {
     let forest = forest();
-    let explainer = Explainer::with_inputs(&forest, (3, vec![1, 0, 1, 2])).unwrap();
+    let explainer = Explainer::with_inputs(&forest, 3, vec![1, 0, 1, 2]).unwrap();
     compare(&forest, &explainer, &[0b10, 0b101, 0b1000]);
 }
 

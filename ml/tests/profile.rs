@@ -335,7 +335,8 @@ fn the_effect_of_a_feature_is_the_change_in_the_mean_prediction() {
     let predict = |rows: &Frame| Some(rows.floats("x").ok()?.iter().map(|x| 3.0 * x).collect());
     let found = effects(
         &profile,
-        (&profile.reference, &counts),
+        &profile.reference,
+        &counts,
         &[0, 1],
         Output::Number,
         predict,
@@ -353,7 +354,7 @@ fn reference_predictions_are_those_of_the_held_out_rows() {
             .to_vec(),
     )
     .unwrap();
-    let split = TestSplit::new(0.2, ("time", &numbers), &[500, 500]).unwrap();
+    let split = TestSplit::new(0.2, "time", &numbers, &[500, 500]).unwrap();
     let algorithm = Algorithm::from_name("linear_regression", &BTreeMap::new(), 0).unwrap();
     let spec = TrainingSpec {
         algorithm: algorithm.with_test_split(Some(split)),

@@ -123,7 +123,8 @@ fn predictions_report_and_reference_describe_the_original_rows() {
         let report = Report::new(
             (&trained.artifact, &trained.profile),
             &sums,
-            (&[], &Curve::default()),
+            &[],
+            &Curve::default(),
         );
         let slices = report
             .slices

@@ -156,7 +156,7 @@ async fn load_or_create_identity(
     }
     match mode {
         StartMode::Join { addresses, token } => {
-            let identity = covey_membership::join(config, data, (&addresses, token.as_deref())).await?;
+            let identity = covey_membership::join(config, data, &addresses, token.as_deref()).await?;
             data.store(&identity)?;
             tracing::info!(node = %identity.node_id, cluster = %identity.cluster_id, "joined");
             Ok(identity)

@@ -33,7 +33,7 @@ async fn unmodified_triton_and_kserve_clients_work_with_a_node() {
     world::push(&cluster, &trips(0..4, 0.0)).await;
     world::build(&cluster, 4).await;
     let version = world::train(&cluster, "first", 1.0, "champion").await;
-    world::deploy(&cluster, "live", (1, version)).await;
+    world::deploy(&cluster, "live", 1, version).await;
     register_shapes(&cluster);
 
     let sample = &trips(1..2, 0.0)[..5];

@@ -31,7 +31,7 @@ struct ModelNames {
 
 async fn run_script(python: &Python, release: Release, name: &'static str, node: &str, file: &Path) {
     let (python, node, file) = (python.clone(), node.to_owned(), file.to_owned());
-    let task = tokio::task::spawn_blocking(move || python.run(release, name, (&node, &file)));
+    let task = tokio::task::spawn_blocking(move || python.run(release, name, &node, &file));
     task.await.unwrap();
 }
 

@@ -102,7 +102,8 @@ type Counts = BTreeMap<&'static str, usize>;
 
 async fn put_namespace(
     node: &Node,
-    (name, groups): (&str, u64),
+    name: &str,
+    groups: u64,
     (home, survive): (&str, v1::Survival),
 ) -> Result<v1::Namespace, tonic::Status> {
     let request = v1::PutNamespaceRequest {
@@ -182,19 +183,15 @@ async fn leadership_fails_over_when_the_primary_region_is_lost_and_returns_with_
     let locations = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b"), ("ap", "a")];
     let mut fixture = Fixture::start(&locations).await;
     let policy = ("ap", v1::Survival::Region);
-    let error = put_namespace(fixture.node_in("us"), ("payments", 2), policy)
+    let error = put_namespace(fixture.node_in("us"), "payments", 2, policy)
         .await
         .unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.message().contains("1 nodes at home"), "{}", error.message());
 
-    let created = put_namespace(
-        fixture.node_in("us"),
-        ("payments", 2),
-        ("eu", v1::Survival::Region),
-    )
-    .await
-    .unwrap();
+    let created = put_namespace(fixture.node_in("us"), "payments", 2, ("eu", v1::Survival::Region))
+        .await
+        .unwrap();
     let groups = created.first_group..created.first_group + created.groups;
     assert_eq!(groups, GROUPS + 1..GROUPS + 3);
     declare(fixture.node_in("us"), "payments").await;
@@ -302,7 +299,7 @@ async fn reads_stay_in_the_region(fixture: &Fixture) {
 async fn a_zone_failure_in_the_primary_region_is_survived_and_remote_reads_use_the_local_learner() {
     let locations = [("eu", "a"), ("eu", "b"), ("eu", "c"), ("ap", "a")];
     let mut fixture = Fixture::start(&locations).await;
-    put_namespace(fixture.node_in("ap"), ("default", 0), ("eu", v1::Survival::Zone))
+    put_namespace(fixture.node_in("ap"), "default", 0, ("eu", v1::Survival::Zone))
         .await
         .unwrap();
     declare(fixture.node_in("ap"), "default").await;

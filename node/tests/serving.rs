@@ -46,5 +46,5 @@ async fn train_and_deploy(cluster: &Cluster, replicas: u32) {
     world::push(cluster, &trips(0..4, 0.0)).await;
     world::build(cluster, 4).await;
     let version = world::train(cluster, "first", 1.0, "champion").await;
-    world::deploy(cluster, "live", (replicas, version)).await;
+    world::deploy(cluster, "live", replicas, version).await;
 }

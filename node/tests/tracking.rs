@@ -135,7 +135,7 @@ async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
     assert_eq!(steps, (0..ROUNDS).collect::<Vec<_>>());
 
     let alive = (dead + 1) % NODES;
-    assert_cli_shows_runs(&cluster, alive, (&parent.id, &child.id));
+    assert_cli_shows_runs(&cluster, alive, &parent.id, &child.id);
     search_in_pages(&client).await;
     assert_artifacts_round_trip(&cluster, alive, &child.id);
 }
@@ -168,7 +168,7 @@ fn assert_artifacts_round_trip(cluster: &Nodes, node: usize, run: &str) {
 }
 
 /// Checks how the CLI displays the runs.
-fn assert_cli_shows_runs(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
+fn assert_cli_shows_runs(cluster: &Nodes, node: usize, parent: &str, child: &str) {
     let experiments = json(cluster, node, &["experiment", "list"]);
     let names: Vec<&Value> = experiments
         .as_array()

@@ -26,7 +26,7 @@ fn over_http(name: &str) -> InferRequest {
     let header = file.split_to(end + 1);
     let header = std::str::from_utf8(&header[..end]).unwrap();
     let header = Some(header).filter(|header| !header.is_empty());
-    json::infer_request(("delays", ""), &file, header).unwrap()
+    json::infer_request("delays", "", &file, header).unwrap()
 }
 
 /// The columns of most requests.

@@ -26,7 +26,8 @@ impl Failover {
     /// Returns the time since the kill if this write completes the set of groups.
     pub(super) fn record_ack(
         &mut self,
-        (sent, acknowledged): (Instant, Instant),
+        sent: Instant,
+        acknowledged: Instant,
         positions: &[v1::LogPosition],
     ) -> Option<Duration> {
         if sent < self.killed_at || self.pending.is_empty() {
@@ -59,12 +60,12 @@ mod tests {
         };
         let before = killed.checked_sub(Duration::from_millis(1)).unwrap();
         let mut failover = Failover::new([1, 2, 3], killed);
-        assert_eq!(failover.record_ack((before, later(9)), &groups(&[1, 2, 3])), None);
-        assert_eq!(failover.record_ack((later(1), later(20)), &groups(&[1, 3])), None);
+        assert_eq!(failover.record_ack(before, later(9), &groups(&[1, 2, 3])), None);
+        assert_eq!(failover.record_ack(later(1), later(20), &groups(&[1, 3])), None);
         assert_eq!(
-            failover.record_ack((later(2), later(30)), &groups(&[2])),
+            failover.record_ack(later(2), later(30), &groups(&[2])),
             Some(Duration::from_millis(30))
         );
-        assert_eq!(failover.record_ack((later(3), later(40)), &groups(&[2])), None);
+        assert_eq!(failover.record_ack(later(3), later(40), &groups(&[2])), None);
     }
 }

@@ -126,7 +126,8 @@ impl Report {
     pub(super) fn new(
         tally: &Tally,
         findings: &Findings,
-        (recount, comparison): (Recount, Comparison),
+        recount: Recount,
+        comparison: Comparison,
     ) -> Result<Self> {
         let digest = |model: &str| findings.model_sha256.get(model).cloned().unwrap_or_default();
         let latency = |month| Latency {
@@ -236,7 +237,8 @@ pub(super) mod tests {
                 period: Period::Full,
                 ..Findings::default()
             },
-            (Recount::default(), Comparison::default()),
+            Recount::default(),
+            Comparison::default(),
         )
         .unwrap();
         report.rows_offered = 101;

@@ -249,7 +249,7 @@ impl DemoScenario {
             return;
         };
         let outage = pushed.iter().find_map(|pushed| {
-            failover.record_ack((pushed.sent, pushed.acknowledged), &pushed.reply.positions)
+            failover.record_ack(pushed.sent, pushed.acknowledged, &pushed.reply.positions)
         });
         if let Some(outage) = outage {
             self.findings.failover_ms = millis(outage);
@@ -322,7 +322,7 @@ impl DemoScenario {
         let promoted: Vec<Event> = promoted.map(retrained).collect();
         findings.events.extend(promoted);
         findings.events.sort_by_key(|event| event.at_micros);
-        Report::new(&self.tally, &self.findings, (counted, comparison))
+        Report::new(&self.tally, &self.findings, counted, comparison)
     }
 
     /// Stops all nodes.

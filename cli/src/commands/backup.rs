@@ -88,7 +88,7 @@ impl BackupCommand {
                 let client = access.connect().await?;
                 crate::residency::warn_about_copy(&client, "the backup").await;
                 let begun_at = covey_cli_core::clock::now().micros();
-                let backup = create(&client, (&folder, &keys), LogHistory::Included).await?;
+                let backup = create(&client, &folder, &keys, LogHistory::Included).await?;
                 card(&backup).print(access.output);
                 report_missing(&backup, allow_missing)?;
                 let as_of = backup.manifest.cut_micros.unwrap_or(begun_at);

@@ -104,7 +104,7 @@ impl Cert {
                 hosts,
                 life,
                 folder,
-            } => folder.sign(&name, &Holder::Node(name.clone()), (&hosts, life), output),
+            } => folder.sign(&name, &Holder::Node(name.clone()), &hosts, life, output),
             Self::Client {
                 name,
                 groups,
@@ -115,7 +115,7 @@ impl Cert {
                     name: name.clone(),
                     groups,
                 };
-                folder.sign(&name, &holder, (&[], life), output)
+                folder.sign(&name, &holder, &[], life, output)
             }
         }
     }
@@ -141,7 +141,8 @@ impl CertDirectory {
         &self,
         name: &str,
         holder: &Holder,
-        (hosts, life): (&[String], TimeSpan),
+        hosts: &[String],
+        life: TimeSpan,
         output: Output,
     ) -> Result<(), CliError> {
         if name == "ca" {

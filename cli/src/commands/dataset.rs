@@ -140,9 +140,7 @@ impl Dataset {
                 let (job, export_to) = (options.job, options.export_to.clone());
                 let spec = options.spec(&client).await?;
                 match export_to {
-                    Some(location) => {
-                        build_and_export(&client, (spec, job), &location, access.output).await?
-                    }
+                    Some(location) => build_and_export(&client, spec, job, &location, access.output).await?,
                     None => build_and_print(&client, spec, job, access.output).await?,
                 }
             }
@@ -209,7 +207,8 @@ async fn build_and_print(
 /// Builds a version, prints it and exports it.
 async fn build_and_export(
     client: &Client,
-    (spec, flags): (v1::DatasetSpec, JobFlags),
+    spec: v1::DatasetSpec,
+    flags: JobFlags,
     location: &str,
     output: Output,
 ) -> Result<(), CliError> {

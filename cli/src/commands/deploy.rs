@@ -288,7 +288,7 @@ async fn apply(
     };
     let mut deployment = client.serving().apply_deployment(request).await?.into_inner();
     if wait.micros() != 0 {
-        deployment = wait_ready(client, (&spec, deployment.revision), wait).await?;
+        deployment = wait_ready(client, &spec, deployment.revision, wait).await?;
         if let Some(status) = &deployment.rollout
             && let Ok(target) = target_version(client, &spec).await
         {
@@ -371,7 +371,8 @@ async fn declared(client: &Client, name: &str) -> Result<Option<v1::DeploymentSp
 /// Waits until the desired number of replicas serve the deployment's target version, and returns the deployment.
 async fn wait_ready(
     client: &Client,
-    (spec, revision): (&v1::DeploymentSpec, u64),
+    spec: &v1::DeploymentSpec,
+    revision: u64,
     wait: TimeSpan,
 ) -> Result<v1::Deployment, CliError> {
     wait_for(

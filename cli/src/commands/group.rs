@@ -105,7 +105,7 @@ impl Group {
                     to: to.clone(),
                 };
                 client.cluster().transfer_leader(request).await?;
-                wait_for_leader(&client, group, (&to, wait)).await?;
+                wait_for_leader(&client, group, &to, wait).await?;
                 print(&show(&client, group).await?, access.output);
             }
             Self::Split { group, wait } => print(&split(&client, group, wait).await?, access.output),
@@ -187,7 +187,7 @@ async fn wait_settled(client: &Client, group: u64, wait: TimeSpan) -> Result<(),
     Ok(())
 }
 
-async fn wait_for_leader(client: &Client, group: u64, (to, wait): (&str, TimeSpan)) -> Result<(), CliError> {
+async fn wait_for_leader(client: &Client, group: u64, to: &str, wait: TimeSpan) -> Result<(), CliError> {
     if wait.micros() == 0 {
         return Ok(());
     }

@@ -109,7 +109,7 @@ impl Label {
         let mut tally = Tally::default();
         while let Some(mut batch) = file.next_batch()? {
             bar.inc(batch.rows() as u64);
-            let labels = tally.labels(&mut batch, (&id_column, &label_column), &classes)?;
+            let labels = tally.labels(&mut batch, &id_column, &label_column, &classes)?;
             if labels.is_empty() {
                 continue;
             }
@@ -161,7 +161,8 @@ impl Tally {
     fn labels(
         &mut self,
         batch: &mut Batch,
-        (id_column, label_column): (&str, &str),
+        id_column: &str,
+        label_column: &str,
         classes: &Classes,
     ) -> Result<Vec<v1::Label>, CliError> {
         for (name, option) in [(id_column, "id-column"), (label_column, "label-column")] {

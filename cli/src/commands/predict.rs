@@ -143,7 +143,7 @@ impl Predict {
         results.importance = self.importance.then(Importance::default);
         let Some(path) = &self.rows.file else {
             let batch = self.rows.parse_inline(inputs.types.clone())?;
-            self.predict_batch((&client, access.output), &inputs, (0, batch), &mut results)
+            self.predict_batch(&client, access.output, &inputs, 0, batch, &mut results)
                 .await?;
             return results.print(access.output);
         };
@@ -156,7 +156,7 @@ impl Predict {
         let mut file = self.rows.format.read(path, columns, ReadOptions::new(rows))?;
         let mut number = 0;
         while let Some(batch) = file.next_batch()? {
-            self.predict_batch((&client, access.output), &inputs, (number, batch), &mut results)
+            self.predict_batch(&client, access.output, &inputs, number, batch, &mut results)
                 .await?;
             number += 1;
         }
@@ -197,9 +197,11 @@ impl Predict {
     /// Requests predictions for the valid rows of a batch, and notes the reason for each of the others.
     async fn predict_batch(
         &self,
-        (client, output): (&Client, Output),
+        client: &Client,
+        output: Output,
         inputs: &Inputs,
-        (number, mut batch): (u64, Batch),
+        number: u64,
+        mut batch: Batch,
         results: &mut PredictionResults,
     ) -> Result<(), CliError> {
         let has_fixed_time = matches!(self.rows.as_of, Some(AsOf::Fixed(_)));
@@ -215,7 +217,7 @@ impl Predict {
         valid.retain(|row| is_valid[row]);
         let reply = match valid.rows() {
             0 => v1::PredictReply::default(),
-            _ => self.predict(client, inputs, (number, valid)).await?,
+            _ => self.predict(client, inputs, number, valid).await?,
         };
         if !reply.node.is_empty() && results.is_first() {
             let point = reply.read_point.clone().unwrap_or_default();
@@ -247,7 +249,7 @@ impl Predict {
                 None => columns.push(explanation::column(explanations, output)),
             }
         }
-        results.add(&batch, (&predictions, &reply.reasons), &columns);
+        results.add(&batch, &predictions, &reply.reasons, &columns);
         Ok(())
     }
 
@@ -255,7 +257,8 @@ impl Predict {
         &self,
         client: &Client,
         inputs: &Inputs,
-        (number, mut rows): (u64, Batch),
+        number: u64,
+        mut rows: Batch,
     ) -> Result<v1::PredictReply, CliError> {
         let ids = self.ids(inputs, &mut rows)?;
         let times = match &inputs.time {

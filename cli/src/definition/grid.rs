@@ -18,7 +18,7 @@ pub(super) struct GridDefinition {
 
 impl GridDefinition {
     /// The validated spine over a view and a time range in microseconds.
-    pub(super) fn spine(self, view: String, (from, until): (i64, i64)) -> Result<GridSpine, String> {
+    pub(super) fn spine(self, view: String, from: i64, until: i64) -> Result<GridSpine, String> {
         let spine = GridSpine {
             view,
             from_micros: from,

@@ -64,7 +64,7 @@ impl TryFrom<SpineDefinition> for spine::Kind {
             let view = spine.view.ok_or_else(|| missing("view"))?;
             let from = from.ok_or_else(|| missing("from"))?;
             let until = until.ok_or_else(|| missing("until"))?;
-            return grid.spine(view, (from, until)).map(Self::Grid);
+            return grid.spine(view, from, until).map(Self::Grid);
         }
         match (spine.view, spine.deployment) {
             (Some(view), None) => Ok(Self::View(spine::ViewSpine {

@@ -97,7 +97,8 @@ impl Host {
     pub(crate) fn restart(
         &self,
         group: GroupId,
-        (me, restart): (Peer, Restart),
+        me: Peer,
+        restart: Restart,
         source: RecoverySource,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
@@ -110,7 +111,7 @@ impl Host {
             let _guard = inner.lifecycle_lock.lock().await;
             match source {
                 RecoverySource::Replica { slots, orphans } => {
-                    let restarted = restart_replica(inner, group, (&me, restart), (&slots, &orphans)).await;
+                    let restarted = restart_replica(inner, group, (&me, restart), &slots, &orphans).await;
                     groups::put(inner, group, Replica::open(inner, group).await);
                     restarted?;
                 }
@@ -135,7 +136,8 @@ async fn restart_replica(
     inner: &Arc<Inner>,
     group: GroupId,
     member: (&Peer, Restart),
-    (slots, orphans): (&SlotTable, &BTreeSet<GroupId>),
+    slots: &SlotTable,
+    orphans: &BTreeSet<GroupId>,
 ) -> Result<(), Error> {
     // The log is written in order, so its last entries are durable after this.
     save_vote(inner, group, member).await?;

@@ -94,7 +94,7 @@ impl<C: PeerCalls> Membership<C> {
             term: survey.next_term(),
             index: recovery.index,
         };
-        self.host.restart(group, (me, restart), recovery.source).await?;
+        self.host.restart(group, me, restart, recovery.source).await?;
         tracing::warn!(%group, "recovered a group that had lost its quorum");
         Ok(())
     }

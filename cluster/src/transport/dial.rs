@@ -35,7 +35,8 @@ pub(super) enum Traffic {
 pub(super) fn dial(
     peer: &Peer,
     traffic: Traffic,
-    (config, certificates): (&HostConfig, &Certificates),
+    config: &HostConfig,
+    certificates: &Certificates,
 ) -> Result<Channel, Error> {
     let (ping_interval, ping_timeout) = pings(traffic, config);
     let endpoint = endpoint(peer)?

@@ -30,7 +30,7 @@ impl Constants {
             source: (source.clone(), cell::to_json(value)),
             selected: name.map(|name| {
                 let target = selection.types.get(&name).copied();
-                let value = typed((name.as_str(), value), target, &options.format);
+                let value = typed(name.as_str(), value, target, &options.format);
                 (name, value)
             }),
         };
@@ -90,7 +90,8 @@ impl Constants {
 
 /// Converts a constant to its column's type. Numbers in strings were written by a program, so their dot is decimal.
 pub(crate) fn typed(
-    (name, value): (&str, &Value),
+    name: &str,
+    value: &Value,
     target: Option<DataType>,
     options: &FormatOptions,
 ) -> Result<Value, FileReadError> {

@@ -144,7 +144,8 @@ impl Converter {
     /// no type become strings.
     pub fn cells(
         &mut self,
-        (name, field): (&str, &Field),
+        name: &str,
+        field: &Field,
         array: &dyn Array,
         target: Option<DataType>,
     ) -> Result<Vec<Cell>, ArrowError> {
@@ -154,7 +155,8 @@ impl Converter {
     /// Appends an array to the values of its column. A value that cannot be read leaves a placeholder, and is added to `bad_cells`.
     pub fn append(
         &mut self,
-        (field, target): (&Field, DataType),
+        field: &Field,
+        target: DataType,
         array: &dyn Array,
         values: &mut Vec<Value>,
         bad_cells: &mut Vec<BadCell>,

@@ -70,7 +70,8 @@ impl DelimitedReader {
             .map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
         let header = Header::find(
             file,
-            (delimiters.as_slice(), options.escape),
+            delimiters.as_slice(),
+            options.escape,
             Layout::Plain,
             &state.selection,
         )?;
@@ -86,7 +87,8 @@ impl DelimitedReader {
     pub(super) fn open_sheet(file: &Arc<File>, state: &mut ReadState) -> Result<Self, FileReadError> {
         let header = Header::find(
             file,
-            (b",".as_slice(), Some(Escape::Quote)),
+            b",".as_slice(),
+            Some(Escape::Quote),
             Layout::Sheet,
             &state.selection,
         )?;

@@ -92,7 +92,7 @@ impl JsonRowReader {
             };
             let object = fields::borrowed(&parsed);
             self.mapper
-                .add((location, &mut batch), &object, &[], &mut state.parser)?;
+                .add(location, &mut batch, &object, &[], &mut state.parser)?;
             let mut bytes = batch.last_row_bytes();
             if state.keeps_last_row(&batch)
                 && let Ok(mut cells) = serde_json::from_str::<Map<String, Json>>(&text)

@@ -72,11 +72,11 @@ impl ColumnSelection {
     pub fn names(&self, file_columns: &[String]) -> Result<ColumnMapping, FileReadError> {
         let mut names: ColumnMapping = vec![None; file_columns.len()];
         for (from, to) in &self.renames {
-            self.assign(&mut names, file_columns, (from, to))?;
+            self.assign(&mut names, file_columns, from, to)?;
         }
         for declared in self.types.keys() {
             if !names.iter().flatten().any(|name| name == declared) {
-                self.assign(&mut names, file_columns, (declared, declared))?;
+                self.assign(&mut names, file_columns, declared, declared)?;
             }
         }
         if self.undeclared == UndeclaredColumns::Keep {
@@ -98,7 +98,8 @@ impl ColumnSelection {
         &self,
         names: &mut ColumnMapping,
         file_columns: &[String],
-        (from, to): (&String, &String),
+        from: &String,
+        to: &str,
     ) -> Result<(), FileReadError> {
         let free = |position: &usize| names[*position].is_none();
         let exact: Vec<usize> = (0..file_columns.len())
@@ -128,7 +129,7 @@ impl ColumnSelection {
                         "write its name exactly as it is declared",
                     )),
                     None => {
-                        names[*index] = Some(to.clone());
+                        names[*index] = Some(to.to_owned());
                         Ok(())
                     }
                 }

@@ -98,7 +98,8 @@ impl Workbook {
         };
         let (mut formulas, mut merges) = (Formulas::new(package.results), Vec::new());
         let mut grid = self.scan(
-            (&part, &shared),
+            &part,
+            &shared,
             &mut formulas,
             Grid::new(Vec::new())?,
             Some(&mut merges),
@@ -106,7 +107,7 @@ impl Workbook {
         // Merged ranges follow the cells, and the meaning of a formula's zero depends on its whole column.
         if formulas.settle() || !merges.is_empty() {
             drop(grid);
-            grid = self.scan((&part, &shared), &mut formulas, Grid::new(merges)?, None)?;
+            grid = self.scan(&part, &shared, &mut formulas, Grid::new(merges)?, None)?;
         }
         let (file, row_bytes) = grid.finish()?;
         Ok(Extracted {
@@ -119,7 +120,8 @@ impl Workbook {
     /// Writes the cells of a sheet to `grid`, and collects its merged ranges.
     fn scan(
         &self,
-        (part, shared): (&str, &Shared),
+        part: &str,
+        shared: &Shared,
         formulas: &mut Formulas,
         mut grid: Grid,
         mut merges: Option<&mut Vec<Range>>,

@@ -54,7 +54,7 @@ impl ImportedModel {
         columns: &[&[f64]],
         rows: usize,
     ) -> Result<Explanation> {
-        let explainer = Explainer::with_inputs(forest, (self.inputs.len(), owners));
+        let explainer = Explainer::with_inputs(forest, self.inputs.len(), owners);
         let explainer = explainer.map_err(|error| ImportError::Unexplained {
             format: self.format.name(),
             reason: match error {

@@ -110,7 +110,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let answers = prediction_outputs(&graph.outputs)?;
     let names: Vec<&str> = answers.iter().map(|output| output.name).collect();
     let meter = Meter::new(CELLS_MAX, WORK_MAX, true);
-    let plan = with_location(Plan::read((graph, false), &versions, &names, &meter), "the graph")?;
+    let plan = with_location(Plan::read(graph, false, &versions, &names, &meter), "the graph")?;
 
     let meter = Meter::new(CELLS_MAX, WORK_MAX, true);
     let fixed = feeds.iter().any(|feed| feed.single_row) || graph.nodes.iter().any(layer_table::is_layer);

@@ -15,7 +15,7 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
         let Some(OpResponse::Items { items, previous }) = response_of(event) else {
             continue;
         };
-        check_chain(event, (items, previous), findings);
+        check_chain(event, items, previous, findings);
         let newest = last.entry(&event.key).or_insert(event);
         if newest.called_us < event.called_us {
             *newest = event;
@@ -42,7 +42,7 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
     }
 }
 
-fn check_chain(event: &Event, (items, previous): (&[u64], &[u64]), findings: &mut Findings) {
+fn check_chain(event: &Event, items: &[u64], previous: &[u64], findings: &mut Findings) {
     let distinct: BTreeSet<&u64> = items.iter().collect();
     let duplicates = items.len() - distinct.len();
     findings.report_duplicated(duplicates, || {

@@ -24,7 +24,7 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
         };
         findings.checked += 1;
         for read in &events {
-            check_read(key, read, (&states, &events), findings);
+            check_read(key, read, &states, &events, findings);
         }
     }
 }
@@ -57,7 +57,7 @@ fn replay(events: &[&Event]) -> Option<States> {
     Some(states)
 }
 
-fn check_read(key: &str, read: &Event, (states, events): (&States, &[&Event]), findings: &mut Findings) {
+fn check_read(key: &str, read: &Event, states: &States, events: &[&Event], findings: &mut Findings) {
     let (Some(OpResponse::Accounts { balances, steps }), Call::Read { fresh }) =
         (response_of(read), &read.call)
     else {

@@ -35,7 +35,8 @@ pub(super) fn registers(events: &[&Event], findings: &mut Findings) {
         &CasRegister,
         events,
         findings,
-        (translate, CasRegister::resolve_unknown),
+        translate,
+        CasRegister::resolve_unknown,
     );
 }
 
@@ -58,7 +59,8 @@ pub(super) fn lists(events: &[&Event], findings: &mut Findings) {
         &AppendList,
         events,
         findings,
-        (translate, AppendList::resolve_unknown),
+        translate,
+        AppendList::resolve_unknown,
     );
 }
 
@@ -80,7 +82,7 @@ pub(super) fn counters(events: &[&Event], findings: &mut Findings) {
         };
         Some((call, response))
     };
-    check(&Counter, events, findings, (translate, |history| history));
+    check(&Counter, events, findings, translate, |history| history);
 }
 
 /// A call and its response, or `None` if the outcome is unknown.
@@ -90,10 +92,8 @@ fn check<M: Model>(
     model: &M,
     events: &[&Event],
     findings: &mut Findings,
-    (translate, resolve): (
-        impl Fn(&Event) -> Option<Translated<M>>,
-        impl Fn(History<M>) -> History<M>,
-    ),
+    translate: impl Fn(&Event) -> Option<Translated<M>>,
+    resolve: impl Fn(History<M>) -> History<M>,
 ) {
     let mut histories: BTreeMap<&str, History<M>> = BTreeMap::new();
     let mut events_by_key: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();

@@ -16,13 +16,13 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
     for (key, events) in windows {
         for read in &events {
             if let Some(OpResponse::Total { count, sum }) = response_of(read) {
-                recount(key, (read, *count, *sum), &events, findings);
+                recount(key, read, *count, *sum, &events, findings);
             }
         }
     }
 }
 
-fn recount(key: &str, (read, count, sum): (&Event, u64, i64), events: &[&Event], findings: &mut Findings) {
+fn recount(key: &str, read: &Event, count: u64, sum: i64, events: &[&Event], findings: &mut Findings) {
     // The number and the sum of the rows that must be included, and of those that may be.
     let (mut must, mut may) = ((0_u64, 0_i64), (0_u64, 0_i64));
     for event in events {

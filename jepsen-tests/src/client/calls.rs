@@ -105,7 +105,8 @@ impl Client {
     /// Moves an alias to another version.
     pub(crate) async fn set_alias(
         &mut self,
-        (model, alias): (&str, &str),
+        model: &str,
+        alias: &str,
         version: u64,
         expected: Option<u64>,
     ) -> Result<(), CallError> {
@@ -127,7 +128,7 @@ impl Client {
     }
 
     /// The version that an alias points to; 0 if the alias does not exist.
-    pub(crate) async fn get_alias(&mut self, (model, alias): (&str, &str)) -> Result<u64, CallError> {
+    pub(crate) async fn get_alias(&mut self, model: &str, alias: &str) -> Result<u64, CallError> {
         let request = v1::GetVersionRequest {
             model: model.to_owned(),
             which: Some(v1::get_version_request::Which::Alias(alias.to_owned())),
@@ -149,7 +150,8 @@ impl Client {
     /// All moves of an alias, oldest first.
     pub(crate) async fn alias_history(
         &mut self,
-        (model, alias): (&str, &str),
+        model: &str,
+        alias: &str,
     ) -> Result<Vec<v1::AliasMove>, CallError> {
         let request = v1::AliasHistoryRequest {
             model: model.to_owned(),

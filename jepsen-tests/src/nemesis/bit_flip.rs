@@ -61,7 +61,7 @@ pub(super) async fn flip(
         recovery = restart(fleet, victim, || Ok(())).await?;
         report = corruption_report(fleet, victim, log_offset, &flipped).await;
     }
-    let outcome = conclude((fleet, victim), &flipped, recovery, report.is_some()).await?;
+    let outcome = conclude(fleet, victim, &flipped, recovery, report.is_some()).await?;
     Ok(Effect {
         nodes: vec![victim],
         description: format!(
@@ -82,7 +82,8 @@ pub(super) async fn flip(
 
 /// Repairs the remaining corruption, and describes what happened to the bit.
 async fn conclude(
-    (fleet, victim): (&Fleet, usize),
+    fleet: &Fleet,
+    victim: usize,
     flipped: &BitFlip,
     recovery: RecoveryOutcome,
     is_reported: bool,

@@ -22,7 +22,8 @@ const SAMPLES_MIN: usize = 5;
 /// round trip, and the fastest write before it did not. No write can be faster than a round trip, because it must be durable on
 /// two nodes.
 pub(super) async fn inject(
-    (fleet, recorder): (&Fleet, &Recorder),
+    fleet: &Fleet,
+    recorder: &Recorder,
     step: &Step,
     rng: &mut Xoshiro256PlusPlus,
 ) -> Result<Effect> {

@@ -27,7 +27,8 @@ const RECOVERED_FRACTION: f64 = 0.25;
 /// Begins the next day. The fault took effect if every node showed the new date and every group soon accepted a write with that
 /// date. After that, for as long as the fault lasts, clients must write at the baseline rate measured since `began_us`.
 pub(super) async fn begin(
-    (fleet, recorder): (&Fleet, &Recorder),
+    fleet: &Fleet,
+    recorder: &Recorder,
     began_us: u64,
     duration: Duration,
 ) -> Result<Effect> {

@@ -27,7 +27,7 @@ impl Workload for Lists {
             read(client, model, key).await
         } else {
             let issued = self.issued[model].fetch_add(1, Ordering::Relaxed);
-            append(client, (model, issued / VERSIONS), issued % VERSIONS + 1).await
+            append(client, model, issued / VERSIONS, issued % VERSIONS + 1).await
         }
     }
 
@@ -48,7 +48,7 @@ fn alias(key: u64) -> String {
 async fn read(client: &mut Client, model: usize, key: u64) -> bool {
     let alias = alias(key);
     let called_us = client.now_us();
-    let outcome = match client.alias_history((MODELS[model], &alias)).await {
+    let outcome = match client.alias_history(MODELS[model], &alias).await {
         Ok(moves) => Outcome::Ok {
             answer: OpResponse::Items {
                 items: moves.iter().map(|moved| moved.version).collect(),
@@ -60,34 +60,31 @@ async fn read(client: &mut Client, model: usize, key: u64) -> bool {
     let call = Call::Read {
         fresh: ReadConsistency::Linearizable,
     };
-    record(client, (model, &alias), call, (called_us, outcome))
+    record(client, model, &alias, call, called_us, outcome)
 }
 
-async fn append(client: &mut Client, (model, key): (usize, u64), item: u64) -> bool {
+async fn append(client: &mut Client, model: usize, key: u64, item: u64) -> bool {
     let alias = alias(key);
     let called_us = client.now_us();
-    let outcome = match client.set_alias((MODELS[model], &alias), item, None).await {
+    let outcome = match client.set_alias(MODELS[model], &alias, item, None).await {
         Ok(()) => Outcome::Ok {
             answer: OpResponse::Done,
         },
         Err(error) => error.into_write_outcome(),
     };
-    record(
-        client,
-        (model, &alias),
-        Call::Append { item },
-        (called_us, outcome),
-    )
+    record(client, model, &alias, Call::Append { item }, called_us, outcome)
 }
 
 fn record(
     client: &mut Client,
-    (model, alias): (usize, &str),
+    model: usize,
+    alias: &str,
     call: Call,
-    (called_us, outcome): (u64, Outcome),
+    called_us: u64,
+    outcome: Outcome,
 ) -> bool {
     let succeeded = matches!(outcome, Outcome::Ok { .. });
     let key = format!("{}@{alias}", MODELS[model]);
-    client.record((WorkloadKind::Append.name(), &key), call, called_us, outcome);
+    client.record(WorkloadKind::Append.name(), &key, call, called_us, outcome);
     succeeded
 }

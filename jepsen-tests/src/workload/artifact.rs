@@ -66,7 +66,7 @@ impl Workload for Artifacts {
             },
             Err(error) => error.clone().into_write_outcome(),
         };
-        client.record((WorkloadKind::Artifact.name(), &name), call, called_us, outcome);
+        client.record(WorkloadKind::Artifact.name(), &name, call, called_us, outcome);
         match published {
             Ok(artifact) => download(client, &artifact, Call::Download).await,
             Err(_) => false,
@@ -145,7 +145,8 @@ async fn download(client: &mut Client, artifact: &v1::Artifact, call: Call) -> b
     };
     let completed = matches!(outcome, Outcome::Ok { .. });
     client.record(
-        (WorkloadKind::Artifact.name(), &artifact.name),
+        WorkloadKind::Artifact.name(),
+        &artifact.name,
         call,
         called_us,
         outcome,

@@ -92,7 +92,7 @@ impl Banks {
                 let outcome = Outcome::Ok {
                     answer: OpResponse::Done,
                 };
-                record_transfer(client, (number, bank.step, transfer), (called_us, outcome));
+                record_transfer(client, number, bank.step, transfer, called_us, outcome);
             }
             Some(false) => bank.abandon(),
             None => {}
@@ -182,7 +182,7 @@ impl Workload for Banks {
             1 => ReadConsistency::Bounded(1_000),
             _ => ReadConsistency::Local,
         };
-        read_accounts(client, (number, &self.bank(number).accounts), fresh).await
+        read_accounts(client, number, &self.bank(number).accounts, fresh).await
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
@@ -199,15 +199,19 @@ impl Workload for Banks {
             let step = self.bank(number).step + 1;
             record_transfer(
                 client,
-                (number, step, transfer),
-                (called_us, Outcome::Unknown { why }),
+                number,
+                step,
+                transfer,
+                called_us,
+                Outcome::Unknown { why },
             );
         }
         for _ in 0..TRIES_MAX {
             client.switch_node();
             if read_accounts(
                 client,
-                (number, &self.bank(number).accounts),
+                number,
+                &self.bank(number).accounts,
                 ReadConsistency::Linearizable,
             )
             .await
@@ -272,8 +276,11 @@ async fn push_with_retries(
 
 fn record_transfer(
     client: &Client,
-    (number, step, transfer): (usize, u64, Transfer),
-    (called_us, outcome): (u64, Outcome),
+    number: usize,
+    step: u64,
+    transfer: Transfer,
+    called_us: u64,
+    outcome: Outcome,
 ) {
     let Transfer { from, to, amount } = transfer;
     let call = Call::Transfer {
@@ -282,12 +289,7 @@ fn record_transfer(
         to,
         amount,
     };
-    client.record(
-        (WorkloadKind::Bank.name(), &key(number)),
-        call,
-        called_us,
-        outcome,
-    );
+    client.record(WorkloadKind::Bank.name(), &key(number), call, called_us, outcome);
 }
 
 fn key(number: usize) -> String {
@@ -296,7 +298,8 @@ fn key(number: usize) -> String {
 
 async fn read_accounts(
     client: &mut Client,
-    (number, accounts): (usize, &[String]),
+    number: usize,
+    accounts: &[String],
     fresh: ReadConsistency,
 ) -> bool {
     let kind = match fresh {
@@ -318,7 +321,8 @@ async fn read_accounts(
     };
     let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
-        (WorkloadKind::Bank.name(), &key(number)),
+        WorkloadKind::Bank.name(),
+        &key(number),
         Call::Read { fresh },
         called_us,
         outcome,

@@ -89,7 +89,8 @@ async fn read(client: &mut Client, item: &str, (fresh, kind): (ReadConsistency, 
     };
     let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
-        (WorkloadKind::Follower.name(), item),
+        WorkloadKind::Follower.name(),
+        item,
         Call::Read { fresh },
         called_us,
         outcome,

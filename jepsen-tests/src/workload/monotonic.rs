@@ -93,7 +93,7 @@ impl MonotonicItems {
             state.positions = positions.unwrap_or_else(|| state.positions.clone());
             state.pending_since = None;
         }
-        client.record((self.workload, &item), Call::Write { value }, called_us, outcome);
+        client.record(self.workload, &item, Call::Write { value }, called_us, outcome);
         acknowledged
     }
 

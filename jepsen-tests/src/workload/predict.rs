@@ -72,7 +72,7 @@ impl Predictions {
         let call = Call::Read {
             fresh: ReadConsistency::OwnWrites,
         };
-        client.record((WorkloadKind::Predict.name(), &item), call, called_us, outcome);
+        client.record(WorkloadKind::Predict.name(), &item, call, called_us, outcome);
         succeeded
     }
 }

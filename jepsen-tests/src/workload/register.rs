@@ -42,7 +42,7 @@ impl Workload for Registers {
             0..5 => read(client, model, self.key(model)).await.is_some(),
             5..7 => {
                 let (key, value) = self.next_value(model);
-                set(client, (model, key), Call::Write { value }).await
+                set(client, model, key, Call::Write { value }).await
             }
             _ => {
                 // The expected value was read just before, so most of these operations can succeed.
@@ -50,7 +50,7 @@ impl Workload for Registers {
                     return false;
                 };
                 let (key, new) = self.next_value(model);
-                set(client, (model, key), Call::CompareAndSet { expected, new }).await
+                set(client, model, key, Call::CompareAndSet { expected, new }).await
             }
         }
     }
@@ -76,7 +76,7 @@ fn history_key(model: usize, alias: &str) -> String {
 async fn read(client: &mut Client, model: usize, key: u64) -> Option<u64> {
     let alias = alias(key);
     let called_us = client.now_us();
-    let result = client.get_alias((MODELS[model], &alias)).await;
+    let result = client.get_alias(MODELS[model], &alias).await;
     let value = result.as_ref().ok().copied();
     let outcome = match result {
         Ok(value) => Outcome::Ok {
@@ -91,11 +91,11 @@ async fn read(client: &mut Client, model: usize, key: u64) -> Option<u64> {
         fresh: ReadConsistency::Linearizable,
     };
     let target = (WorkloadKind::Register.name(), history_key(model, &alias));
-    client.record((target.0, &target.1), call, called_us, outcome);
+    client.record(target.0, &target.1, call, called_us, outcome);
     value
 }
 
-async fn set(client: &mut Client, (model, key): (usize, u64), call: Call) -> bool {
+async fn set(client: &mut Client, model: usize, key: u64, call: Call) -> bool {
     let alias = alias(key);
     let (value, expected) = match call {
         Call::CompareAndSet { expected, new } => (new, Some(expected)),
@@ -103,7 +103,7 @@ async fn set(client: &mut Client, (model, key): (usize, u64), call: Call) -> boo
         _ => return false,
     };
     let called_us = client.now_us();
-    let result = client.set_alias((MODELS[model], &alias), value, expected).await;
+    let result = client.set_alias(MODELS[model], &alias, value, expected).await;
     let outcome = match result {
         Ok(()) => Outcome::Ok {
             answer: OpResponse::Done,
@@ -112,7 +112,8 @@ async fn set(client: &mut Client, (model, key): (usize, u64), call: Call) -> boo
     };
     let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
-        (WorkloadKind::Register.name(), &history_key(model, &alias)),
+        WorkloadKind::Register.name(),
+        &history_key(model, &alias),
         call,
         called_us,
         outcome,

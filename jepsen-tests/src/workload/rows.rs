@@ -74,7 +74,8 @@ async fn write(client: &mut Client, issued: u64) -> bool {
     };
     let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
-        (WorkloadKind::Rows.name(), &item),
+        WorkloadKind::Rows.name(),
+        &item,
         Call::Write { value },
         called_us,
         outcome,
@@ -100,6 +101,6 @@ async fn read(client: &mut Client, item: &str) -> bool {
     let call = Call::Read {
         fresh: ReadConsistency::Linearizable,
     };
-    client.record((WorkloadKind::Rows.name(), item), call, called_us, outcome);
+    client.record(WorkloadKind::Rows.name(), item, call, called_us, outcome);
     succeeded
 }

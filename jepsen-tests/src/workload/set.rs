@@ -52,7 +52,8 @@ impl Workload for Elements {
         };
         let succeeded = matches!(outcome, Outcome::Ok { .. });
         client.record(
-            (WorkloadKind::Set.name(), &element),
+            WorkloadKind::Set.name(),
+            &element,
             Call::Add { size: 1 },
             called_us,
             outcome,
@@ -103,7 +104,7 @@ async fn read(client: &mut Client, elements: Vec<String>) -> Result<()> {
         let call = Call::Read {
             fresh: ReadConsistency::Linearizable,
         };
-        client.record((WorkloadKind::Set.name(), &key), call, called_us, outcome);
+        client.record(WorkloadKind::Set.name(), &key, call, called_us, outcome);
         if succeeded {
             return Ok(());
         }

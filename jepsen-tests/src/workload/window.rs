@@ -62,7 +62,7 @@ impl Workload for Windows {
             return false;
         };
         let succeeded = matches!(outcome, Outcome::Ok { .. });
-        record_add(client, number, (called_us, outcome));
+        record_add(client, number, called_us, outcome);
         succeeded
     }
 
@@ -71,7 +71,7 @@ impl Workload for Windows {
             let pending = self.pending().pop();
             let Some((number, called_us)) = pending else { break };
             let outcome = resolve(client, number).await;
-            record_add(client, number, (called_us, outcome));
+            record_add(client, number, called_us, outcome);
         }
         if client.number() > 0 {
             return Ok(());
@@ -134,10 +134,10 @@ async fn resolve(client: &mut Client, number: u64) -> Outcome {
     }
 }
 
-fn record_add(client: &Client, number: u64, (called_us, outcome): (u64, Outcome)) {
+fn record_add(client: &Client, number: u64, called_us: u64, outcome: Outcome) {
     let call = Call::Add { size: size(number) };
     let key = window(number % WINDOWS, number);
-    client.record((WorkloadKind::Window.name(), &key), call, called_us, outcome);
+    client.record(WorkloadKind::Window.name(), &key, call, called_us, outcome);
 }
 
 async fn read(client: &mut Client, window: &str) -> bool {
@@ -159,7 +159,7 @@ async fn read(client: &mut Client, window: &str) -> bool {
     let call = Call::Read {
         fresh: ReadConsistency::Linearizable,
     };
-    client.record((WorkloadKind::Window.name(), window), call, called_us, outcome);
+    client.record(WorkloadKind::Window.name(), window, call, called_us, outcome);
     succeeded
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn register(seed: u64, shape: Shape) -> RegisterHistory {
         RegisterCall::CompareAndSet { expected, .. } if expected == state => RegisterOutput::Done,
         RegisterCall::CompareAndSet { .. } => RegisterOutput::Mismatch,
     };
-    history(&CasRegister, (seed, shape), next, respond)
+    history(&CasRegister, seed, shape, next, respond)
 }
 
 /// A history of a list in which every appended number is different.
@@ -70,12 +70,13 @@ pub(crate) fn list(seed: u64, shape: Shape) -> ListHistory {
         ListCall::Read => ListOutput::Items(state.clone()),
         ListCall::Append(_) => ListOutput::Done,
     };
-    history(&AppendList, (seed, shape), next, respond)
+    history(&AppendList, seed, shape, next, respond)
 }
 
 fn history<M: Model>(
     model: &M,
-    (seed, shape): (u64, Shape),
+    seed: u64,
+    shape: Shape,
     mut next: impl FnMut(&mut Xoshiro256PlusPlus, &M::State) -> M::Call,
     respond: impl Fn(&M::State, &M::Call) -> M::Output,
 ) -> Vec<Operation<M::Call, M::Output>> {

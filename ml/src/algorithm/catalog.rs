@@ -139,7 +139,7 @@ impl Algorithm {
     /// # Errors
     /// [`Error::UnknownAlgorithm`], [`Error::UnknownParameter`], [`Error::NotInteger`], and errors from [`Algorithm::check`].
     pub fn from_name(name: &str, parameters: &BTreeMap<String, f64>, seed: u64) -> Result<Self> {
-        Self::build(name, (parameters, &BTreeMap::new()), seed, |info| info.make)
+        Self::build(name, parameters, &BTreeMap::new(), seed, |info| info.make)
     }
 
     /// Like [`Algorithm::from_name`], with string hyperparameters such as `objective`.
@@ -152,7 +152,7 @@ impl Algorithm {
         strings: &BTreeMap<String, String>,
         seed: u64,
     ) -> Result<Self> {
-        Self::build(name, (numbers, strings), seed, |info| info.make)
+        Self::build(name, numbers, strings, seed, |info| info.make)
     }
 
     /// Like [`Algorithm::from_name`], for a cluster that has 0.1 nodes.
@@ -161,12 +161,13 @@ impl Algorithm {
     /// As [`Algorithm::from_name`].
     pub fn from_name_legacy(name: &str, parameters: &BTreeMap<String, f64>, seed: u64) -> Result<Self> {
         let make = |info: &AlgorithmInfo| info.make_legacy.unwrap_or(info.make);
-        Self::build(name, (parameters, &BTreeMap::new()), seed, make)
+        Self::build(name, parameters, &BTreeMap::new(), seed, make)
     }
 
     fn build(
         name: &str,
-        (numbers, strings): (&BTreeMap<String, f64>, &BTreeMap<String, String>),
+        numbers: &BTreeMap<String, f64>,
+        strings: &BTreeMap<String, String>,
         seed: u64,
         make: fn(&AlgorithmInfo) -> Constructor,
     ) -> Result<Self> {

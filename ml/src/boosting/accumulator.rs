@@ -29,8 +29,10 @@ impl Accumulator {
     pub(super) fn add(
         &mut self,
         rows: &[u32],
-        (chunk, words): (&BinChunk<'_>, &[i64]),
-        (layout, shift): (&Layout, u32),
+        chunk: &BinChunk<'_>,
+        words: &[i64],
+        layout: &Layout,
+        shift: u32,
         histogram: &mut Histogram,
     ) {
         self.tables.resize(layout.columns(), EMPTY);
@@ -128,7 +130,7 @@ mod tests {
         let mut histogram = |parts: &[&[u32]]| {
             let mut sum = Histogram::zero(&layout);
             for part in parts {
-                accumulator.add(part, (&all(&bins), &words), (&layout, 20), &mut sum);
+                accumulator.add(part, &all(&bins), &words, &layout, 20, &mut sum);
             }
             sum
         };
@@ -154,7 +156,7 @@ mod tests {
                 .collect();
             let words: Vec<i64> = rows.iter().map(|row| pack(i64::from(*row), 1, 20)).collect();
             let mut histogram = Histogram::zero(&layout);
-            Accumulator::default().add(&rows, (&all(&bins), &words), (&layout, 20), &mut histogram);
+            Accumulator::default().add(&rows, &all(&bins), &words, &layout, 20, &mut histogram);
             let mut expected = vec![Sums::default(); BINS_MAX * width];
             for row in 0..100 {
                 for column in 0..width {

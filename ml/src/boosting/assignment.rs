@@ -71,7 +71,7 @@ impl NodeAssignment {
                 // Looking up a block's sides before moving any row lets the cache misses overlap.
                 let block = &node_rows[cursor.read..end.min(cursor.read + MASK_ROWS)];
                 let sides = (left_mask(block, &chunk, &table), block.len());
-                simd.partition((node_rows, &mut self.scratch), sides, &mut cursor);
+                simd.partition(node_rows, &mut self.scratch, sides, &mut cursor);
             }
         }
         let left = cursor.left;

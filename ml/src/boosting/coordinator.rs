@@ -208,7 +208,8 @@ impl Coordinator {
                 })?;
                 self.grow(TreeGrower::new(
                     &self.plan,
-                    (tree, output as u32),
+                    tree,
+                    output as u32,
                     self.scales[output],
                     root,
                 )?)

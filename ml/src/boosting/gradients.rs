@@ -42,7 +42,7 @@ impl Gradients {
                 .chunks_exact_mut(count.max(1))
                 .zip(scores.chunks_exact(count.max(1)));
             for (output, (words, scores)) in per_output.enumerate() {
-                fill_words(words, rows, (scores, scales[0]), |label, score| {
+                fill_words(words, rows, scores, scales[0], |label, score| {
                     (score - objective.target(label, output), 1.0)
                 });
             }
@@ -51,14 +51,14 @@ impl Gradients {
         match objective {
             Objective::Logistic => SimdLevel::detect().run(
                 #[inline(always)]
-                || fill_words(words, rows, (scores, scales[0]), logistic),
+                || fill_words(words, rows, scores, scales[0], logistic),
             ),
-            Objective::Softmax { .. } => self.compute_softmax(rows, scores, (objective, scales[0])),
+            Objective::Softmax { .. } => self.compute_softmax(rows, scores, objective, scales[0]),
             Objective::Squared
             | Objective::Absolute
             | Objective::Quantile { .. }
             | Objective::Poisson
-            | Objective::Tweedie { .. } => fill_words(words, rows, (scores, scales[0]), |label, score| {
+            | Objective::Tweedie { .. } => fill_words(words, rows, scores, scales[0], |label, score| {
                 objective.derivatives(label, &[score], 0)
             }),
             Objective::Ranked => {
@@ -75,7 +75,7 @@ impl Gradients {
     }
 
     /// Computes the words of all softmax outputs, exponentiating once per row.
-    fn compute_softmax(&mut self, rows: &Rows, scores: &[f64], (objective, scale): (Objective, Scale)) {
+    fn compute_softmax(&mut self, rows: &Rows, scores: &[f64], objective: Objective, scale: Scale) {
         let (gradient_unit, hessian_unit) = (scale.gradient_unit(), scale.hessian_unit());
         let mut probabilities = vec![0.0; objective.outputs()];
         for row in 0..self.rows {
@@ -116,7 +116,8 @@ impl Gradients {
 fn fill_words(
     words: &mut [i64],
     rows: &Rows,
-    (scores, scale): (&[f64], Scale),
+    scores: &[f64],
+    scale: Scale,
     derivatives: impl Fn(f64, f64) -> (f64, f64),
 ) {
     let (gradient_unit, hessian_unit) = (scale.gradient_unit(), scale.hessian_unit());

@@ -68,7 +68,8 @@ impl TreeGrower {
     /// Begins with the histogram of the root.
     pub(super) fn new(
         plan: &Plan,
-        (tree, output): (u32, u32),
+        tree: u32,
+        output: u32,
         scale: Scale,
         root: Histogram,
     ) -> Result<TreeGrower> {

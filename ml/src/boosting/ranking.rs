@@ -108,7 +108,7 @@ impl Queries {
             if query.ideal_dcg == 0.0 {
                 continue;
             }
-            self.compare(&mut order, (labels, scores), query.ideal_dcg);
+            self.compare(&mut order, labels, scores, query.ideal_dcg);
             for (row, (gradient, curvature)) in order.rows.iter().zip(&order.derivatives) {
                 let weight = weight(*row as usize);
                 let (gradient, curvature) = (gradient * weight, curvature * weight);
@@ -131,7 +131,7 @@ impl Queries {
     }
 
     /// Accumulates the pairwise gradients of one query.
-    fn compare(&self, order: &mut RankedRows, (labels, scores): (&[f64], &[f64]), ideal_dcg: f64) {
+    fn compare(&self, order: &mut RankedRows, labels: &[f64], scores: &[f64], ideal_dcg: f64) {
         let RankedRows { rows, derivatives } = order;
         derivatives.clear();
         derivatives.resize(rows.len(), (0.0, 0.0));

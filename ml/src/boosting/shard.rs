@@ -117,7 +117,7 @@ impl Shard {
                 score,
                 averaged,
                 trees,
-            } => self.evaluate((*score, *averaged), trees),
+            } => self.evaluate(*score, *averaged, trees),
         }
     }
 
@@ -217,7 +217,7 @@ impl Shard {
             for (rows, histogram) in remaining.iter_mut().zip(&mut histograms) {
                 let node_rows = chunk.take(rows);
                 self.accumulator
-                    .add(node_rows, (&chunk, words), (&self.layout, shift), histogram);
+                    .add(node_rows, &chunk, words, &self.layout, shift, histogram);
             }
         }
         Ok(histograms)
@@ -274,7 +274,7 @@ impl Shard {
     }
 
     /// Counts the held-out rows by the margin that `trees` predict for them.
-    fn evaluate(&self, (score, averaged): (f64, u32), trees: &[GrownTree]) -> Result<WorkerResponse> {
+    fn evaluate(&self, score: f64, averaged: u32, trees: &[GrownTree]) -> Result<WorkerResponse> {
         let start = if averaged > 0 { 0.0 } else { score };
         let mut sums = vec![start; self.rows.count()];
         for tree in trees {

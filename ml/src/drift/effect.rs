@@ -20,7 +20,8 @@ const UNNAMED: &str = "\u{0}unnamed";
 /// or for classes and clusters the fraction of rows whose prediction changes. `None` where `predict` fails.
 pub fn effects(
     profile: &ReferenceProfile,
-    (reference, current): (&ProfileCounts, &ProfileCounts),
+    reference: &ProfileCounts,
+    current: &ProfileCounts,
     positions: &[usize],
     output: Output,
     predict: impl Fn(&Frame) -> Option<Vec<f64>>,

@@ -81,7 +81,7 @@ pub fn histogram(
     Ok(histogram)
 }
 
-fn bin(label: impl Into<String>, (lower, upper): (Option<f64>, Option<f64>), cell: Cell) -> Bin {
+fn bin(label: impl Into<String>, lower: Option<f64>, upper: Option<f64>, cell: Cell) -> Bin {
     Bin {
         label: label.into(),
         lower,
@@ -110,26 +110,27 @@ fn numeric_bins(shape: &NumericShape, reference: &NumericCounts, current: &Numer
     );
     let mut bins = Vec::new();
     if edges.is_empty() {
-        bins.push(bin(OTHER, (None, None), over));
+        bins.push(bin(OTHER, None, None, over));
     } else {
         let (min, max) = (bound(0), bound(edges.len() - 1));
-        bins.push(bin(format!("< {}", shorten(min)), (None, Some(min)), under));
+        bins.push(bin(format!("< {}", shorten(min)), None, Some(min), under));
         for (index, cell) in zip_cells(&reference.bins, &current.bins).into_iter().enumerate() {
             if let Some(value) = points[index] {
-                bins.push(bin(value.to_string(), (Some(value), Some(value)), cell));
+                bins.push(bin(value.to_string(), Some(value), Some(value), cell));
                 continue;
             }
             let (lower, upper) = (bound(index), bound(index + 1));
             let open = if point(index.checked_sub(1)).is_some() { '(' } else { '[' };
             let close = if index + 1 == points.len() { ']' } else { ')' };
             let label = format!("{open}{}, {}{close}", shorten(lower), shorten(upper));
-            bins.push(bin(label, (Some(lower), Some(upper)), cell));
+            bins.push(bin(label, Some(lower), Some(upper), cell));
         }
-        bins.push(bin(format!("> {}", shorten(max)), (Some(max), None), over));
+        bins.push(bin(format!("> {}", shorten(max)), Some(max), None, over));
     }
     bins.push(bin(
         MISSING,
-        (None, None),
+        None,
+        None,
         Cell::new(reference.missing, current.missing),
     ));
     bins
@@ -165,7 +166,7 @@ fn categorical_bins(counts: &Categories<'_>) -> Vec<Bin> {
         .map(|(category, cell)| (names[category].as_str(), cell));
     let labeled = labeled.chain([(OTHER, other), (NEW, new), (MISSING, counts.missing())]);
     labeled
-        .map(|(label, cell)| bin(label, (None, None), cell))
+        .map(|(label, cell)| bin(label, None, None, cell))
         .collect()
 }
 

@@ -48,7 +48,7 @@ impl Explainer<'_> {
     /// [`Error::Unexplained`] if a tree has no cover, a leaf is linear, or a tree is deeper than 512 levels.
     pub fn new(forest: &Forest) -> Result<Explainer<'_>> {
         let inputs = forest.columns;
-        Explainer::with_inputs(forest, (inputs, (0..inputs as u32).collect()))
+        Explainer::with_inputs(forest, inputs, (0..inputs as u32).collect())
     }
 
     /// Like [`Explainer::new`], but groups columns by the input that they derive from. `column_inputs` gives each column's input index.
@@ -58,7 +58,7 @@ impl Explainer<'_> {
     ///
     /// # Panics
     /// If `column_inputs` does not have one entry per column, or an index is out of range.
-    pub fn with_inputs(forest: &Forest, (inputs, column_inputs): (usize, Vec<u32>)) -> Result<Explainer<'_>> {
+    pub fn with_inputs(forest: &Forest, inputs: usize, column_inputs: Vec<u32>) -> Result<Explainer<'_>> {
         assert_eq!(
             column_inputs.len(),
             forest.columns,
@@ -289,23 +289,18 @@ impl<'a, const LANES: usize> ShapTraversal<'a, LANES> {
             if after.fraction == 0.0 && after.taken == [0; LANES] {
                 continue;
             }
-            self.descend(depth, (&before, &after), fraction);
+            self.descend(depth, &before, &after, fraction);
             self.paths[input] = after;
             self.visit((tree, output), columns, child as usize, depth + 1);
             let sum = (tree.output as usize + output) * self.inputs + input;
-            self.ascend(depth, (&before, &after), sum);
+            self.ascend(depth, &before, &after, sum);
         }
         self.paths[input] = before;
     }
 
     /// Computes the probability of reaching a child from that of its parent.
     #[inline(always)]
-    fn descend(
-        &mut self,
-        depth: usize,
-        (before, after): (&InputPath<LANES>, &InputPath<LANES>),
-        fraction: f64,
-    ) {
+    fn descend(&mut self, depth: usize, before: &InputPath<LANES>, after: &InputPath<LANES>, fraction: f64) {
         let count = self.points.len();
         let (above, below) = self.reached.split_at_mut((depth + 1) * count);
         let levels = above[depth * count..].iter().zip(&mut below[..count]);
@@ -324,7 +319,7 @@ impl<'a, const LANES: usize> ShapTraversal<'a, LANES> {
 
     /// Adds a child's subtree sum to its parent's, and the split's contribution to its input's sum.
     #[inline(always)]
-    fn ascend(&mut self, depth: usize, (before, after): (&InputPath<LANES>, &InputPath<LANES>), sum: usize) {
+    fn ascend(&mut self, depth: usize, before: &InputPath<LANES>, after: &InputPath<LANES>, sum: usize) {
         let count = self.points.len();
         let (above, below) = self.subtree_sums.split_at_mut((depth + 1) * count);
         let levels = above[depth * count..].iter_mut().zip(&below[..count]);

@@ -22,7 +22,8 @@ const TOLERANCE: f64 = 1e-6;
 
 pub(super) fn fit(
     design: &Design,
-    (clusters, seed): (usize, u64),
+    clusters: usize,
+    seed: u64,
     iterations_max: u32,
     on_progress: &mut dyn FnMut(FitProgress),
 ) -> Result<(Parameters, BTreeMap<String, f64>)> {
@@ -189,7 +190,7 @@ mod tests {
                 .init_method(KMeansInit::Precomputed(start));
             let expected = settings.check().unwrap().fit(&data).unwrap();
             let mut rounds = 0;
-            let (actual, metrics) = fit(&design, (clusters, seed), rounds_max as u32, &mut |progress| {
+            let (actual, metrics) = fit(&design, clusters, seed, rounds_max as u32, &mut |progress| {
                 rounds = progress.done;
             })
             .unwrap();

@@ -43,7 +43,8 @@ pub(super) fn fit_tree(data: &BinaryDataset, depth_max: u32, leaf_rows_min: u32)
 /// Fits a forest one tree at a time, with the same samples and trees as linfa's ensemble.
 pub(super) fn fit_forest(
     data: &BinaryDataset,
-    (trees, depth_max): (u32, u32),
+    trees: u32,
+    depth_max: u32,
     sampling: ForestSampling,
     on_progress: &mut dyn FnMut(FitProgress),
 ) -> Result<Parameters> {
@@ -180,7 +181,7 @@ mod tests {
             seed: 7,
         };
         let mut reports = Vec::new();
-        let grown = fit_forest(&data, (9, 4), sampling, &mut |grown| {
+        let grown = fit_forest(&data, 9, 4, sampling, &mut |grown| {
             reports.push((grown.done, grown.total))
         })
         .unwrap();

@@ -24,8 +24,10 @@ pub(crate) fn columns_max(classes: usize) -> usize {
 /// [`Error::Shape`] if labels, weights or point do not fit the design.
 pub(crate) fn partial(
     design: &Design,
-    (labels, weights): (&[f64], &[f64]),
-    (point, classes): (&[f64], usize),
+    labels: &[f64],
+    weights: &[f64],
+    point: &[f64],
+    classes: usize,
 ) -> Result<LogisticSums> {
     check_lengths(design, labels, weights)?;
     let (columns, order) = (design.columns(), classes * (design.columns() + 1));
@@ -63,7 +65,7 @@ pub(crate) fn partial(
             }
             sums.gradient[classes * columns + class] += slope;
         }
-        add_curvature(&mut sums.hessian, (row, columns), (&probabilities, *weight));
+        add_curvature(&mut sums.hessian, row, columns, &probabilities, *weight);
     }
     Ok(sums)
 }
@@ -87,8 +89,10 @@ pub(crate) fn softmax(scores: &mut [f64], label: usize) -> f64 {
 /// probability with respect to the other's score.
 fn add_curvature(
     hessian: &mut PackedSymmetric,
-    (row, columns): (DesignRow<'_>, usize),
-    (probabilities, weight): (&[f64], f64),
+    row: DesignRow<'_>,
+    columns: usize,
+    probabilities: &[f64],
+    weight: f64,
 ) {
     let first = |class: usize| class * columns;
     let intercept = |class: usize| probabilities.len() * columns + class;
@@ -96,12 +100,12 @@ fn add_curvature(
         for (other, other_probability) in probabilities.iter().enumerate().skip(one) {
             let same = f64::from(u8::from(one == other));
             let factor = weight * probability * (same - other_probability);
-            hessian.add_block(row, (first(one), first(other)), factor);
-            hessian.add_to_column(row, (first(one), intercept(other)), factor);
+            hessian.add_block(row, first(one), first(other), factor);
+            hessian.add_to_column(row, first(one), intercept(other), factor);
             if one != other {
-                hessian.add_to_column(row, (first(other), intercept(one)), factor);
+                hessian.add_to_column(row, first(other), intercept(one), factor);
             }
-            hessian.add_at((intercept(one), intercept(other)), factor);
+            hessian.add_at(intercept(one), intercept(other), factor);
         }
     }
 }
@@ -136,7 +140,7 @@ mod tests {
     #[test]
     fn gradient_and_hessian_match_finite_differences() {
         let (design, labels, weights) = design();
-        let at = |point: &[f64]| partial(&design, (&labels, &weights), (point, 3)).unwrap();
+        let at = |point: &[f64]| partial(&design, &labels, &weights, point, 3).unwrap();
         let point: Vec<f64> = (0..12).map(|index| f64::from(index) / 7.0 - 0.8).collect();
         let sums = at(&point);
         let step = 1e-6;

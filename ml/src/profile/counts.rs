@@ -156,7 +156,7 @@ impl CategoricalCounts {
     }
 
     /// Counts a value of a feature with a tail.
-    fn observe_with_tail(&mut self, (names, known): (&[String], &Tail), value: Option<&str>, rows: Rows) {
+    fn observe_with_tail(&mut self, names: &[String], known: &Tail, value: Option<&str>, rows: Rows) {
         let Some(value) = value else {
             self.missing += 1;
             return;
@@ -260,7 +260,7 @@ impl ProfileCounts {
     pub(crate) fn observe_inputs(&mut self, profile: &ReferenceProfile, frame: &Frame) -> Result<()> {
         self.check_compatible(&profile.reference)?;
         check_frame(profile, frame)?;
-        count_inputs((profile, frame, Rows::Served), std::slice::from_mut(self), |_| 0)
+        count_inputs(profile, frame, Rows::Served, std::slice::from_mut(self), |_| 0)
     }
 
     /// Counts predictions. The counters must be those of the profile.
@@ -334,7 +334,9 @@ pub(super) fn check_frame(profile: &ReferenceProfile, frame: &Frame) -> Result<(
 
 /// Counts the inputs of each row in `targets[target_of(row)]`, which must have the counters of the profile.
 pub(super) fn count_inputs(
-    (profile, frame, rows): (&ReferenceProfile, &Frame, Rows),
+    profile: &ReferenceProfile,
+    frame: &Frame,
+    rows: Rows,
     targets: &mut [ProfileCounts],
     target_of: impl Fn(usize) -> usize,
 ) -> Result<()> {
@@ -356,7 +358,7 @@ pub(super) fn count_inputs(
         if let Some(known) = shape.tail.as_deref() {
             for (row, value) in values.iter().enumerate() {
                 if let FeatureCounts::Categorical(counts) = &mut targets[target_of(row)].features[position] {
-                    counts.observe_with_tail((&shape.categories, known), value, rows);
+                    counts.observe_with_tail(&shape.categories, known, value, rows);
                 }
             }
             continue;

@@ -151,7 +151,7 @@ impl SegmentCounts {
     pub fn observe(&mut self, profile: &ReferenceProfile, frame: &Frame, predictions: &[f64]) -> Result<()> {
         check_predictions(frame, predictions)?;
         let segments = self.assign(profile, frame)?;
-        count_inputs((profile, frame, Rows::Served), &mut self.counts, |row| {
+        count_inputs(profile, frame, Rows::Served, &mut self.counts, |row| {
             segments[row]
         })?;
         self.count_predictions(profile, &segments, predictions);
@@ -164,7 +164,7 @@ impl SegmentCounts {
     /// As [`SegmentCounts::observe`].
     pub fn observe_reference(&mut self, profile: &ReferenceProfile, frame: &Frame) -> Result<()> {
         let segments = self.assign(profile, frame)?;
-        count_inputs((profile, frame, Rows::Reference), &mut self.counts, |row| {
+        count_inputs(profile, frame, Rows::Reference, &mut self.counts, |row| {
             segments[row]
         })
     }

@@ -19,15 +19,15 @@ pub(super) fn bounds(metric: &Metric, influence: &Influence) -> (f64, f64) {
         | Metric::Accuracy => wilson(influence.value, influence.events as f64),
         // An unseen positive can have any rank, so on average it moves these half as far as it could.
         Metric::Auc | Metric::AveragePrecision => {
-            skewed(influence, (influence.value / 2.0, (1.0 - influence.value) / 2.0))
+            skewed(influence, influence.value / 2.0, (1.0 - influence.value) / 2.0)
         }
         Metric::RecallAtTop(_)
         | Metric::MacroF1
         | Metric::Ndcg(_)
         | Metric::Brier
-        | Metric::CalibrationError => skewed(influence, (influence.value, 1.0 - influence.value)),
-        Metric::LogLoss | Metric::Mae | Metric::Rmse | Metric::Pinball(_) => skewed(influence, (0.0, 1.0)),
-        Metric::R2 | Metric::Bias => skewed(influence, (1.0, 1.0)),
+        | Metric::CalibrationError => skewed(influence, influence.value, 1.0 - influence.value),
+        Metric::LogLoss | Metric::Mae | Metric::Rmse | Metric::Pinball(_) => skewed(influence, 0.0, 1.0),
+        Metric::R2 | Metric::Bias => skewed(influence, 1.0, 1.0),
     };
     (
         lower.max(lowest).min(influence.value),
@@ -44,7 +44,7 @@ fn wilson(value: f64, events: f64) -> (f64, f64) {
 
 /// Lets the variance grow linearly towards each bound. The slope is the size of the events that would move the value there:
 /// that of the observed ones, or the resolution times `below` or `above` if that is larger.
-fn skewed(influence: &Influence, (below, above): (f64, f64)) -> (f64, f64) {
+fn skewed(influence: &Influence, below: f64, above: f64) -> (f64, f64) {
     let count = influence.terms.len() as f64;
     if count < 2.0 {
         return (f64::NEG_INFINITY, f64::INFINITY);

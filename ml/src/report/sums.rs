@@ -102,20 +102,21 @@ impl SliceSums {
 impl ReportSums {
     /// Computes the sums over one partition's evaluation rows. `partitions` is the total partition count.
     pub(crate) fn partial(
-        (spec, (rows, held_out)): (&TrainingSpec, &(TrainingRows<'_>, bool)),
-        (model, profile): (&Model, &ReferenceProfile),
+        spec: &TrainingSpec,
+        (rows, held_out): &(TrainingRows<'_>, bool),
+        model: &Model,
+        profile: &ReferenceProfile,
         outputs: &ModelOutputs,
         partitions: usize,
     ) -> Result<ReportSums> {
         let (frame, labels) = (&*rows.frame, rows.labels.as_slice());
         let (output, sampling) = (spec.algorithm.output(), spec.algorithm.sampling());
-        let (amounts, explained) =
-            sum_contributions((model, profile), (frame, partitions), (labels, sampling))?;
+        let (amounts, explained) = sum_contributions(model, profile, frame, partitions, labels, sampling)?;
         let (bins, slices) = match output {
             Output::Cluster => (Vec::new(), Vec::new()),
             Output::Probability | Output::Number | Output::Class => (
-                bins((output, profile), (labels, sampling), outputs),
-                slices((output, profile), frame, (labels, sampling), outputs)?,
+                bins(output, profile, labels, sampling, outputs),
+                slices(output, profile, frame, labels, sampling, outputs)?,
             ),
         };
         Ok(ReportSums {
@@ -182,9 +183,12 @@ fn count(label: f64, sampling: Option<Sampling>) -> u64 {
 
 /// Sums absolute SHAP values over evenly spaced rows. Empty if the model cannot be explained.
 fn sum_contributions(
-    (model, profile): (&Model, &ReferenceProfile),
-    (frame, partitions): (&Frame, usize),
-    (labels, sampling): (&[f64], Option<Sampling>),
+    model: &Model,
+    profile: &ReferenceProfile,
+    frame: &Frame,
+    partitions: usize,
+    labels: &[f64],
+    sampling: Option<Sampling>,
 ) -> Result<(Vec<f64>, u64)> {
     let sample_size = (EXPLAINED_MAX / partitions.max(1)).max(1);
     let step = frame.rows().div_ceil(sample_size).max(1);
@@ -216,8 +220,10 @@ fn sum_contributions(
 
 /// Bins predictions: ten equal-width bins for probabilities, and deciles of the profile's predictions for regression.
 fn bins(
-    (output, profile): (Output, &ReferenceProfile),
-    (labels, sampling): (&[f64], Option<Sampling>),
+    output: Output,
+    profile: &ReferenceProfile,
+    labels: &[f64],
+    sampling: Option<Sampling>,
     outputs: &ModelOutputs,
 ) -> Vec<Vec<Bin>> {
     let add = |bins: &mut Vec<Bin>, index: usize, (predicted, observed): (f64, f64), label: f64| {
@@ -266,9 +272,11 @@ fn bins(
 
 /// Computes the sums for each category of each feature, skipping categories outside the profile.
 fn slices(
-    (output, profile): (Output, &ReferenceProfile),
+    output: Output,
+    profile: &ReferenceProfile,
     frame: &Frame,
-    (labels, sampling): (&[f64], Option<Sampling>),
+    labels: &[f64],
+    sampling: Option<Sampling>,
     outputs: &ModelOutputs,
 ) -> Result<Vec<Vec<SliceSums>>> {
     let width = outputs.probabilities.len() / labels.len().max(1);

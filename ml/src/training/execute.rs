@@ -43,7 +43,8 @@ impl PartitionCache {
         &mut self,
         spec: &TrainingSpec,
         preprocessor: &Preprocessor,
-        (partition, clusters): (&Frame, usize),
+        partition: &Frame,
+        clusters: usize,
     ) -> Result<&mut ClusterPartition> {
         let cached = self.clusters.take().filter(|(cached, rows, size)| {
             cached == preprocessor && *size == partition.rows() && rows.clusters() == clusters
@@ -87,15 +88,16 @@ impl PreparedTask {
             self.task,
             Task::Evaluate { .. } | Task::Profile { .. } | Task::Report { .. }
         ) {
-            return self.compute((partition, span), cache);
+            return self.compute(partition, span, cache);
         }
         let (training, span) = without_test_rows(&self.task.spec().algorithm, partition, span)?;
-        self.compute((&*training, &span), cache)
+        self.compute(&training, &span, cache)
     }
 
     fn compute(
         &self,
-        (partition, span): (&Frame, &PartitionSpan),
+        partition: &Frame,
+        span: &PartitionSpan,
         cache: &mut PartitionCache,
     ) -> Result<Partial> {
         match &self.task {
@@ -112,7 +114,7 @@ impl PreparedTask {
                 round,
                 point,
             } => {
-                let sums = logistic_sums((spec, preprocessor), point, partition)?;
+                let sums = logistic_sums(spec, preprocessor, point, partition)?;
                 Ok(Partial::Gradient { round: *round, sums })
             }
             Task::Local { spec, preprocessor } => {
@@ -122,7 +124,7 @@ impl PreparedTask {
             Task::Bins { spec } => {
                 Summary::of(&spec.features, &spec.rows(partition)?.frame).map(Partial::Bins)
             }
-            Task::Pool { spec, crowded } => with_rows(spec, (partition, span), |rows| {
+            Task::Pool { spec, crowded } => with_rows(spec, partition, span, |rows| {
                 Tallies::of(crowded, &spec.features, rows).map(Partial::Pool)
             }),
             Task::Moments { spec, preprocessor } => moments(spec, preprocessor, partition),
@@ -140,19 +142,19 @@ impl PreparedTask {
                 centres,
                 ..
             } => {
-                let rows = cache.get_or_encode(spec, preprocessor, (partition, centres.len()))?;
+                let rows = cache.get_or_encode(spec, preprocessor, partition, centres.len())?;
                 Ok(Partial::Cluster(rows.sums(centres)))
             }
             Task::Grow { .. } => Err(Error::UnexpectedPartial {
                 expected: "shard",
                 actual: "partition",
             }),
-            Task::Evaluate { spec, artifact } => self.evaluate((spec, artifact), (partition, span), cache),
-            Task::Profile { spec, profile, .. } => self.profile((spec, profile), (partition, span), cache),
+            Task::Evaluate { spec, artifact } => self.evaluate(spec, artifact, partition, span, cache),
+            Task::Profile { spec, profile, .. } => self.profile(spec, profile, partition, span, cache),
             Task::Report { spec, profile, .. } => {
                 let rows = report_rows(spec, partition, span)?;
                 let outputs = self.report_outputs(&rows.0, cache)?;
-                ReportSums::partial((spec, &rows), (self.model(), profile), outputs, span.partitions)
+                ReportSums::partial(spec, &rows, self.model(), profile, outputs, span.partitions)
                     .map(|sums| Partial::Report(Box::new(sums)))
             }
         }
@@ -160,8 +162,10 @@ impl PreparedTask {
 
     fn evaluate(
         &self,
-        (spec, artifact): (&TrainingSpec, &Artifact),
-        (partition, span): (&Frame, &PartitionSpan),
+        spec: &TrainingSpec,
+        artifact: &Artifact,
+        partition: &Frame,
+        span: &PartitionSpan,
         cache: &mut PartitionCache,
     ) -> Result<Partial> {
         let sums = |rows: &TrainingRows<'_>, outputs: &ModelOutputs| {
@@ -184,21 +188,23 @@ impl PreparedTask {
         let outputs = self.report_outputs(&rows, cache)?;
         Ok(Partial::Evaluate {
             sums: if is_held_out { evaluate()?.0 } else { sums(&rows, outputs)? },
-            predictions: NumericSums::of(&reference_predictions(spec, (&rows, span), outputs)),
+            predictions: NumericSums::of(&reference_predictions(spec, &rows, span, outputs)),
         })
     }
 
     fn profile(
         &self,
-        (spec, profile): (&TrainingSpec, &ReferenceProfile),
-        (partition, span): (&Frame, &PartitionSpan),
+        spec: &TrainingSpec,
+        profile: &ReferenceProfile,
+        partition: &Frame,
+        span: &PartitionSpan,
         cache: &mut PartitionCache,
     ) -> Result<Partial> {
         let mut counts = ProfileCounts::zero(profile);
         counts.observe_inputs(profile, &*spec.reference_inputs(partition, span)?)?;
         let (rows, _) = report_rows(spec, partition, span)?;
         let outputs = self.report_outputs(&rows, cache)?;
-        counts.observe_predictions(profile, &reference_predictions(spec, (&rows, span), outputs));
+        counts.observe_predictions(profile, &reference_predictions(spec, &rows, span, outputs));
         Ok(Partial::Profile(counts))
     }
 
@@ -224,7 +230,8 @@ impl PreparedTask {
 /// The predictions that the profile counts, out of those for the report rows.
 fn reference_predictions<'a>(
     spec: &TrainingSpec,
-    (rows, span): (&TrainingRows<'_>, &PartitionSpan),
+    rows: &TrainingRows<'_>,
+    span: &PartitionSpan,
     outputs: &'a ModelOutputs,
 ) -> Cow<'a, [f64]> {
     let Some(mask) = spec.uniform_mask(&rows.labels, span) else {
@@ -261,7 +268,8 @@ fn moments(spec: &TrainingSpec, preprocessor: &Preprocessor, partition: &Frame) 
 
 /// The sums of a logistic regression at a point.
 fn logistic_sums(
-    (spec, preprocessor): (&TrainingSpec, &Preprocessor),
+    spec: &TrainingSpec,
+    preprocessor: &Preprocessor,
     point: &[f64],
     partition: &Frame,
 ) -> Result<LogisticSums> {
@@ -269,7 +277,7 @@ fn logistic_sums(
     let design = Encoder::new(preprocessor).encode(&rows.frame)?;
     match spec.algorithm.classes().len() {
         0..=2 => LogisticSums::partial(&design, &rows.labels, &rows.weights, point),
-        class_count => classes::partial(&design, (&rows.labels, &rows.weights), (point, class_count)),
+        class_count => classes::partial(&design, &rows.labels, &rows.weights, point, class_count),
     }
 }
 

@@ -90,7 +90,7 @@ pub fn shard(spec: &TrainingSpec, plan: &Plan, partitions: &[Frame], numbers: &[
         })
     });
     let selected = selected.collect::<Result<Vec<PartitionSpan>>>()?;
-    load_shard(spec, plan, (&selected, BinStorage::InMemory), |span| {
+    load_shard(spec, plan, &selected, BinStorage::InMemory, |span| {
         Ok(&partitions[span.number])
     })
 }
@@ -102,7 +102,8 @@ pub fn shard(spec: &TrainingSpec, plan: &Plan, partitions: &[Frame], numbers: &[
 pub fn load_shard<F: Borrow<Frame>>(
     spec: &TrainingSpec,
     plan: &Plan,
-    (spans, storage): (&[PartitionSpan], BinStorage),
+    spans: &[PartitionSpan],
+    storage: BinStorage,
     read: impl Fn(&PartitionSpan) -> Result<F>,
 ) -> Result<Shard> {
     let capacity = spans.iter().map(|span| span.rows).sum();
@@ -110,7 +111,7 @@ pub fn load_shard<F: Borrow<Frame>>(
     for span in spans {
         let partition = read(span)?;
         let (training, span) = holdout::without_test_rows(&spec.algorithm, partition.borrow(), span)?;
-        with_rows(spec, (&*training, &span), |rows| builder.add_partition(rows))?;
+        with_rows(spec, &training, &span, |rows| builder.add_partition(rows))?;
     }
     Ok(builder.finish())
 }
@@ -118,7 +119,8 @@ pub fn load_shard<F: Borrow<Frame>>(
 /// Calls `work` with a partition's rows, prepared for tree training.
 pub(super) fn with_rows<T>(
     spec: &TrainingSpec,
-    (partition, span): (&Frame, &PartitionSpan),
+    partition: &Frame,
+    span: &PartitionSpan,
     work: impl FnOnce(&Partition<'_>) -> Result<T>,
 ) -> Result<T> {
     let used = holdout::without_gap(&spec.algorithm, partition)?;

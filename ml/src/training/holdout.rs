@@ -90,7 +90,7 @@ impl TestSplit {
     ///
     /// # Errors
     /// As [`TestSplit::test_rows`].
-    pub fn new(fraction: f64, (column, times): (&str, &[f64]), sizes: &[u64]) -> Result<TestSplit> {
+    pub fn new(fraction: f64, column: &str, times: &[f64], sizes: &[u64]) -> Result<TestSplit> {
         let test_rows = TestSplit::test_rows(fraction, times.len() as u64)?;
         let boundary = HoldoutBoundary::after(times.len() - test_rows as usize, column, times);
         let training_sizes = boundary.kept_sizes(times, sizes);
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn rows_in_the_gap_are_neither_training_nor_test_rows() {
         let times = [1.0, 2.0, 3.0, 4.0, 5.0, 5.0, 6.0, 7.0];
-        let split = TestSplit::new(0.375, ("time", &times), &[4, 4]).unwrap();
+        let split = TestSplit::new(0.375, "time", &times, &[4, 4]).unwrap();
         assert!(split.clone().with_gap(4.5, &times, &[4, 4]).is_err());
         let split = split.with_gap(2.0, &times, &[4, 4]).unwrap();
         let test_rows = [0, 1].map(|partition| split.test_rows_in(partition, 4));

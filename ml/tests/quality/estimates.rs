@@ -112,7 +112,7 @@ fn a_perfect_ranking_of_few_positives_has_a_wide_interval() {
 }
 
 /// Asserts that the intervals of samples with `rows` rows cover the true value, and are not needlessly wide.
-fn assert_coverage(names: &str, (output, population): (Output, Population), rows: usize) {
+fn assert_coverage(names: &str, output: Output, population: Population, rows: usize) {
     let mut random = Xoshiro256Plus::seed_from_u64(48);
     let mut draw =
         |rows: usize| -> (Vec<f64>, Vec<f64>) { (0..rows).map(|_| population(&mut random)).unzip() };
@@ -143,7 +143,7 @@ fn intervals_cover_the_true_value_with_two_percent_positives() {
     };
     let names = "auc average_precision recall_at_5_percent log_loss brier calibration_error recall_at_0.05";
     for rows in [500, 3_000] {
-        assert_coverage(names, (Output::Probability, population), rows);
+        assert_coverage(names, Output::Probability, population, rows);
     }
 }
 
@@ -154,9 +154,5 @@ fn intervals_cover_the_true_value_with_skewed_errors() {
         let noise = -libm::log(random.gen_range(f64::EPSILON..1.0));
         (mean + noise * (1.0 + mean / 5.0), mean + 1.0)
     };
-    assert_coverage(
-        "mae rmse r2 bias pinball_at_0.9",
-        (Output::Number, population),
-        500,
-    );
+    assert_coverage("mae rmse r2 bias pinball_at_0.9", Output::Number, population, 500);
 }

@@ -161,7 +161,7 @@ impl Alerting for AlertingApi {
         let (caller, report) = (Caller::of(&request), request.into_inner());
         let kind = CopyKind::try_from(report.kind()).map_err(Failure::from)?;
         let as_of = Timestamp::from_micros(report.as_of_micros);
-        alerts::record_recovery_point(&self.context, &caller, &report.cluster_id, (kind, as_of)).await?;
+        alerts::record_recovery_point(&self.context, &caller, &report.cluster_id, kind, as_of).await?;
         Ok(Response::new(v1::ReportRecoveryPointReply {}))
     }
 }

@@ -24,7 +24,8 @@ pub(crate) fn view_types(view: &InstalledView) -> ColumnTypes {
 pub(crate) async fn destination_types(
     ctx: &Context,
     caller: &Caller,
-    (name, load): (&str, u32),
+    name: &str,
+    load: u32,
 ) -> Result<ColumnTypes, Failure> {
     let view = match load {
         0 => schema::destination(ctx, caller, name).await?.schema,

@@ -46,7 +46,7 @@ impl Dependencies {
                 let mut pages =
                     context
                         .groups
-                        .pages(caller, group, (from, same_kind), Consistency::Linearizable);
+                        .pages(caller, group, from, same_kind, Consistency::Linearizable);
                 while let Some(page) = pages.next().await? {
                     for (key, record) in page {
                         found.graph.add(&key, &record);

@@ -152,13 +152,13 @@ impl Features for FeaturesApi {
         let (_, extensions, mut request) = request.into_parts();
         let converted = match request.rows.take_if(|rows| !rows.arrow.is_empty()) {
             Some(rows) => {
-                let types = destination_types(&self.ctx, &caller, (&request.view, request.load)).await?;
+                let types = destination_types(&self.ctx, &caller, &request.view, request.load).await?;
                 let mut decoder = TableDecoder::new("rows", Inference::Rows);
                 Some(decoder.read((&self.ctx.memory.requests, &caller), &rows, &types)?)
             }
             None => None,
         };
-        let batch = parse_push((request, converted), &caller, caller.request_id)?;
+        let batch = parse_push(request, converted, &caller, caller.request_id)?;
         let outcome = push::push(&self.ctx, &caller, batch).await?;
         Ok(Response::new(push_reply(&self.ctx, outcome, &extensions)))
     }
@@ -178,7 +178,7 @@ impl Features for FeaturesApi {
             };
             let converted = match batch.rows.take_if(|rows| !rows.arrow.is_empty()) {
                 Some(rows) => {
-                    let types = destination_types(&self.ctx, memory.1, (&batch.view, batch.load)).await?;
+                    let types = destination_types(&self.ctx, memory.1, &batch.view, batch.load).await?;
                     let decoder = decoders.entry((batch.view.clone(), batch.load));
                     let decoder = decoder.or_insert_with(|| TableDecoder::new("rows", Inference::Rows));
                     Some(decoder.read_queued(memory, &rows, &types).await?)
@@ -186,7 +186,7 @@ impl Features for FeaturesApi {
                 None => None,
             };
             // Each batch is a separate request. If the client gave it no id, it gets a new one.
-            let push = parse_push((batch, converted), memory.1, Uuid::new_v4().as_u128())?;
+            let push = parse_push(batch, converted, memory.1, Uuid::new_v4().as_u128())?;
             Ok(Some((push, (batches, decoders))))
         });
         let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
@@ -346,7 +346,7 @@ impl Features for FeaturesApi {
                 part_rows,
                 no_wait,
             };
-            let last = builds::build(&ctx, &caller, (request, &pii_policy), &sender).await;
+            let last = builds::build(&ctx, &caller, request, &pii_policy, &sender).await;
             // An error means that the caller has closed the stream and needs no response.
             let _ = sender.send(last.map_err(Status::from)).await;
         };

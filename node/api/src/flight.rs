@@ -172,7 +172,7 @@ impl FlightApi {
                 arrow: messages::join([schema, &message]),
                 ..v1::Table::default()
             };
-            let types = destination_types(&self.ctx, memory.1, (view, 0)).await?;
+            let types = destination_types(&self.ctx, memory.1, view, 0).await?;
             let rows = decoder.read_message(memory, &table, &types).await?;
             let request = v1::PushRequest {
                 view: view.clone(),
@@ -182,7 +182,7 @@ impl FlightApi {
                 partial,
                 ..v1::PushRequest::default()
             };
-            let push = rows.map(|rows| parse_push((request, Some(rows)), memory.1, Uuid::new_v4().as_u128()));
+            let push = rows.map(|rows| parse_push(request, Some(rows), memory.1, Uuid::new_v4().as_u128()));
             Ok(Some((push.transpose()?, (all, decoder))))
         });
         let batches = steps.try_filter_map(|push| std::future::ready(Ok(push)));

@@ -92,7 +92,7 @@ impl ProjectsApi {
         let catalog = groups.sync_catalog(caller).await?;
         let fresh = (self.context.clock.now(), Consistency::Linearizable);
         Ok(Some(v1::QuotaUsage {
-            stored_rows: project_rows(groups, (&*catalog, name), caller, fresh).await?,
+            stored_rows: project_rows(groups, &catalog, name, caller, fresh).await?,
             running_jobs: groups.running_jobs(caller, name).await?,
         }))
     }

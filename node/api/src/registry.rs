@@ -132,7 +132,7 @@ impl Registry for RegistryApi {
             service_revision: None,
             ..spec
         };
-        let version = registry::create_version(&self.context, &caller, id, (&model, spec)).await?;
+        let version = registry::create_version(&self.context, &caller, id, &model, spec).await?;
         Ok(Response::new(version.into()))
     }
 

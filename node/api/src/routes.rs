@@ -58,7 +58,8 @@ pub fn peer(context: &Context, membership: &Membership, gate: AdmissionControl) 
 /// Adds the services of the client port to `routes`. The caller must put them behind admission control.
 pub fn add_public(
     routes: Routes,
-    (context, membership): (&Context, &Membership),
+    context: &Context,
+    membership: &Membership,
     authorizer: &Authorizer,
 ) -> Routes {
     let cluster = ClusterApi::new(context.clone(), membership.clone());

@@ -155,8 +155,7 @@ impl Serving for ServingApi {
         let request = request.into_inner();
         let order = ManualAction::try_from(request.order()).map_err(Failure::from)?;
         let status =
-            covey_serving::apply_action(&self.context, &caller, &request.name, (order, request.reason))
-                .await?;
+            covey_serving::apply_action(&self.context, &caller, &request.name, order, request.reason).await?;
         Ok(Response::new(status))
     }
 }

@@ -44,7 +44,8 @@ impl TrackingApi {
     /// Authorizes an action on a run by the run's experiment. One that the request names has been authorized, and must be the run's.
     async fn authorize_run(
         &self,
-        (caller, visibility): (&Caller, &Visibility),
+        caller: &Caller,
+        visibility: &Visibility,
         action: Action,
         run: &str,
         experiment: &str,
@@ -69,7 +70,8 @@ impl TrackingApi {
     /// The experiment of a new run. A project's default experiment is created on first use.
     async fn experiment_for_run(
         &self,
-        (caller, visibility): (&Caller, &Visibility),
+        caller: &Caller,
+        visibility: &Visibility,
         name: &str,
     ) -> Result<Experiment, Failure> {
         let default = caller.scope().resolve_label(Experiment::DEFAULT_NAME);
@@ -85,7 +87,8 @@ impl TrackingApi {
     /// The experiments with these names, or else all that the request covers and may read.
     async fn experiments(
         &self,
-        (caller, visibility): (&Caller, &Visibility),
+        caller: &Caller,
+        visibility: &Visibility,
         names: &[String],
     ) -> Result<Vec<Experiment>, Failure> {
         let mut stored = covey_tracking::experiments(&self.context, caller).await?;
@@ -203,7 +206,7 @@ impl Tracking for TrackingApi {
         let request = request.into_inner();
         let id = covey_tracking::new_id(&caller, RunKind::Run);
         let experiment = self
-            .experiment_for_run((&caller, &visibility), &request.experiment)
+            .experiment_for_run(&caller, &visibility, &request.experiment)
             .await?;
         let name = if request.name.is_empty() { format!("run-{}", &id[..8]) } else { request.name };
         let spec = RunSpec {
@@ -220,7 +223,7 @@ impl Tracking for TrackingApi {
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::Run>, Status> {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let v1::GetRunRequest { run, experiment } = request.into_inner();
-        self.authorize_run((&caller, &visibility), Action::Read, &run, &experiment)
+        self.authorize_run(&caller, &visibility, Action::Read, &run, &experiment)
             .await?;
         Ok(self.run_response(&caller, &run).await?)
     }
@@ -229,7 +232,7 @@ impl Tracking for TrackingApi {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
         let (context, run) = (&self.context, &request.run);
-        self.authorize_run((&caller, &visibility), Action::Write, run, &request.experiment)
+        self.authorize_run(&caller, &visibility, Action::Write, run, &request.experiment)
             .await?;
         if request.deleted == Some(false) {
             covey_tracking::restore_run(context, &caller, run).await?;
@@ -262,7 +265,8 @@ impl Tracking for TrackingApi {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
         self.authorize_run(
-            (&caller, &visibility),
+            &caller,
+            &visibility,
             Action::Write,
             &request.run,
             &request.experiment,
@@ -280,7 +284,7 @@ impl Tracking for TrackingApi {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
         let experiments = self
-            .experiments((&caller, &visibility), &request.experiments)
+            .experiments(&caller, &visibility, &request.experiments)
             .await?;
         let search = parse_search(&request, &experiments)?;
         let page = (page_size(request.limit, PAGE_RUNS), request.page_token.as_str());
@@ -306,7 +310,8 @@ impl Tracking for TrackingApi {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
         self.authorize_run(
-            (&caller, &visibility),
+            &caller,
+            &visibility,
             Action::Read,
             &request.run,
             &request.experiment,
@@ -331,7 +336,8 @@ impl Tracking for TrackingApi {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
         self.authorize_run(
-            (&caller, &visibility),
+            &caller,
+            &visibility,
             Action::Read,
             &request.run,
             &request.experiment,
@@ -350,7 +356,8 @@ impl Tracking for TrackingApi {
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(
-            (&caller, &visibility),
+            &caller,
+            &visibility,
             Action::Write,
             &request.run,
             &request.experiment,
@@ -358,7 +365,7 @@ impl Tracking for TrackingApi {
         .await?;
         let content = Artifact::try_from(request.content.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(std::slice::from_ref(&content)).await?;
-        covey_tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
+        covey_tracking::put_file(&self.context, &caller, &request.run, &request.path, content).await?;
         Ok(Response::new(v1::PutRunFileReply {}))
     }
 
@@ -370,7 +377,8 @@ impl Tracking for TrackingApi {
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(
-            (&caller, &visibility),
+            &caller,
+            &visibility,
             Action::Read,
             &request.run,
             &request.experiment,

@@ -62,7 +62,8 @@ impl TrainingApi {
     async fn hidden_input(
         &self,
         caller: &Caller,
-        (id, spec): (&str, &JobSpec),
+        id: &str,
+        spec: &JobSpec,
         pii_policy: &PiiPolicy,
     ) -> Result<Option<String>, Failure> {
         if !spec.is_training() || spec.dataset.is_empty() || !pii_policy.can_hide() {
@@ -169,7 +170,7 @@ impl Training for TrainingApi {
             files.audit_denied_dataset(&spec.dataset);
             return Err(hidden_dataset_error(&spec.dataset).into());
         }
-        if let Some(column) = self.hidden_input(&caller, (&id, &spec), &pii_policy).await? {
+        if let Some(column) = self.hidden_input(&caller, &id, &spec, &pii_policy).await? {
             files.audit_denied_dataset(&spec.dataset);
             let reason = format!(
                 "column `{column}` has personal data that you may not see; exclude it, or build a masked version of the training set \
@@ -182,16 +183,9 @@ impl Training for TrainingApi {
         }
         let job = if spec.run.is_some() {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "the caller is unknown"))?;
-            custom_jobs::submit(&self.context, (&caller, &guard.requester().principal), &id, spec).await?
+            custom_jobs::submit(&self.context, &caller, &guard.requester().principal, &id, spec).await?
         } else if spec.batch.is_some() {
-            covey_batch::submit(
-                &self.context,
-                &caller,
-                &id,
-                (spec, to_view.as_deref()),
-                &pii_policy,
-            )
-            .await?
+            covey_batch::submit(&self.context, &caller, &id, spec, to_view.as_deref(), &pii_policy).await?
         } else {
             covey_training::submit(&self.context, &caller, &id, spec).await?
         };

@@ -58,7 +58,8 @@ impl Authorizer {
     pub fn charge_owner(
         &self,
         charge: &OwnerCharge,
-        (requester, scope): (&Requester, &Scope),
+        requester: &Requester,
+        scope: &Scope,
         object: &Object,
     ) -> Result<(), Failure> {
         let is_chargeable = object.kind.is_owned() && !charge.is_charged();

@@ -72,7 +72,7 @@ pub struct ByteMeter {
 
 impl TokenBucket {
     #[allow(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
-    fn refill(&mut self, per_second: u64, (burst_seconds, now): (f64, Instant)) -> f64 {
+    fn refill(&mut self, per_second: u64, burst_seconds: f64, now: Instant) -> f64 {
         let (rate, max) = (per_second as f64, (per_second as f64 * burst_seconds).max(1.0));
         let refilled = self
             .refilled_at
@@ -92,14 +92,15 @@ impl TokenBucket {
 impl RateLimiter {
     /// Admits a request if its caller is within its limits. `free` is the node's number of free request slots.
     pub fn acquire(&self, requester: &Requester, limits: Limits, free: usize) -> Result<RatePermit, Failure> {
-        self.acquire_at(requester, limits, (free, Instant::now()))
+        self.acquire_at(requester, limits, free, Instant::now())
     }
 
     fn acquire_at(
         &self,
         requester: &Requester,
         limits: Limits,
-        (free, now): (usize, Instant),
+        free: usize,
+        now: Instant,
     ) -> Result<RatePermit, Failure> {
         let key = if requester.is_authenticated() {
             (requester.principal.method, requester.principal.name.clone())
@@ -107,7 +108,7 @@ impl RateLimiter {
             (Method::Claimed, requester.source.clone())
         };
         let describe: Describe = |name, limit, max| format!("`{name}`, whose limit `{limit}` is {max},");
-        self.admit((key, describe), limits, (free, now))
+        self.admit(key, describe, limits, free, now)
     }
 
     /// Also admits the request of `permit` within its project's quota. A limiter serves either callers or projects.
@@ -126,14 +127,16 @@ impl RateLimiter {
         let key = (Method::Claimed, project.to_owned());
         let describe: Describe =
             |name, limit, max| format!("project `{name}`, which uses all of its quota `{limit}` of {max},");
-        self.admit((key, describe), limits, (usize::MAX, Instant::now()))
+        self.admit(key, describe, limits, usize::MAX, Instant::now())
     }
 
     fn admit(
         &self,
-        (key, describe): (CallerKey, Describe),
+        key: CallerKey,
+        describe: Describe,
         limits: Limits,
-        (free, now): (usize, Instant),
+        free: usize,
+        now: Instant,
     ) -> Result<RatePermit, Failure> {
         let reject = |limit: &'static str, max: u64, retry_after: Duration| Failure::Busy {
             what: describe(&key.1, limit, max),
@@ -151,14 +154,14 @@ impl RateLimiter {
             return Err(reject("in_flight", max, IN_FLIGHT_RETRY_DELAY));
         }
         if let Some(max) = limits.bytes_per_second {
-            let rate = account.bytes.refill(max, (BYTE_BURST_SECONDS, now));
+            let rate = account.bytes.refill(max, BYTE_BURST_SECONDS, now);
             if account.bytes.tokens <= 0.0 {
                 let retry_after = account.bytes.time_until(1.0, rate);
                 return Err(reject("bytes_per_second", max, retry_after));
             }
         }
         if let Some(max) = limits.requests_per_second {
-            let rate = account.requests.refill(max, (REQUEST_BURST_SECONDS, now));
+            let rate = account.requests.refill(max, REQUEST_BURST_SECONDS, now);
             if account.requests.tokens < 1.0 {
                 let retry_after = account.requests.time_until(1.0, rate);
                 return Err(reject("requests_per_second", max, retry_after));
@@ -229,7 +232,7 @@ impl ByteMeter {
         let account = accounts.entry(self.key.clone()).or_default();
         let rate = account
             .bytes
-            .refill(self.bytes_per_second, (BYTE_BURST_SECONDS, now));
+            .refill(self.bytes_per_second, BYTE_BURST_SECONDS, now);
         account.bytes.tokens -= bytes as f64;
         account.bytes.time_until(rate, rate)
     }
@@ -284,7 +287,7 @@ mod tests {
         };
         let take = |after: u64| {
             let at = now + Duration::from_millis(after);
-            limiter.acquire_at(&sender("till"), limits, (100, at))
+            limiter.acquire_at(&sender("till"), limits, 100, at)
         };
         for _ in 0..4 {
             take(0).unwrap();
@@ -331,7 +334,7 @@ mod tests {
         };
         let take = |after: u64| {
             let at = now + Duration::from_secs(after);
-            limiter.acquire_at(&sender("till"), limits, (100, at))
+            limiter.acquire_at(&sender("till"), limits, 100, at)
         };
         let meter = take(0).unwrap().meter().unwrap();
         assert_eq!(meter.count_at(1_000, now), Duration::ZERO);

@@ -126,7 +126,7 @@ impl Visibility {
         if let Some(charge) = &self.charge {
             for (_, object) in needed {
                 self.authorizer
-                    .charge_owner(charge, (&self.requester, &self.scope), object)?;
+                    .charge_owner(charge, &self.requester, &self.scope, object)?;
             }
         }
         Ok(())
@@ -135,13 +135,13 @@ impl Visibility {
     /// Checks that the caller may alter access rules in a project, or cluster-wide.
     pub fn require_admin(&self, project: &str) -> Result<(), Failure> {
         let access = Object::all(ObjectKind::Access);
-        self.require_held(project, (Action::Alter, ObjectKind::Access), access)
+        self.require_held(project, Action::Alter, ObjectKind::Access, access)
     }
 
     /// Like [`Self::require_admin`], for the project of an object. A denial is audited under that object.
     pub fn require_admin_of(&self, kind: ObjectKind, stored: &str) -> Result<(), Failure> {
         let (project, object) = (self.rules().project_of(kind, stored), Object::named(kind, stored));
-        self.require_held(project, (Action::Alter, ObjectKind::Access), object)
+        self.require_held(project, Action::Alter, ObjectKind::Access, object)
     }
 
     /// Checks a permission on a kind that projects do not own, for which a role in `project` is enough. A denial is audited under
@@ -149,7 +149,8 @@ impl Visibility {
     pub(super) fn require_held(
         &self,
         project: &str,
-        (action, kind): (Action, ObjectKind),
+        action: Action,
+        kind: ObjectKind,
         audited: Object,
     ) -> Result<(), Failure> {
         let Some(principal) = self

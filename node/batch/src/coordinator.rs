@@ -343,7 +343,7 @@ fn start_run(
     node: NodeId,
     run: Range<u64>,
 ) -> BoxStream<'static, PartitionResult> {
-    let call = |partition| run_partition(context.clone(), job.to_owned(), node, (partition, run.clone()));
+    let call = |partition| run_partition(context.clone(), job.to_owned(), node, partition, run.clone());
     let calls: FuturesUnordered<_> = run.clone().map(call).collect();
     let results = stream::unfold(calls, |mut calls| async move {
         let result: PartitionResult = calls.next().await?;
@@ -359,11 +359,12 @@ async fn run_partition(
     context: Context,
     job: String,
     node: NodeId,
-    (partition, run): (u64, Range<u64>),
+    partition: u64,
+    run: Range<u64>,
 ) -> PartitionResult {
     let call = async {
         if node == context.groups.node() {
-            return super::worker::run_partition(&context, &job, (partition, run)).await;
+            return super::worker::run_partition(&context, &job, partition, run).await;
         }
         let mut request = tonic::Request::new(node_v1::PredictPieceRequest {
             job,

@@ -30,7 +30,8 @@ const TO_VIEW: &str = "batch.to_view";
 pub(crate) async fn check_job(
     context: &Context,
     caller: &Caller,
-    (id, spec): (&str, &JobSpec),
+    id: &str,
+    spec: &JobSpec,
     to_view: Option<&str>,
 ) -> Result<(), Failure> {
     let (Some(view), Some(batch)) = (to_view, &spec.batch) else {
@@ -79,13 +80,7 @@ pub(crate) async fn check_job(
         inputs.extend(source.map(|source| (written.name().as_str(), source)));
     }
     let copied = |name: &str| inputs.get(name).cloned();
-    check_columns(
-        &catalog,
-        (TO_VIEW, &into.definition),
-        &models,
-        &provenance,
-        &copied,
-    )
+    check_columns(&catalog, TO_VIEW, &into.definition, &models, &provenance, &copied)
 }
 
 /// Checks the columns of a pipeline's view. Its regions were checked when the pipeline was declared.
@@ -111,14 +106,15 @@ pub(crate) fn check_pipeline(
             .pii_sources(Owner::View(&view.name), name)
             .pop_first()
     };
-    check_columns(catalog, ("predict.into", into), models, &provenance, &copied)
+    check_columns(catalog, "predict.into", into, models, &provenance, &copied)
 }
 
 /// Rejects an unmarked column of `into` that would receive a PII column of the input, an output that derives from PII, or the vector
 /// of a PII input. `copied` returns the PII that an input column holds. Predictions and join keys are not PII.
 fn check_columns(
     catalog: &ControlState,
-    (field, into): (&'static str, &FeatureView),
+    field: &'static str,
+    into: &FeatureView,
     models: &PinnedDeployment,
     provenance: &Provenance,
     copied: &dyn Fn(&str) -> Option<PiiColumn>,

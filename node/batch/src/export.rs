@@ -81,7 +81,7 @@ pub fn export(
         let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
         let ctx = ctx.clone();
         let writing = async move {
-            if let Err(failure) = write(&ctx, &caller, (range, &pii_policy), &chunks).await {
+            if let Err(failure) = write(&ctx, &caller, range, &pii_policy, &chunks).await {
                 // An error means that the caller has closed the stream and needs no response.
                 let _ = chunks.send(Err(failure)).await;
             }
@@ -94,7 +94,8 @@ pub fn export(
 async fn write(
     ctx: &Context,
     caller: &Caller,
-    (range, pii_policy): (PredictionLogRange, &PiiPolicy),
+    range: PredictionLogRange,
+    pii_policy: &PiiPolicy,
     chunks: &mpsc::Sender<ExportChunk>,
 ) -> Result<(), Failure> {
     let bytes = 2 * GROUP_VALUES as u64 * VALUE_BYTES + STRING_COPIES * GROUP_STRING_BYTES + PAGE_BYTES;
@@ -114,7 +115,7 @@ async fn write(
         let found = reader.next_labelled(ctx, caller).await?;
         let is_last = found.is_none();
         if let Some(mut found) = found {
-            mask(ctx, caller, (&deployment, pii_policy), &mut found).await?;
+            mask(ctx, caller, &deployment, pii_policy, &mut found).await?;
             rows += found.labels.len() as u64;
             group.add(&columns, found);
         }
@@ -138,7 +139,8 @@ async fn write(
 async fn mask(
     ctx: &Context,
     caller: &Caller,
-    (deployment, pii_policy): (&str, &PiiPolicy),
+    deployment: &str,
+    pii_policy: &PiiPolicy,
     found: &mut LabelledRows,
 ) -> Result<(), Failure> {
     if !pii_policy.can_hide() {

@@ -171,7 +171,7 @@ impl Column {
             batch.column(self.position),
         );
         let cells = converter
-            .cells((&self.name, field), array, Some(self.data_type))
+            .cells(&self.name, field, array, Some(self.data_type))
             .map_err(unreadable)?;
         let value = |(cell, row_error): (covey_files::Cell, &mut String)| {
             cell.unwrap_or_else(|invalid| {

@@ -72,7 +72,8 @@ pub async fn submit(
     context: &Context,
     caller: &Caller,
     id: &str,
-    (requested, to_view): (JobSpec, Option<&str>),
+    requested: JobSpec,
+    to_view: Option<&str>,
     policy: &PiiPolicy,
 ) -> Result<Job, Failure> {
     let Some(batch) = requested.batch.clone() else {
@@ -81,7 +82,7 @@ pub async fn submit(
     let requested = only_batch(requested);
     if let Ok(existing) = covey_training::job(context, caller, id).await {
         let job = check_same_job(existing, &requested)?;
-        destination::check_job(context, caller, (id, &job.spec), to_view).await?;
+        destination::check_job(context, caller, id, &job.spec, to_view).await?;
         return Ok(job);
     }
     check_cluster(&context.control.current())?;
@@ -103,10 +104,10 @@ pub async fn submit(
     let set = (spec.dataset.as_str(), spec.dataset_version);
     // The job keeps `raw` as requested, so that a repeated request matches it.
     let effective = BatchPrediction {
-        raw: stored_features::is_raw(context, caller, set, (&batch, &file), &pinned).await?,
+        raw: stored_features::is_raw(context, caller, set, &batch, &file, &pinned).await?,
         ..batch.clone()
     };
-    check(context, caller, (&effective, &file), &pinned).await?;
+    check(context, caller, &effective, &file, &pinned).await?;
     spec.model = selection.primary.model;
     let columns = pinned.output_columns();
     let outputs = columns.iter().flat_map(|output| &output.sources);
@@ -120,7 +121,7 @@ pub async fn submit(
         pinned_deployment: selection.deployment,
         ..batch
     });
-    destination::check_job(context, caller, (id, &spec), to_view).await?;
+    destination::check_job(context, caller, id, &spec, to_view).await?;
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
     let command = Command::SubmitJob {
         id: id.to_owned(),
@@ -186,7 +187,7 @@ pub fn predict_piece(
             0 => request.piece..request.piece.saturating_add(1),
             end => request.run_start..end,
         };
-        let done = worker::run_partition(context, &request.job, (request.piece, run)).await?;
+        let done = worker::run_partition(context, &request.job, request.piece, run).await?;
         Ok(node_v1::PredictPieceReply {
             file: Some(done.file.into()),
             refused: done.rejected,
@@ -198,7 +199,8 @@ pub fn predict_piece(
 async fn check(
     context: &Context,
     caller: &Caller,
-    (batch, file): (&BatchPrediction, &RowFile),
+    batch: &BatchPrediction,
+    file: &RowFile,
     pinned: &PinnedDeployment,
 ) -> Result<(), Failure> {
     if file.rows() == 0 {

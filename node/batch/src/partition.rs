@@ -73,7 +73,7 @@ impl LoadedJob {
         // Loading the model may have used up the first deadline.
         let caller = Caller::internal(NAME);
         let set = (job.spec.dataset.as_str(), job.spec.dataset_version);
-        batch.raw = stored_features::is_raw(context, &caller, set, (&batch, &file), &pinned).await?;
+        batch.raw = stored_features::is_raw(context, &caller, set, &batch, &file, &pinned).await?;
         let types = input_types(context, pinned.version(), batch.raw)?;
         Ok(Self {
             group: context.groups.group_of_name(&job.id),

@@ -153,7 +153,7 @@ impl Run<'_> {
         };
         let caller = Caller::internal(&self.author()).owned_by(access.owner());
         let spec = super::batch_job(Some(batch));
-        super::submit(context, &caller, &self.job_id(), (spec, None), &policy)
+        super::submit(context, &caller, &self.job_id(), spec, None, &policy)
             .await
             .map(drop)
     }

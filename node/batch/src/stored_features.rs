@@ -25,7 +25,8 @@ pub(super) async fn is_raw(
     context: &Context,
     caller: &Caller,
     (name, version): (&str, u64),
-    (batch, file): (&BatchPrediction, &RowFile),
+    batch: &BatchPrediction,
+    file: &RowFile,
     pinned: &PinnedDeployment,
 ) -> Result<bool, Failure> {
     let model = &pinned.version().spec;
@@ -50,7 +51,7 @@ pub(super) async fn is_raw(
         return Ok(false);
     };
     let set = dataset::manifest(context, caller, name, Some(version)).await?;
-    match obstacle(&context.control.current(), &set, (model, service), batch)? {
+    match obstacle(&context.control.current(), &set, model, service, batch)? {
         None => Ok(true),
         Some(obstacle) => {
             let reason = format!(
@@ -66,7 +67,8 @@ pub(super) async fn is_raw(
 fn obstacle(
     catalog: &ControlState,
     set: &DatasetManifest,
-    (model, service): (&VersionSpec, ServiceRef<'_>),
+    model: &VersionSpec,
+    service: ServiceRef<'_>,
     batch: &BatchPrediction,
 ) -> Result<Option<String>, Failure> {
     let own_time = match &set.spec.spine {

@@ -160,7 +160,7 @@ async fn finish_build(
 ) -> Result<Command, Failure> {
     if !Task::is_registered(&claim.job) {
         claim.job.spec.dataset_version =
-            builds::register(&claim.context, (&claim.job, build), checkpoint).await?;
+            builds::register(&claim.context, &claim.job, build, checkpoint).await?;
     }
     let version = claim.job.spec.dataset_version;
     builds::confirm(&claim.context, build, version).await?;

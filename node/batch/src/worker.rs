@@ -153,7 +153,7 @@ impl Work {
             LoadedTask::Build(build) => tokio::select! {
                 biased;
                 () = self.reply.closed() => Err(abandoned()),
-                file = build.part(context, (number, run), &slots.builds) => Ok(FinishedPartition { file: file?, rejected: 0 }),
+                file = build.part(context, number, run, &slots.builds) => Ok(FinishedPartition { file: file?, rejected: 0 }),
             },
             LoadedTask::Prediction(job) => {
                 let _permit = tokio::select! {
@@ -182,7 +182,8 @@ pub(super) fn name(context: &Context) -> String {
 pub(super) async fn run_partition(
     context: &Context,
     job: &str,
-    (partition, run): (u64, Range<u64>),
+    partition: u64,
+    run: Range<u64>,
 ) -> Result<FinishedPartition, Failure> {
     let gone = || Failure::unavailable(format!("the batch worker of {}", context.groups.node()));
     let worker: ActorRef<Message> = ActorRef::where_is(name(context)).ok_or_else(gone)?;

@@ -35,7 +35,7 @@ pub async fn ineffective_drift_settings(
         return Ok(vec![("reference", problem, "import it with reference rows")]);
     };
     let profile = &profiled.profile;
-    let mut found = profile_warnings(monitor, (version, profile));
+    let mut found = profile_warnings(monitor, version, profile);
     match monitor.reference {
         None => {
             let mut columns: Vec<&String> = monitor.segments.iter().collect();
@@ -67,7 +67,7 @@ pub async fn ineffective_drift_settings(
                 columns: &[],
                 consistency: Consistency::Linearizable,
             };
-            let window = merge_period(context, caller, (version, (from, until)), query).await?;
+            let window = merge_period(context, caller, version, (from, until), query).await?;
             let (rows, needed) = (window.counts.rows, monitor.rows_min.max(1));
             if rows < needed {
                 let problem = format!("{version} served {rows} rows in the period, fewer than {needed}");
@@ -103,10 +103,7 @@ pub fn describe_drift(report: &DriftReport, is_hidden: impl Fn(&str) -> bool) ->
     abbreviate(described.collect(), "; ")
 }
 
-fn profile_warnings(
-    monitor: &Monitor,
-    (version, profile): (&VersionId, &ReferenceProfile),
-) -> Vec<Ineffective> {
+fn profile_warnings(monitor: &Monitor, version: &VersionId, profile: &ReferenceProfile) -> Vec<Ineffective> {
     let mut found = Vec::new();
     for column in &monitor.segments {
         if profile.position(column).is_some() && Segmenter::new(profile, column).is_none() {

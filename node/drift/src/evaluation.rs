@@ -76,7 +76,7 @@ impl<'a> Evaluation<'a> {
             .monitor
             .map_or(WINDOW_MICROS_DEFAULT, |monitor| monitor.window_micros);
         let window_micros = window.window_micros().unwrap_or(configured);
-        let baseline = self.baseline(&profiled, (start, window_micros)).await?;
+        let baseline = self.baseline(&profiled, start, window_micros).await?;
         let inputs = Arc::new(Inputs {
             counts: SegmentedCounts::from_log(&profiled.profile, &window)?,
             profiled: Arc::clone(&profiled),
@@ -103,7 +103,8 @@ impl<'a> Evaluation<'a> {
     async fn baseline(
         &mut self,
         profiled: &ProfiledVersion,
-        (start, window_micros): (Timestamp, i64),
+        start: Timestamp,
+        window_micros: i64,
     ) -> Result<Arc<Baseline>, Failure> {
         let reference = self.monitor.and_then(|monitor| monitor.reference);
         let period = reference.map(|reference| reference.period(start, window_micros));

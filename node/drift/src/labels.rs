@@ -58,7 +58,7 @@ pub async fn record_labels(
         };
         let outputs = if is_spread {
             totals.unsampled += remove_unsampled(context, caller, &mut batch).await?;
-            submit(context, caller, batch, (request_id, part)).await?
+            submit(context, caller, batch, request_id, part).await?
         } else {
             vec![submit_to_home(context, caller, batch, RequestId::Unique(request_id, part)).await?]
         };
@@ -74,7 +74,8 @@ async fn submit(
     context: &Context,
     caller: &Caller,
     mut batch: LabelBatch,
-    (request_id, part): (u128, u32),
+    request_id: u128,
+    part: u32,
 ) -> Result<Vec<CommandOutput>, Failure> {
     let (mut outputs, mut responded) = (Vec::new(), Vec::new());
     loop {
@@ -90,7 +91,7 @@ async fn submit(
         }
         let (recipients, mut proposals) = (Vec::from_iter(batches.keys().copied()), Vec::new());
         for (group, batch) in batches {
-            let id = command_id((request_id, part), group, &responded);
+            let id = command_id(request_id, part, group, &responded);
             proposals.push(
                 context
                     .groups
@@ -120,7 +121,7 @@ async fn submit(
 /// The request id of a group's labels, which a client's retry repeats. It differs from the ids of earlier cluster versions, from
 /// those that a child inherits, and from those of the `responded` groups: an id that expires in a former owner after it was routed
 /// may belong to one of them, which would ignore its label.
-fn command_id((request_id, part): (u128, u32), group: GroupId, responded: &[GroupId]) -> RequestId {
+fn command_id(request_id: u128, part: u32, group: GroupId, responded: &[GroupId]) -> RequestId {
     let earlier = responded.iter().filter(|other| **other == group).count() as u128;
     RequestId::Unique(
         request_id ^ (earlier << 112),
@@ -224,7 +225,7 @@ pub async fn mature_labels(
                 classes.load(context, caller, &prediction.version).await?,
             ),
             Some(PredictionRecord::Labelled) => {
-                let label = outcome_label(context, caller, deployment, (id, *at)).await?;
+                let label = outcome_label(context, caller, deployment, id, *at).await?;
                 label.and_then(|label| rule.effective(Some((&label, LabelSource::Reported)), *at, &[]))
             }
             None => None,
@@ -248,10 +249,11 @@ async fn outcome_label(
     context: &Context,
     caller: &Caller,
     deployment: &str,
-    (id, at): (&String, Timestamp),
+    id: &str,
+    at: Timestamp,
 ) -> Result<Option<JoinedLabel>, Failure> {
     let start = at.floor_to(window_micros_of(&context.control.current(), deployment));
-    let key = Key::Outcome(deployment.to_owned(), start, id.clone());
+    let key = Key::Outcome(deployment.to_owned(), start, id.to_owned());
     let group = context.groups.group_of_name(deployment);
     let record = context
         .groups
@@ -296,9 +298,9 @@ mod tests {
     #[test]
     fn labels_that_are_routed_again_never_get_the_response_to_other_labels() {
         let [parent, child] = [1, 2].map(GroupId::new);
-        let first = command_id((7, 0), child, &[]);
-        assert_eq!(command_id((7, 0), child, &[parent]), first);
-        assert_ne!(command_id((7, 0), child, &[parent, child]), first);
-        assert_ne!(command_id((7, 0), parent, &[]), first);
+        let first = command_id(7, 0, child, &[]);
+        assert_eq!(command_id(7, 0, child, &[parent]), first);
+        assert_ne!(command_id(7, 0, child, &[parent, child]), first);
+        assert_ne!(command_id(7, 0, parent, &[]), first);
     }
 }

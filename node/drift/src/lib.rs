@@ -166,7 +166,7 @@ pub fn flush_cluster<'a>(
         let flush_on_each = async |nodes: Vec<NodeId>, verdicts: ScoreWindows| {
             let flushed = nodes
                 .into_iter()
-                .map(|node| flush_on(context, caller, node, (deployment, verdicts)));
+                .map(|node| flush_on(context, caller, node, deployment, verdicts));
             join_all(flushed).await.iter().flatten().sum::<u64>()
         };
         let rows = flush_on_each(nodes.clone(), ScoreWindows::Later).await;
@@ -199,7 +199,8 @@ pub fn flush_predictions<'a>(
                     context,
                     &caller,
                     node.id,
-                    (deployment, ScoreWindows::Later),
+                    deployment,
+                    ScoreWindows::Later,
                 ));
             }
         }
@@ -286,7 +287,8 @@ async fn flush_on(
     context: &Context,
     caller: &Caller,
     node: NodeId,
-    (deployment, verdicts): (&str, ScoreWindows),
+    deployment: &str,
+    verdicts: ScoreWindows,
 ) -> Option<u64> {
     let request = node_v1::FlushDriftRequest {
         deployment: deployment.to_owned(),

@@ -93,7 +93,8 @@ pub(super) async fn stored_reports(
 pub(super) async fn visit(
     context: &Context,
     caller: &Caller,
-    (mut from, consistency): (Key, Consistency),
+    mut from: Key,
+    consistency: Consistency,
     mut each: impl FnMut(Key, Record) -> ControlFlow<()> + Send,
 ) -> Result<(), Failure> {
     let groups = &context.groups;
@@ -130,7 +131,7 @@ async fn select(
     let (name, limit) = (&request.deployment, request.limit as usize);
     let oldest = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
     if limit == 0 {
-        return read(context, caller, (request, kind), oldest).await;
+        return read(context, caller, request, kind, oldest).await;
     }
     let (group, key) = (
         context.groups.group_of_name(name),
@@ -152,7 +153,7 @@ async fn select(
     let mut span = window_micros.checked_mul(i64::from(request.limit));
     loop {
         let from = span.map_or(oldest, |span| newest.plus_micros(-span).max(oldest));
-        let mut found = read(context, caller, (request, kind), from).await?;
+        let mut found = read(context, caller, request, kind, from).await?;
         if found.len() >= limit || from == oldest {
             return Ok(found.split_off(found.len().saturating_sub(limit)));
         }
@@ -164,7 +165,8 @@ async fn select(
 async fn read(
     context: &Context,
     caller: &Caller,
-    (request, kind): (&v1::ListDriftRequest, Kind),
+    request: &v1::ListDriftRequest,
+    kind: Kind,
     from: Timestamp,
 ) -> Result<Vec<Entry>, Failure> {
     let (name, segment) = (request.deployment.clone(), &request.segment);
@@ -201,7 +203,7 @@ async fn read(
             let _ = add(key, record);
         }
     } else {
-        visit(context, caller, (first, Consistency::Linearizable), add).await?;
+        visit(context, caller, first, Consistency::Linearizable, add).await?;
     }
     Ok(found)
 }

@@ -46,7 +46,7 @@ pub(super) async fn route(
     }
     let mut reads = Vec::new();
     for (group, rows) in &candidates {
-        reads.push(held_rows(context, caller, (deployment, *group), ids, rows));
+        reads.push(held_rows(context, caller, deployment, *group, ids, rows));
     }
     let held = try_join_all(reads).await?;
     for (group, rows) in candidates.keys().zip(held) {
@@ -105,7 +105,8 @@ async fn spread(context: &Context, caller: &Caller, deployment: &str) -> Result<
 async fn held_rows(
     context: &Context,
     caller: &Caller,
-    (deployment, group): (&str, GroupId),
+    deployment: &str,
+    group: GroupId,
     ids: &[String],
     rows: &[usize],
 ) -> Result<Vec<usize>, Failure> {

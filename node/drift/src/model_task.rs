@@ -100,7 +100,7 @@ pub fn model_task<'a>(
             ModelTask::classifier(spec.classes)
         } else {
             let name = format!("version {} of model `{}`", version.number, version.model);
-            ModelTask::of(&registry::read_model(context, (&name, &version.model), &spec).await?)
+            ModelTask::of(&registry::read_model(context, &name, &version.model, &spec).await?)
         };
         let bytes = task
             .classes

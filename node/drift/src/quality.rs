@@ -81,7 +81,7 @@ pub fn performance<'a>(
         spans.retain(|span| span.overlaps(from, until));
         let (mut reply, mut bytes) = (v1::GetPerformanceReply::default(), 0);
         while let Some(span) = spans.pop() {
-            let mut windows = span_windows(context, caller, (&plan, &state), span, Freshness::Exact).await?;
+            let mut windows = span_windows(context, caller, &plan, &state, span, Freshness::Exact).await?;
             windows
                 .retain(|it| it.window_end_micros > from.micros() && it.window_start_micros < until.micros());
             bytes += windows.iter().map(Message::encoded_len).sum::<usize>();
@@ -125,7 +125,7 @@ pub fn newest_performance<'a>(
         while starts.len() < 2
             && let Some(span) = spans.pop()
         {
-            let windows = span_windows(context, caller, (&plan, &state), span, Freshness::Throttled).await?;
+            let windows = span_windows(context, caller, &plan, &state, span, Freshness::Throttled).await?;
             for window in windows.into_iter().rev() {
                 let start = window.window_start_micros;
                 let is_wanted = window.mature && start >= since.micros();
@@ -146,7 +146,8 @@ pub fn newest_performance<'a>(
 async fn span_windows(
     context: &Context,
     caller: &Caller,
-    (plan, state): (&Arc<Plan>, &LogState),
+    plan: &Arc<Plan>,
+    state: &LogState,
     span: Span,
     freshness: Freshness,
 ) -> Result<Vec<v1::Performance>, Failure> {
@@ -154,7 +155,7 @@ async fn span_windows(
     let cached = match context.results.get::<CachedSpan>(&key) {
         Some(cached) if cached.is_usable(plan, state, span, freshness) => cached,
         Some(_) | None => {
-            let computed = Arc::new(compute(context, caller, (plan, state), span).await?);
+            let computed = Arc::new(compute(context, caller, plan, state, span).await?);
             // A stale replica may lack changes that `state` includes.
             if !caller.has_fallen_back() {
                 context
@@ -177,11 +178,12 @@ async fn span_windows(
 async fn compute(
     context: &Context,
     caller: &Caller,
-    (plan, state): (&Arc<Plan>, &LogState),
+    plan: &Arc<Plan>,
+    state: &LogState,
     span: Span,
 ) -> Result<CachedSpan, Failure> {
     let started = Instant::now();
-    let rows = rows::read(context, caller, (&**plan, state), span).await?;
+    let rows = rows::read(context, caller, plan, state, span).await?;
     let (valid_until, plan) = (rows.valid_until, Arc::clone(plan));
     let measure = move || {
         let windows = measure::windows(&plan, &rows);

@@ -117,7 +117,7 @@ impl References {
     ) -> Result<Baseline, Failure> {
         let period = query.period;
         if let Some(period) = period {
-            let window = merge_period(context, caller, (&profiled.id, period), query).await?;
+            let window = merge_period(context, caller, &profiled.id, period, query).await?;
             let mut counts = SegmentedCounts::from_log(&profiled.profile, &window)?;
             let is_monitored = |segment: &str| query.columns.iter().any(|it| it == segment_column(segment));
             counts.segments.retain(|segment, _| is_monitored(segment));
@@ -190,7 +190,8 @@ impl References {
 pub(super) async fn merge_period(
     context: &Context,
     caller: &Caller,
-    (version, (from, until)): (&VersionId, Period),
+    version: &VersionId,
+    (from, until): Period,
     query: BaselineQuery<'_>,
 ) -> Result<DriftWindow, Failure> {
     let mut sum = DriftWindow::default();
@@ -209,6 +210,6 @@ pub(super) async fn merge_period(
         _ => ControlFlow::Break(()),
     };
     let first = Key::DriftWindow(query.deployment.to_owned(), from, VersionId::default());
-    visit(context, caller, (first, query.consistency), add).await?;
+    visit(context, caller, first, query.consistency, add).await?;
     Ok(sum)
 }

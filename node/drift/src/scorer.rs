@@ -249,7 +249,7 @@ impl ScorerState {
                 .details
                 .as_ref()
                 .map_or(monitor.window_micros, |it| it.window_micros);
-            self.raise(name, monitor, (alert, length)).await?;
+            self.raise(name, monitor, alert, length).await?;
         }
         if self
             .context
@@ -280,7 +280,8 @@ impl ScorerState {
         &self,
         name: &str,
         monitor: &Monitor,
-        (alert, window_micros): (&Alert, i64),
+        alert: &Alert,
+        window_micros: i64,
     ) -> Result<(), Failure> {
         tracing::warn!(deployment = name, monitor = monitor.name, features = ?alert.features, "drift alert");
         let Some(pipeline) = &monitor.pipeline else {

@@ -130,8 +130,10 @@ impl BufferedWindow {
 
     fn count_segments(
         &mut self,
-        (profile, columns): (&ReferenceProfile, &[String]),
-        (inputs, predictions): (&Frame, &[f64]),
+        profile: &ReferenceProfile,
+        columns: &[String],
+        inputs: &Frame,
+        predictions: &[f64],
     ) -> covey_ml::Result<()> {
         for column in columns {
             if !self.columns.contains_key(column) {
@@ -280,7 +282,8 @@ impl TallyState {
                 self.add(
                     (served.version.clone(), *window, served.window_micros),
                     layout,
-                    (served.inputs, served.predictions),
+                    served.inputs,
+                    served.predictions,
                 );
                 continue;
             }
@@ -295,7 +298,8 @@ impl TallyState {
                 Ok(inputs) => self.add(
                     (served.version.clone(), *window, served.window_micros),
                     layout,
-                    (inputs.as_ref(), &predictions),
+                    inputs.as_ref(),
+                    &predictions,
                 ),
                 Err(error) => tracing::error!(%error, "served rows not counted"),
             }
@@ -306,7 +310,8 @@ impl TallyState {
         &mut self,
         window: (VersionId, Timestamp, i64),
         (profile, columns): (&ReferenceProfile, &[String]),
-        (inputs, predictions): (&Frame, &[f64]),
+        inputs: &Frame,
+        predictions: &[f64],
     ) {
         if self.windows.len() >= BUFFERED_WINDOWS_MAX && !self.windows.contains_key(&window) {
             self.lost += inputs.rows() as u64;
@@ -324,7 +329,7 @@ impl TallyState {
                 return;
             }
             let before = window.segment_counters();
-            result = window.count_segments((profile, columns), (inputs, predictions));
+            result = window.count_segments(profile, columns, inputs, predictions);
             self.segment_counters += window.segment_counters() - before;
         }
         if let Err(error) = result {

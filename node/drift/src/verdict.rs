@@ -63,19 +63,20 @@ impl Comparison<'_> {
     /// Estimates the effects of the drifted features in a report, and ranks them by it.
     pub(super) fn add_effects(&self, report: &mut DriftReport, model: &Scorer) {
         let mut budget = EFFECTS_MAX;
-        self.add_part_effects((None, &mut *report), model, &mut budget);
+        self.add_part_effects(None, &mut *report, model, &mut budget);
         for (segment, part) in report
             .details
             .iter_mut()
             .flat_map(|details| &mut details.segments)
         {
-            self.add_part_effects((Some(segment.as_str()), part), model, &mut budget);
+            self.add_part_effects(Some(segment.as_str()), part, model, &mut budget);
         }
     }
 
     fn add_part_effects(
         &self,
-        (segment, report): (Option<&str>, &mut DriftReport),
+        segment: Option<&str>,
+        report: &mut DriftReport,
         model: &Scorer,
         budget: &mut usize,
     ) {
@@ -98,7 +99,8 @@ impl Comparison<'_> {
         let predict = |rows: &Frame| model.predict(rows).ok().map(|scores| scores.predictions);
         let found = effects(
             self.profile,
-            (reference.counts(), counts),
+            reference.counts(),
+            counts,
             &positions,
             model.output(),
             predict,

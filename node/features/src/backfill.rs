@@ -87,7 +87,7 @@ async fn reorganize(
             .get_many(&caller, group, keys, Consistency::Linearizable)
             .await?;
         if !matches!(records.as_slice(), [Some(_), None]) {
-            if !run_steps(ctx, (group, view.id), end, &mut 0).await? {
+            if !run_steps(ctx, group, view.id, end, &mut 0).await? {
                 break;
             }
             tracing::info!(view = %view.definition.name, %group, "sealed history into column blocks");
@@ -108,7 +108,8 @@ fn walk_of<'a>(walks: &'a mut Walks, view: &InstalledView, position: u64) -> &'a
 /// finished before `end`.
 async fn run_steps(
     ctx: &Context,
-    (group, view): (GroupId, ViewId),
+    group: GroupId,
+    view: ViewId,
     end: Instant,
     rows: &mut u64,
 ) -> Result<bool, Failure> {
@@ -129,7 +130,7 @@ async fn run_steps(
 
 /// Runs a group's backfill of a view to its end.
 pub async fn finish(ctx: &Context, group: GroupId, view: ViewId) -> Result<(), Failure> {
-    while !run_steps(ctx, (group, view), Instant::now() + TURN, &mut 0).await? {}
+    while !run_steps(ctx, group, view, Instant::now() + TURN, &mut 0).await? {}
     Ok(())
 }
 
@@ -147,7 +148,7 @@ async fn take_turn(
             groups += 1;
             continue;
         };
-        if !run_steps(ctx, (group, view.id), end, &mut rows).await? {
+        if !run_steps(ctx, group, view.id, end, &mut rows).await? {
             break;
         }
         walk.advance(&ctx.groups, &Caller::internal("backfill")).await?;

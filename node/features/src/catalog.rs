@@ -75,7 +75,7 @@ pub async fn apply(
         };
         applied.push(AppliedObject { kind, name, version });
     }
-    wait_until_active(ctx, caller, (&applied, through)).await?;
+    wait_until_active(ctx, caller, &applied, through).await?;
     Ok(applied)
 }
 
@@ -110,7 +110,7 @@ pub async fn apply_atomically(
         }
     };
     let applied: Vec<AppliedObject> = objects.into_iter().map(describe).collect();
-    wait_until_active(ctx, caller, (&applied, through)).await?;
+    wait_until_active(ctx, caller, &applied, through).await?;
     Ok(applied)
 }
 
@@ -118,7 +118,8 @@ pub async fn apply_atomically(
 async fn wait_until_active(
     ctx: &Context,
     caller: &Caller,
-    (applied, through): (&[AppliedObject], u64),
+    applied: &[AppliedObject],
+    through: u64,
 ) -> Result<(), Failure> {
     let wanted: Vec<&AppliedObject> = applied.iter().filter(|it| it.kind == "view").collect();
     let is_active = |view: &InstalledView, version: u64| {

@@ -64,7 +64,7 @@ pub async fn build(
     if !job::is_supported(ctx) {
         return build_in_request(ctx, caller, spec, hidden, &progress).await;
     }
-    let id = job::submit(ctx, caller, (spec, None), hidden).await?;
+    let id = job::submit(ctx, caller, spec, None, hidden).await?;
     job::wait(ctx, caller, &id, &progress).await
 }
 
@@ -79,7 +79,7 @@ fn build_in_request<'a>(
     Box::pin(async move {
         let caller = &with_step_deadline(caller);
         let inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
-        let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
+        let plan = parts::plan(ctx, caller, &spec, &inputs).await?;
         let [part] = plan.parts.as_slice() else {
             // The cluster was raised to version 3 meanwhile, so a retry runs as a job.
             return Err(Failure::unavailable(format!(
@@ -89,12 +89,12 @@ fn build_in_request<'a>(
         };
         let mut upload = Upload::new(ctx.artifacts.clone(), &format!("{}.parquet", spec.name));
         let report = |rows| progress(rows, plan.rows);
-        let built = assembly::build_part(ctx, caller, (&spec, &inputs, part), &mut upload, &report).await?;
+        let built = assembly::build_part(ctx, caller, &spec, &inputs, part, &mut upload, &report).await?;
         let pinned = &inputs.pinned;
-        let draft = registration::manifest((&spec, pinned), upload.finish().await?, built);
+        let draft = registration::manifest(&spec, pinned, upload.finish().await?, built);
         let caller = &with_step_deadline(caller);
         let version =
-            registration::propose(ctx, caller, (&spec.name, pinned), Command::PutDataset(draft)).await?;
+            registration::propose(ctx, caller, &spec.name, pinned, Command::PutDataset(draft)).await?;
         registration::confirm(ctx, caller, (&spec.name, version), pinned).await?;
         Ok((
             manifest(ctx, caller, &spec.name, Some(version)).await?,

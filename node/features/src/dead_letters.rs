@@ -126,7 +126,7 @@ pub(crate) async fn counts_by_view(
     let groups = Vec::from_iter(groups);
     let found = ctx
         .groups
-        .scan_groups(caller, &groups, (&first, same_kind), Consistency::Local)
+        .scan_groups(caller, &groups, &first, same_kind, Consistency::Local)
         .await?;
     let names: BTreeMap<ViewId, &String> = catalog.views.iter().map(|(name, view)| (view.id, name)).collect();
     for entry in found {

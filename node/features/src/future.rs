@@ -27,7 +27,8 @@ type Horizon = (Timestamp, usize);
 
 /// Rejects timestamps as of which a model needs a window that ends in the future. A model cannot tell that from any other null.
 pub fn check(
-    (plan, model): (&ServicePlan, &[SignatureField]),
+    plan: &ServicePlan,
+    model: &[SignatureField],
     read_times: &ReadTimes,
     rows: Range<usize>,
     now: Timestamp,
@@ -54,7 +55,8 @@ pub fn check(
 /// Sets the features that need a window that ends in the future to null. `vectors` must have `rows` values of every feature.
 pub(crate) fn clear(
     plan: &ServicePlan,
-    (read_times, rows): (&ReadTimes, usize),
+    read_times: &ReadTimes,
+    rows: usize,
     now: Timestamp,
     vectors: &mut Vectors,
 ) {

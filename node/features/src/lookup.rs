@@ -97,29 +97,27 @@ pub fn split_by_group(
     read_times: &ReadTimes,
     slots: &SlotTable,
 ) -> Result<Vec<GroupReads>, Failure> {
-    split((plan, 0), (table, (&[], &[])), range, read_times, slots)
+    split(plan, 0, table, (&[], &[]), range, read_times, slots)
 }
 
 /// Like [`split_by_group`], for any stage and all rows. `vectors` has the results of the earlier stages.
 pub(crate) fn split_stage(
-    (plan, stage): (&ServicePlan, usize),
-    (table, vectors): (&TableRows, &Vectors),
+    plan: &ServicePlan,
+    stage: usize,
+    table: &TableRows,
+    vectors: &Vectors,
     read_times: &ReadTimes,
     slots: &SlotTable,
 ) -> Result<Vec<GroupReads>, Failure> {
     let looked_up = (plan.names.as_slice(), vectors.columns.as_slice());
-    split(
-        (plan, stage),
-        (table, looked_up),
-        0..table.len(),
-        read_times,
-        slots,
-    )
+    split(plan, stage, table, looked_up, 0..table.len(), read_times, slots)
 }
 
 fn split(
-    (plan, stage): (&ServicePlan, usize),
-    (table, looked_up): (&TableRows, LookedUp<'_>),
+    plan: &ServicePlan,
+    stage: usize,
+    table: &TableRows,
+    looked_up: LookedUp<'_>,
     range: Range<usize>,
     read_times: &ReadTimes,
     slots: &SlotTable,

@@ -90,7 +90,7 @@ pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Resul
     let query = prepare(ctx, caller, search).await?;
     loop {
         let catalog = freshness.catalog(ctx, caller).await?;
-        let found = search_all(ctx, caller, (view, column, freshness), &query, &catalog.slots).await;
+        let found = search_all(ctx, caller, view, column, freshness, &query, &catalog.slots).await;
         if let Some(found) = ctx.groups.unless_moved(caller, &catalog.slots, found).await? {
             return Ok(found);
         }
@@ -101,7 +101,9 @@ pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Resul
 async fn search_all(
     ctx: &Context,
     caller: &Caller,
-    (view, column, freshness): (&InstalledView, &str, &Freshness),
+    view: &InstalledView,
+    column: &str,
+    freshness: &Freshness,
     query: &FilteredQuery,
     slots: &SlotTable,
 ) -> Result<Found, Failure> {
@@ -182,7 +184,7 @@ async fn prepare(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<F
     let (vector, but) = match search.target {
         Target::Vector(vector) => (vector, None),
         Target::Entity(entity) => {
-            let read = read_stored_vector(ctx, caller, (view, column), (&entity, search.freshness));
+            let read = read_stored_vector(ctx, caller, view, column, &entity, search.freshness);
             let vector = Box::pin(read).await?;
             (vector, Some(entity))
         }
@@ -251,8 +253,10 @@ fn check_limits(search: &Search<'_>) -> Result<(), Failure> {
 async fn read_stored_vector(
     ctx: &Context,
     caller: &Caller,
-    (view, column): (&InstalledView, usize),
-    (entity, freshness): (&EntityKey, &Freshness),
+    view: &InstalledView,
+    column: usize,
+    entity: &EntityKey,
+    freshness: &Freshness,
 ) -> Result<Vector, Failure> {
     let found = loop {
         let catalog = freshness.catalog(ctx, caller).await?;

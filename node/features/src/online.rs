@@ -106,9 +106,9 @@ pub async fn read_vectors(
     }
     if let Some(model) = model.filter(|_| !as_of.is_empty()) {
         let read_times = resolve_read_times(ctx, as_of.clone(), rows.len())?;
-        future::check((&plan, model), &read_times, 0..rows.len(), ctx.clock.now())?;
+        future::check(&plan, model, &read_times, 0..rows.len(), ctx.clock.now())?;
     }
-    execute(ctx, caller, plan, (rows, as_of, consistency)).await
+    execute(ctx, caller, plan, rows, as_of, consistency).await
 }
 
 /// Reads feature vectors with a given plan, which need not belong to a declared service.
@@ -118,7 +118,7 @@ pub async fn read_planned(
     plan: Arc<ServicePlan>,
     (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
 ) -> Result<OnlineRows, Failure> {
-    execute(ctx, caller, plan, (rows, as_of, consistency))
+    execute(ctx, caller, plan, rows, as_of, consistency)
         .await?
         .into_rows()
 }
@@ -127,7 +127,9 @@ async fn execute(
     ctx: &Context,
     caller: &Caller,
     plan: Arc<ServicePlan>,
-    (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
+    rows: &TableRows,
+    as_of: Vec<Timestamp>,
+    consistency: Freshness,
 ) -> Result<OnlineVectors, Failure> {
     let _trace_guard = caller.span("read features", rows.len());
     check_size(rows)?;
@@ -154,18 +156,11 @@ async fn execute(
     if is_chained {
         let (pinned, table) = ((&*plan, &read_point.positions), (rows, &read_times));
         // Boxed, so that the future of a read without chained lookups is small.
-        Box::pin(snapshot::read_stages(
-            ctx,
-            caller,
-            (pinned, 1),
-            table,
-            &mut vectors,
-        ))
-        .await?;
+        Box::pin(snapshot::read_stages(ctx, caller, pinned, 1, table, &mut vectors)).await?;
     }
     caller.record_staleness(read_point.staleness);
-    let mut vectors = transform::apply(ctx, caller, (&plan, &read_times, rows.len()), vectors).await?;
-    future::clear(&plan, (&read_times, rows.len()), now, &mut vectors);
+    let mut vectors = transform::apply(ctx, caller, &plan, &read_times, rows.len(), vectors).await?;
+    future::clear(&plan, &read_times, rows.len(), now, &mut vectors);
     Ok(OnlineVectors {
         vectors,
         read_point,

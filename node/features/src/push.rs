@@ -217,7 +217,7 @@ pub(crate) async fn push_traced(
 ) -> Result<PushSummary, Failure> {
     reserve(ctx, caller, &push.rows)?;
     let view = schema::usable(ctx, caller, &push.view).await?;
-    let write = ViewWrite::for_push(ctx, view, (&push, ViewRows::of(&push)), Some(trace))?;
+    let write = ViewWrite::for_push(ctx, view, &push, ViewRows::of(&push), Some(trace))?;
     limit::admit(ctx, caller, &push.id, std::slice::from_ref(&write)).await?;
     write.record_usage(ctx, &push.rows);
     let (summary, failure) = write.commit(ctx, caller, &push.id).await;
@@ -260,12 +260,7 @@ async fn prepare_reserved(ctx: &Context, caller: &Caller, push: &Push) -> Result
     let stream = (!members.is_empty()).then(|| fanout::ignored_columns(&schema, &push.rows));
     let mut writes = match (&stream, push.view_copies.is_empty()) {
         (Some(_), _) => ViewWrite::for_stream(ctx, members, push)?,
-        (None, true) => vec![ViewWrite::for_push(
-            ctx,
-            schema,
-            (push, ViewRows::of(push)),
-            None,
-        )?],
+        (None, true) => vec![ViewWrite::for_push(ctx, schema, push, ViewRows::of(push), None)?],
         (None, false) => {
             let reason = format!("`{}` is a view, not a stream; use `copies`", push.view);
             return Err(Failure::invalid("view_copies", reason));

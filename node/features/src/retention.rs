@@ -72,11 +72,7 @@ fn check_times(
 }
 
 /// Defaults a training set's start to the earliest time for which all views have their rows.
-pub(crate) fn set_default_start(
-    spine: &mut Spine,
-    (plan, schemas): (&ServicePlan, &Schemas),
-    now: Timestamp,
-) {
+pub(crate) fn set_default_start(spine: &mut Spine, plan: &ServicePlan, schemas: &Schemas, now: Timestamp) {
     let declared = schemas.values().filter_map(|view| {
         let (lookback, retention) = (
             view.definition.lookback_micros()?,

@@ -73,8 +73,10 @@ pub fn in_namespace(slots: &SlotTable, span: Span, indexes: &BTreeMap<GroupId, u
 pub fn read<'a>(
     ctx: &'a Context,
     caller: &'a Caller,
-    (plan, indexes): (&'a Arc<ServicePlan>, &'a BTreeMap<GroupId, u64>),
-    (rows, times): (TableRows, Vec<Timestamp>),
+    plan: &'a Arc<ServicePlan>,
+    indexes: &'a BTreeMap<GroupId, u64>,
+    rows: TableRows,
+    times: Vec<Timestamp>,
 ) -> BoxFuture<'a, Result<Vec<Vec<Value>>, Failure>> {
     Box::pin(async move {
         let count = rows.len();
@@ -89,9 +91,9 @@ pub fn read<'a>(
         caller.reserve(&ctx.memory.requests, READING, bytes)?;
         let mut vectors = Vectors::new(plan, &rows, 0..count)?;
         let (pinned, table) = ((&**plan, indexes), (&rows, &read_times));
-        read_stages(ctx, caller, (pinned, 0), table, &mut vectors).await?;
-        let mut vectors = transform::apply(ctx, caller, (plan, &read_times, count), vectors).await?;
-        future::clear(plan, (&read_times, count), ctx.clock.now(), &mut vectors);
+        read_stages(ctx, caller, pinned, 0, table, &mut vectors).await?;
+        let mut vectors = transform::apply(ctx, caller, plan, &read_times, count, vectors).await?;
+        future::clear(plan, &read_times, count, ctx.clock.now(), &mut vectors);
         Ok(vectors.columns)
     })
 }
@@ -103,7 +105,8 @@ type PinnedPlan<'a> = (&'a ServicePlan, &'a BTreeMap<GroupId, u64>);
 pub(crate) async fn read_stages(
     ctx: &Context,
     caller: &Caller,
-    ((plan, indexes), first): (PinnedPlan<'_>, usize),
+    (plan, indexes): PinnedPlan<'_>,
+    first: usize,
     (rows, read_times): (&TableRows, &ReadTimes),
     vectors: &mut Vectors,
 ) -> Result<(), Failure> {
@@ -111,7 +114,7 @@ pub(crate) async fn read_stages(
     while stage < plan.stages() {
         let catalog = ctx.groups.catalog_for(caller, indexes).await?;
         let (mut destinations, mut queries) = (Vec::new(), Vec::new());
-        for reads in lookup::split_stage((plan, stage), (rows, &*vectors), read_times, &catalog.slots)? {
+        for reads in lookup::split_stage(plan, stage, rows, &*vectors, read_times, &catalog.slots)? {
             let Some(index) = catalog.slots.position(indexes, reads.group) else {
                 return Err(Failure::invalid(
                     "snapshot",

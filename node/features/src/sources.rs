@@ -151,14 +151,15 @@ pub(crate) async fn find(
 /// Decodes messages of a partition again. Each row's [`RowLocation::row`] is the index of its message.
 pub(crate) async fn decode_messages(
     context: &Context,
-    (source, view): (&Source, &InstalledView),
+    source: &Source,
+    view: &InstalledView,
     partition: i32,
     messages: &[RawMessage],
 ) -> Result<Batch, Failure> {
     check(context, source)?;
-    let decoded = topic::decode(context, (source, view), partition, messages).await;
+    let decoded = topic::decode(context, source, view, partition, messages).await;
     decoded
-        .map(|batch| for_view((source, view), batch))
+        .map(|batch| for_view(source, view, batch))
         .map_err(|error| match error {
             IngestError::Cluster(failure) => failure,
             IngestError::External(error) | IngestError::Undone(error) => {
@@ -173,19 +174,16 @@ pub(crate) async fn decode_messages(
 }
 
 /// Decodes the raw content of file rows again. Each row's [`RowLocation::row`] is its index in `rows`.
-pub(crate) fn decode_rows(
-    (source, view): (&Source, &InstalledView),
-    rows: &[&str],
-) -> Result<Batch, Failure> {
+pub(crate) fn decode_rows(source: &Source, view: &InstalledView, rows: &[&str]) -> Result<Batch, Failure> {
     let mut decoder = RowDecoder::for_replay(columns(source, view), &file_options(source)?);
     for (row, raw) in (0..).zip(rows) {
         decoder.push_bytes(RowLocation { row, line: 0 }, raw.as_bytes(), &[]);
     }
-    Ok(for_view((source, view), decoder.finish()))
+    Ok(for_view(source, view, decoder.finish()))
 }
 
 /// Drops the columns that the `rename` of a stream's source produces for its other views.
-fn for_view((source, view): (&Source, &InstalledView), batch: Batch) -> Batch {
+fn for_view(source: &Source, view: &InstalledView, batch: Batch) -> Batch {
     if source.view == view.definition.name {
         batch
     } else {

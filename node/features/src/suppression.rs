@@ -42,7 +42,7 @@ pub async fn list(ctx: &Context, caller: &Caller) -> Result<ListFile, Failure> {
     let (mut entries, fresh) = (BTreeMap::new(), Consistency::Linearizable);
     let mut pages = ctx
         .groups
-        .pages(caller, GroupId::CONTROL, (FIRST_ENTRY, same_kind), fresh);
+        .pages(caller, GroupId::CONTROL, FIRST_ENTRY, same_kind, fresh);
     while let Some(page) = pages.next().await? {
         for (key, record) in page {
             if let (Key::Suppression(hash), Record::Suppression(entry)) = (key, record) {

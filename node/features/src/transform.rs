@@ -23,7 +23,9 @@ const ROWS_PER_DEADLINE_CHECK: usize = 64;
 pub(super) async fn apply(
     ctx: &Context,
     caller: &Caller,
-    (plan, read_times, rows): (&Arc<ServicePlan>, &ReadTimes, usize),
+    plan: &Arc<ServicePlan>,
+    read_times: &ReadTimes,
+    rows: usize,
     mut vectors: Vectors,
 ) -> Result<Vectors, Failure> {
     if plan.computed.is_empty() {
@@ -36,7 +38,7 @@ pub(super) async fn apply(
     let (plan, caller, budget) = (Arc::clone(plan), caller.clone(), ctx.memory.requests.clone());
     let work = move || {
         for computed in &plan.computed {
-            let column = compute_column(computed, (&vectors.columns, &now), &caller)?;
+            let column = compute_column(computed, &vectors.columns, &now, &caller)?;
             match memory::estimate_strings(&column) {
                 0 => {}
                 bytes => caller.reserve(&budget, READING, bytes)?,
@@ -55,7 +57,8 @@ pub(super) async fn apply(
 
 fn compute_column(
     computed: &ComputedFeature,
-    (columns, now): (&[Vec<Value>], &[Timestamp]),
+    columns: &[Vec<Value>],
+    now: &[Timestamp],
     caller: &Caller,
 ) -> Result<Vec<Value>, Failure> {
     let positions = computed.positions.iter();

@@ -184,14 +184,14 @@ pub async fn admit(
     let is_allowed = is_allowed.and(await_keys(authorizer, &call, request.headers()).await);
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
         Ok(slot) => {
-            let guard = Guard::for_request((authorizer, *port), &call, &mut request, &mut caller).await;
+            let guard = Guard::for_request(authorizer, *port, &call, &mut request, &mut caller).await;
             guard.and_then(|guard| Ok((admission.apply_rate_limit(slot, &call, guard.as_deref())?, guard)))
         }
         Err(failure) => Err(failure),
     };
     let span = request_span(&call, id, &caller.by);
     request.extensions_mut().insert(caller.clone());
-    let presented = audit::presented(authorizer, (&call, &caller), &request, admitted.is_err());
+    let presented = audit::presented(authorizer, &call, &caller, &request, admitted.is_err());
     let result = match admitted {
         Err(failure) => {
             discard(request.into_body()).await;
@@ -199,17 +199,17 @@ pub async fn admit(
         }
         Ok((slot, guard)) => {
             request = slot.receive(request.map(|body| bounded(body, bounds(&call))), streams);
-            let handled = handle(&admission, &caller, (&call, guard), request, next);
+            let handled = handle(&admission, &caller, &call, guard, request, next);
             let handled = timeout_at(deadline, handled).instrument(span.clone()).await;
-            handled.map(|response| slot.send(response, (caller.clone(), delivery), streams))
+            handled.map(|response| slot.send(response, caller.clone(), delivery, streams))
         }
     };
     let response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
-    let mut response = audit::observe(authorizer, (&call, &caller), presented.as_deref(), response);
-    annotate(&admission, (&caller, id), response.headers_mut());
+    let mut response = audit::observe(authorizer, &call, &caller, presented.as_deref(), response);
+    annotate(&admission, &caller, id, response.headers_mut());
     let (code, seconds) = (code_of(&response), started.elapsed().as_secs_f64());
     let metrics = &admission.context.metrics;
-    admission.outcomes.count(metrics, (&call, &code), seconds);
+    admission.outcomes.count(metrics, &call, &code, seconds);
     if let Some(hop) = hop {
         hop.end(&code, &response);
     }
@@ -223,7 +223,7 @@ async fn await_keys(authorizer: &Authorizer, call: &Call, headers: &HeaderMap) -
 }
 
 /// Adds the request ID and the staleness to a response.
-fn annotate(admission: &AdmissionControl, (caller, id): (&Caller, &str), headers: &mut HeaderMap) {
+fn annotate(admission: &AdmissionControl, caller: &Caller, id: &str, headers: &mut HeaderMap) {
     if let Ok(mut id) = HeaderValue::from_str(id) {
         // Keeps a value that never repeats out of the HPACK table, where it would evict those that do.
         id.set_sensitive(true);
@@ -247,7 +247,8 @@ fn request_span(call: &Call, id: &str, by: &str) -> Span {
 async fn handle(
     admission: &Arc<AdmissionControl>,
     caller: &Caller,
-    (call, guard): (&Call, Option<Arc<Guard>>),
+    call: &Call,
+    guard: Option<Arc<Guard>>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -286,7 +287,7 @@ async fn handle(
     if call.is_limited || is_read {
         let (mut head, body) = request.into_parts();
         let framing = (call.method.as_str(), take_encoding(&mut head.headers));
-        let body = match intake::receive(budget, (caller, guard.clone()), framing, body).await {
+        let body = match intake::receive(budget, caller, guard.clone(), framing, body).await {
             Ok(body) => body,
             Err((failure, rest)) => {
                 discard(rest).await;

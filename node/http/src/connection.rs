@@ -49,7 +49,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Serves connections up to the limit until `stopping` is cancelled, then drains in-flight requests.
 pub async fn serve<C>(
-    (connections, limiter): (impl Stream<Item = io::Result<C>>, ConnectionLimiter),
+    connections: impl Stream<Item = io::Result<C>>,
+    limiter: ConnectionLimiter,
     routes: Routes,
     stopping: CancellationToken,
 ) where
@@ -174,7 +175,8 @@ mod tests {
         let connections = futures::stream::iter(nodes.into_iter().map(Ok)).chain(futures::stream::pending());
         let routes = Routes::from(Router::new());
         tokio::spawn(serve(
-            (connections, ConnectionLimiter::new(limit)),
+            connections,
+            ConnectionLimiter::new(limit),
             routes,
             CancellationToken::new(),
         ));

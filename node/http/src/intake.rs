@@ -45,7 +45,8 @@ const RECEIVING: Purpose = Purpose {
 /// the reserved memory. A message that the guard rejects is not passed on.
 pub(crate) async fn receive(
     budget: &Budget,
-    (caller, guard): (&Caller, Option<Arc<Guard>>),
+    caller: &Caller,
+    guard: Option<Arc<Guard>>,
     (method, encoding): (&str, Option<Encoding>),
     body: Body,
 ) -> Result<Body, (Box<Failure>, Body)> {
@@ -294,7 +295,7 @@ mod tests {
         for (method, holds_memory) in [(PUSH, true), (PUSH_STREAM, false)] {
             for size in [1, 7, 64, 10_000] {
                 let caller = Caller::internal("test");
-                let body = receive(&budget, (&caller, None), (method, None), body(&sent, size)).await;
+                let body = receive(&budget, &caller, None, (method, None), body(&sent, size)).await;
                 let output: Vec<Bytes> = body.unwrap().into_data_stream().try_collect().await.unwrap();
                 let output: Vec<u8> = output.iter().flatten().copied().collect();
                 assert_eq!(output, sent);
@@ -311,7 +312,7 @@ mod tests {
         let caller = Caller::internal("test");
         let sent = message(100_000);
         assert!(sent.len() < 256 << 10, "small on the wire");
-        let (error, _) = receive(&budget, (&caller, None), (PUSH, None), body(&sent, 4_096))
+        let (error, _) = receive(&budget, &caller, None, (PUSH, None), body(&sent, 4_096))
             .await
             .unwrap_err();
         assert!(error.to_string().contains("send it in smaller parts"), "{error}");
@@ -330,7 +331,7 @@ mod tests {
         let sent = [vec![COMPRESSED], length.to_vec(), data].concat();
         let caller = Caller::internal("test");
         let framing = (PUSH, Some(Encoding::Gzip));
-        let received = receive(&budget, (&caller, None), framing, body(&sent, 64)).await;
+        let received = receive(&budget, &caller, None, framing, body(&sent, 64)).await;
         let output: Vec<Bytes> = received.unwrap().into_data_stream().try_collect().await.unwrap();
         assert_eq!(output.concat(), plain);
         assert!(budget.used() > 24 * 10_000, "{}", budget.used());

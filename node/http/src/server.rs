@@ -111,11 +111,11 @@ async fn serve_port(
         match tls {
             None => {
                 let connections = TcpIncoming::from(listener).with_nodelay(Some(true));
-                connection::serve((connections, limiter), routes, stopping).await;
+                connection::serve(connections, limiter, routes, stopping).await;
             }
             Some(identity) => {
                 let connections = tls::incoming(listener, identity, Callers::All);
-                connection::serve((connections, limiter), routes, stopping).await;
+                connection::serve(connections, limiter, routes, stopping).await;
             }
         }
         return Ok(());

@@ -154,7 +154,8 @@ impl PeerCalls for NodeCalls {
         request_dismissal(
             &self.context.peers,
             leader,
-            (group, self.context.groups.node()),
+            group,
+            self.context.groups.node(),
             deadline,
         )
         .await
@@ -168,7 +169,8 @@ impl PeerCalls for NodeCalls {
 pub fn request_dismissal(
     peers: &Peers,
     leader: NodeId,
-    (group, node): (GroupId, NodeId),
+    group: GroupId,
+    node: NodeId,
     deadline: Instant,
 ) -> BoxFuture<'_, Result<(), MembershipError>> {
     Box::pin(async move {

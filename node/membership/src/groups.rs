@@ -99,7 +99,7 @@ pub async fn move_replica(
         moved.pins.leader = false;
     }
     moved.absent_leader = moved.absent_leader.filter(|leader| *leader != from);
-    set_placement(context, caller, group, (current.revision, moved)).await
+    set_placement(context, caller, group, current.revision, moved).await
 }
 
 /// Makes a voter the preferred leader of a group, so that it leads whenever it can.
@@ -129,7 +129,7 @@ pub async fn transfer_leader(
         absent_leader: None,
         ..current.clone()
     };
-    set_placement(context, caller, group, (current.revision, updated)).await
+    set_placement(context, caller, group, current.revision, updated).await
 }
 
 /// Replans all groups. Returns the moves with their reasons, and applies them unless this is a dry run.
@@ -195,7 +195,8 @@ async fn set_placement(
     context: &Context,
     caller: &Caller,
     group: GroupId,
-    (expected, placement): (u64, Placement),
+    expected: u64,
+    placement: Placement,
 ) -> Result<v1::GroupDetail, Failure> {
     let command = Command::SetPlacement {
         group,

@@ -52,17 +52,18 @@ pub fn node_spec(config: &Config) -> NodeSpec {
 pub fn join<'a>(
     config: &'a Config,
     data: &'a DataDir,
-    (addresses, token): (&'a str, Option<&'a str>),
+    addresses: &'a str,
+    token: Option<&'a str>,
 ) -> BoxFuture<'a, anyhow::Result<Identity>> {
     Box::pin(async move {
         let mut request = data.join_request()?;
         let mut backoff = BACKOFF_INITIAL;
         loop {
             for address in split_addresses(addresses) {
-                let mut response = request_join(config, (address, token), request).await;
+                let mut response = request_join(config, address, token, request).await;
                 if response.as_ref().is_err_and(is_stored_rejection) {
                     request = data.renew_join_request()?;
-                    response = request_join(config, (address, token), request).await;
+                    response = request_join(config, address, token, request).await;
                 }
                 match response {
                     Ok(reply) => {
@@ -99,7 +100,8 @@ pub fn split_addresses(addresses: &str) -> impl Iterator<Item = &str> {
 
 async fn request_join(
     config: &Config,
-    (address, token): (&str, Option<&str>),
+    address: &str,
+    token: Option<&str>,
     id: Uuid,
 ) -> Result<v1::JoinReply, Status> {
     let mut client = Client::builder(address)

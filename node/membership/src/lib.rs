@@ -96,35 +96,35 @@ impl Membership {
         root.run("placement", move || this.clone().run_placement());
         let this = self.clone();
         root.run("split-planner", move || this.clone().run_split_planner());
-        self.spawn_periodic(root, ("splits", SPLIT_INTERVAL), async |this| {
+        self.spawn_periodic(root, "splits", SPLIT_INTERVAL, async |this| {
             this.advance_splits().await
         });
-        self.spawn_periodic(root, ("rejoin", REPAIR_INTERVAL), async |this| {
+        self.spawn_periodic(root, "rejoin", REPAIR_INTERVAL, async |this| {
             if this.context.control.is_caught_up() {
                 let catalog = this.context.control.current();
                 this.members.rejoin_children(&catalog.slots).await;
             }
         });
-        self.spawn_periodic(root, ("members", CHANGE_INTERVAL), async |this| {
+        self.spawn_periodic(root, "members", CHANGE_INTERVAL, async |this| {
             this.members.reconcile()
         });
-        self.spawn_periodic(root, ("founding", BOOTSTRAP_INTERVAL), async |this| {
+        self.spawn_periodic(root, "founding", BOOTSTRAP_INTERVAL, async |this| {
             // A catalog that is being replayed passes through states from before a group existed, which would bootstrap it again.
             if this.context.control.is_caught_up() {
                 this.members.bootstrap_groups().await;
             }
         });
-        self.spawn_periodic(root, ("repair", REPAIR_INTERVAL), async |this| {
+        self.spawn_periodic(root, "repair", REPAIR_INTERVAL, async |this| {
             this.members.repair().await
         });
-        self.spawn_periodic(root, ("release", RELEASE_INTERVAL), async |this| {
+        self.spawn_periodic(root, "release", RELEASE_INTERVAL, async |this| {
             this.members.release().await;
             this.check_own_removal().await;
         });
     }
 
     /// Runs a pass when the catalog changes, and at least once per `period`.
-    fn spawn_periodic<F, P>(&self, root: &RootSupervisor, (name, period): (&'static str, Duration), pass: F)
+    fn spawn_periodic<F, P>(&self, root: &RootSupervisor, name: &'static str, period: Duration, pass: F)
     where
         F: Fn(Self) -> P + Clone + Send + 'static,
         P: Future<Output = ()> + Send,

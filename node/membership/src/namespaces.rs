@@ -39,7 +39,7 @@ pub async fn list(
             && !namespace.regions.is_anywhere()
         {
             described.residency_pending =
-                residency::pending(context, caller, (&catalog, reports), namespace).await;
+                residency::pending(context, caller, &catalog, reports, namespace).await;
         }
         namespaces.push(described);
     }
@@ -54,7 +54,7 @@ pub async fn put(
 ) -> Result<v1::Namespace, Failure> {
     let regions = request.regions.map(Regions::from);
     if let Some(regions) = &regions {
-        residency::check_objects(context, caller, (&request.name, regions)).await?;
+        residency::check_objects(context, caller, &request.name, regions).await?;
     }
     let has_regions = regions.is_some();
     let command = Command::PutNamespace {

@@ -32,7 +32,8 @@ pub async fn set_factor(
         if factor == 1 && !request.force {
             let hint = "make a backup, and use force";
             return Err(wrong_state(
-                ("replication factor", "1"),
+                "replication factor",
+                "1",
                 "one copy of everything, so that the loss of any node loses data",
                 hint,
             ));
@@ -67,16 +68,13 @@ fn check_replicas_healthy(problem: &Problem, reports: &Reports) -> Result<(), Fa
     if let Some(node) = remaining.find(|node| !reports.has_responded(node.id)) {
         let hint =
             "start it, or wait until `covey status` reports it as dead; then lower the replication factor";
-        return Err(wrong_state(
-            ("node", &node.id.to_string()),
-            "not responding",
-            hint,
-        ));
+        return Err(wrong_state("node", &node.id.to_string(), "not responding", hint));
     }
     let mut replicas = reports.replicas();
     match replicas.find(|(_, replica)| !replica.fault.is_empty() || !replica.damaged.is_empty()) {
         Some((node, replica)) => Err(wrong_state(
-            ("group", &GroupId::new(replica.group).to_string()),
+            "group",
+            &GroupId::new(replica.group).to_string(),
             &format!("corrupt or stopped on node {node}"),
             "see `covey group list --all-nodes`, and lower the replication factor when it is rebuilt",
         )),
@@ -84,7 +82,7 @@ fn check_replicas_healthy(problem: &Problem, reports: &Reports) -> Result<(), Fa
     }
 }
 
-fn wrong_state((kind, name): (&str, &str), state: &str, hint: &str) -> Failure {
+fn wrong_state(kind: &str, name: &str, state: &str, hint: &str) -> Failure {
     Failure::Rejected(Rejection::WrongState {
         kind: kind.to_owned(),
         name: name.to_owned(),

@@ -30,7 +30,8 @@ struct Findings {
 pub(crate) async fn check_objects(
     context: &Context,
     caller: &Caller,
-    (namespace, regions): (&str, &Regions),
+    namespace: &str,
+    regions: &Regions,
 ) -> Result<(), Failure> {
     let catalog = context.groups.sync_catalog(caller).await?;
     if !catalog.namespaces.contains_key(namespace)
@@ -38,7 +39,7 @@ pub(crate) async fn check_objects(
     {
         return Ok(());
     }
-    let found = survey(context, caller, (namespace, regions)).await?;
+    let found = survey(context, caller, namespace, regions).await?;
     match found.violations.into_iter().next() {
         Some(violation) => Err(caller.note_failure(violation.rejection.into(), None)),
         None => Ok(()),
@@ -50,7 +51,8 @@ pub(crate) async fn check_objects(
 pub(crate) async fn pending(
     context: &Context,
     caller: &Caller,
-    (catalog, reports): (&ControlState, &Reports),
+    catalog: &ControlState,
+    reports: &Reports,
     namespace: &Namespace,
 ) -> Vec<String> {
     let (name, regions) = (namespace.name.as_str(), &namespace.regions);
@@ -69,7 +71,7 @@ pub(crate) async fn pending(
         };
         reasons.push(format!("node {} in region {} {state}", node.id, node.region));
     }
-    match survey(context, caller, (name, regions)).await {
+    match survey(context, caller, name, regions).await {
         Ok(found) => {
             if found
                 .coordinators
@@ -94,7 +96,8 @@ pub(crate) async fn pending(
 async fn survey(
     context: &Context,
     caller: &Caller,
-    (namespace, regions): (&str, &Regions),
+    namespace: &str,
+    regions: &Regions,
 ) -> Result<Findings, Failure> {
     let (groups, catalog, mut found) = (&context.groups, context.control.current(), Findings::default());
     for group in groups.data_groups() {
@@ -103,7 +106,7 @@ async fn survey(
             if matches!(from, Key::Alias(..)) {
                 continue;
             }
-            let mut pages = groups.pages(caller, group, (from, same_kind), Consistency::Linearizable);
+            let mut pages = groups.pages(caller, group, from, same_kind, Consistency::Linearizable);
             while let Some(page) = pages.next().await? {
                 let mut flows = Vec::new();
                 for (_, record) in &page {

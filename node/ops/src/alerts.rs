@@ -73,7 +73,8 @@ pub async fn record_recovery_point(
     context: &Context,
     caller: &Caller,
     cluster_id: &str,
-    (kind, as_of): (CopyKind, Timestamp),
+    kind: CopyKind,
+    as_of: Timestamp,
 ) -> Result<(), Failure> {
     let catalog = context.control.current();
     let own = catalog

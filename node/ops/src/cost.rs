@@ -82,7 +82,7 @@ async fn stored_usage(context: &Context, caller: &Caller) -> Result<BTreeMap<Key
     }
     let homes = groups.listed_groups(caller);
     let mut records = groups
-        .scan_groups(caller, &homes, (&from, same_kind), fresh)
+        .scan_groups(caller, &homes, &from, same_kind, fresh)
         .await?;
     records.extend(
         groups

@@ -193,7 +193,7 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     jobs::report_builds(run, &mut report).await?;
     let sets = datasets::erase(run, &mut report).await?;
     let batches = batches::erase(run, &sets, &mut report).await?;
-    exports::report(run, (&sets, &batches), &mut report).await?;
+    exports::report(run, &sets, &batches, &mut report).await?;
     // Likewise listed before the models.
     jobs::report_others(run, &sets, &mut report).await?;
     models::report(run, &sets, &mut report).await?;

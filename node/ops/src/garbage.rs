@@ -123,7 +123,7 @@ async fn for_each_record(
         for start in starts {
             let mut pages = ctx
                 .groups
-                .pages(caller, group, (start.clone(), same_kind), consistency);
+                .pages(caller, group, start.clone(), same_kind, consistency);
             while let Some(page) = pages.next().await? {
                 page.iter().try_for_each(|(_, record)| visit(record))?;
             }

@@ -46,7 +46,7 @@ pub fn list<'a>(
     request: v1::ListOwnersRequest,
 ) -> BoxFuture<'a, Result<Vec<v1::OwnedObject>, Failure>> {
     Box::pin(async move {
-        let filter = OwnerFilter::new(("owner", &request.owner), request.ownerless)?;
+        let filter = OwnerFilter::new("owner", &request.owner, request.ownerless)?;
         let mut all = Work::all(context, caller).await?;
         all.retain(|work| {
             filter.matches(work)
@@ -126,7 +126,7 @@ enum OwnerName<'a> {
 }
 
 impl<'a> OwnerFilter<'a> {
-    fn new((field, owner): (&str, &'a str), is_ownerless: bool) -> Result<Self, Failure> {
+    fn new(field: &str, owner: &'a str, is_ownerless: bool) -> Result<Self, Failure> {
         match (owner, is_ownerless) {
             ("", false) => Ok(Self::Any),
             ("", true) => Ok(Self::Ownerless),

@@ -167,7 +167,7 @@ async fn referenced(ctx: &Context, group: GroupId, local: &mut Chunks) -> Result
         let caller = Caller::internal(CALLER);
         let mut pages = ctx
             .groups
-            .pages(&caller, group, (start, same_kind), Consistency::Linearizable);
+            .pages(&caller, group, start, same_kind, Consistency::Linearizable);
         while let Some(page) = pages.next_as(&Caller::internal(CALLER)).await? {
             for (_, record) in &page {
                 let mut chunks = chunks_of(record)?;

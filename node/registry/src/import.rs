@@ -127,7 +127,7 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
     if let Some(alias) = &alias {
         // Checked first, so that a denial leaves no version behind.
         crate::readers::check_import(context, caller, &model, alias, &spec).await?;
-        meaning::check_takeover(context, caller, (&model, alias), &spec).await?;
+        meaning::check_takeover(context, caller, &model, alias, &spec).await?;
     }
     create_model(context, caller, &model, "").await?;
     let version = register(context, caller, caller.next_request_id(), (&model, spec)).await?;
@@ -182,7 +182,7 @@ pub fn prepare<'a>(
         if let Some(expected) = import.expected {
             let name = format!("model file {} on {}", import.file.digest, expected.file.digest);
             let verification;
-            (scorer, verification) = expected.verify(context, (&name, &spec), scorer).await?;
+            (scorer, verification) = expected.verify(context, &name, &spec, scorer).await?;
             let verification = verification?;
             // During an upgrade, the model is checked but the result cannot be stored.
             if context
@@ -199,7 +199,7 @@ pub fn prepare<'a>(
         let mut artifacts = vec![import.file];
         if let Some(reference) = &import.reference {
             let files = (artifacts[0].digest, reference);
-            let profile = profile(context, caller, (scorer, &signature, has_vectors), files).await?;
+            let profile = profile(context, caller, scorer, &signature, has_vectors, files).await?;
             let store = context.artifacts.of(&import.model);
             artifacts.push(store.store(PROFILE_FILE, profile).await?);
         }
@@ -314,7 +314,7 @@ async fn start_scorer(
     let files: Vec<&Artifact> = import.files.iter().collect();
     let field = if scorer.is_python() { "model" } else { "file.command" };
     let started = async {
-        let started = external::start(context, (name.clone(), &import.model), scorer, &files).await;
+        let started = external::start(context, name.clone(), &import.model, scorer, &files).await;
         let started = started.map_err(|failure| match failure {
             // The executable or image itself failed, which the caller can fix.
             Failure::Internal { what, source } if what == name => {
@@ -400,7 +400,9 @@ fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan
 async fn profile(
     context: &Context,
     caller: &Caller,
-    (scorer, signature, has_vectors): (Scorer, &[SignatureField], bool),
+    scorer: Scorer,
+    signature: &[SignatureField],
+    has_vectors: bool,
     (model, reference): (Digest, &Artifact),
 ) -> Result<Bytes, Failure> {
     let name = format!("scoring the reference rows {} for {model}", reference.digest);

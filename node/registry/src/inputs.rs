@@ -28,7 +28,7 @@ enum Source<'a> {
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.
 pub fn frame(spec: &VersionSpec, rows: &TableRows) -> Result<Frame, Failure> {
-    build_frame(spec, |index, field| source(spec, (index, field), rows))
+    build_frame(spec, |index, field| source(spec, index, field, rows))
 }
 
 /// Builds the input frame from columns that are in signature order, ignoring their names.
@@ -78,7 +78,8 @@ fn build_frame<'a>(
 /// Finds an input, which is usually at the same index among the columns.
 fn source<'a>(
     spec: &VersionSpec,
-    (index, field): (usize, &SignatureField),
+    index: usize,
+    field: &SignatureField,
     rows: &'a TableRows,
 ) -> Result<Source<'a>, Failure> {
     let SignatureField { name, kind } = field;
@@ -110,7 +111,7 @@ pub fn row_errors(spec: &VersionSpec, rows: &TableRows) -> Result<Vec<Option<Fai
     let mut vectors: Vec<&str> = Vec::new();
     for (index, field) in spec.signature.iter().enumerate() {
         let (input, vector) = ((field.name.as_str(), spec.input_type(field)), field.feature());
-        let (values, components) = match source(spec, (index, field), rows)? {
+        let (values, components) = match source(spec, index, field, rows)? {
             Source::Omitted(_) => continue,
             Source::Column(values) => (values, None),
             Source::Component(..) if vectors.contains(&vector) => continue,

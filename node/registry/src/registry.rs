@@ -53,7 +53,7 @@ pub async fn create_model(
     name: &str,
     description: &str,
 ) -> Result<Model, Failure> {
-    create_model_with_id(context, caller, caller.next_request_id(), (name, description)).await
+    create_model_with_id(context, caller, caller.next_request_id(), name, description).await
 }
 
 /// Registers a model with a given request id.
@@ -61,7 +61,8 @@ pub async fn create_model_with_id(
     context: &Context,
     caller: &Caller,
     id: RequestId,
-    (name, description): (&str, &str),
+    name: &str,
+    description: &str,
 ) -> Result<Model, Failure> {
     if let Ok(model) = model(context, caller, name).await {
         return Ok(model);
@@ -130,7 +131,8 @@ pub async fn create_version(
     context: &Context,
     caller: &Caller,
     id: RequestId,
-    (model, mut spec): (&str, VersionSpec),
+    model: &str,
+    mut spec: VersionSpec,
 ) -> Result<ModelVersion, Failure> {
     check::files(context, model, &mut spec).await?;
     pin(context, caller, &mut spec).await?;

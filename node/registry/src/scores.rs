@@ -112,7 +112,7 @@ impl ModelScores {
 
     /// Expands the scores, `width` for each row if there are several, to `rows` rows of which only those at `indexes` were scored.
     /// The others are NaN.
-    pub fn scatter(&self, indexes: &[usize], (rows, width): (usize, usize)) -> Self {
+    pub fn scatter(&self, indexes: &[usize], rows: usize, width: usize) -> Self {
         let mut scattered = Self::nan(rows, width);
         scattered.put(indexes, self, width);
         scattered
@@ -151,7 +151,7 @@ mod tests {
             all.columns,
             [[Value::Null, Value::Int64(7), Value::Null, Value::Int64(8)]]
         );
-        let scattered = all.slice(3..4).scatter(&[1], (2, 0));
+        let scattered = all.slice(3..4).scatter(&[1], 2, 0);
         assert_eq!(scattered.columns, [[Value::Null, Value::Int64(8)]]);
     }
 }

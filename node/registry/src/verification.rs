@@ -72,7 +72,8 @@ impl ExpectedOutputs {
     pub(crate) async fn verify(
         &self,
         context: &Context,
-        (name, spec): (&str, &VersionSpec),
+        name: &str,
+        spec: &VersionSpec,
         scorer: Scorer,
     ) -> Result<(Scorer, Result<Verification, Failure>), Failure> {
         let tolerances = (self.relative_tolerance, self.absolute_tolerance);

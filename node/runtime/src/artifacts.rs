@@ -96,7 +96,8 @@ impl Artifacts {
     /// Access to the files from `node`.
     pub fn new(
         node: NodeId,
-        (store, ledger): (ArtifactStore, Ledger),
+        store: ArtifactStore,
+        ledger: Ledger,
         peers: Peers,
         control: ControlWatch,
         disks: Disks,

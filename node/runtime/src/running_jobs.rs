@@ -150,7 +150,7 @@ impl ProgressGuard {
     }
 
     /// Updates the progress.
-    pub fn set_stage(&self, stage: &str, (done, total): (u32, u32)) {
+    pub fn set_stage(&self, stage: &str, done: u32, total: u32) {
         self.update(|entry| {
             stage.clone_into(&mut entry.progress.stage);
             (entry.progress.done, entry.progress.total) = (done.into(), total.into());
@@ -194,7 +194,7 @@ mod tests {
     async fn waiting_job_reports_its_blocker_and_eventually_runs() {
         let jobs = RunningJobs::default();
         let first = jobs.wait_for_slot("first", 7).await;
-        first.set_stage("trees", (3, 50));
+        first.set_stage("trees", 3, 50);
         let mut second = Box::pin(jobs.wait_for_slot("second", 9));
         assert!((&mut second).now_or_never().is_none());
         let waiting = jobs.progress("second").unwrap();

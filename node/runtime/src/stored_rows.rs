@@ -56,7 +56,8 @@ impl StoredRows {
         groups: &GroupClient,
         catalog: &ControlState,
         caller: &Caller,
-        (rows, now): (u64, Timestamp),
+        rows: u64,
+        now: Timestamp,
     ) -> Result<(), Failure> {
         let Some((name, limit)) = caller.stored_rows_max().filter(|_| rows > 0) else {
             return Ok(());
@@ -82,9 +83,11 @@ impl StoredRows {
     pub async fn admit_to_project(
         &self,
         groups: &GroupClient,
-        (catalog, project): (&ControlState, &Project),
+        catalog: &ControlState,
+        project: &Project,
         caller: &Caller,
-        (rows, now): (u64, Timestamp),
+        rows: u64,
+        now: Timestamp,
     ) -> Result<(), Failure> {
         let Some(limit) = project.quota.limits.stored_rows.filter(|_| rows > 0) else {
             return Ok(());
@@ -101,7 +104,7 @@ impl StoredRows {
         };
         if let Some(consistency) = read {
             *cached = Some(RowTotal {
-                rows: project_rows(groups, (catalog, name), caller, (now, consistency)).await?,
+                rows: project_rows(groups, catalog, name, caller, (now, consistency)).await?,
                 first_expiry: Timestamp::MAX,
                 read_at: Instant::now(),
                 is_estimate: false,
@@ -139,7 +142,8 @@ impl StoredRows {
 /// The number of rows that the views of a project retain at `now`. The default project's rows are not counted.
 pub fn project_rows<'a>(
     groups: &'a GroupClient,
-    (catalog, project): (&'a ControlState, &'a str),
+    catalog: &'a ControlState,
+    project: &'a str,
     caller: &'a Caller,
     (now, consistency): (Timestamp, Consistency),
 ) -> BoxFuture<'a, Result<u64, Failure>> {
@@ -155,7 +159,7 @@ pub fn project_rows<'a>(
             for count in counts {
                 let from = count.first_key();
                 let records = groups
-                    .scan_groups(caller, &holders, (&from, same_named), consistency)
+                    .scan_groups(caller, &holders, &from, same_named, consistency)
                     .await?;
                 rows = rows.saturating_add(count.sum(&records));
             }

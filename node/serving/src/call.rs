@@ -42,7 +42,8 @@ pub(super) async fn score_one(
     warm_up::observe_rows(loaded, inputs);
     Ok(complete(
         loaded,
-        (part, inputs),
+        part,
+        inputs,
         scores,
         (has_misses.into(), elapsed),
     ))
@@ -51,7 +52,8 @@ pub(super) async fn score_one(
 /// Builds a request's result from its share of a call's scores.
 fn complete(
     loaded: &LoadedVersion,
-    (part, inputs): (PendingRows, &Frame),
+    part: PendingRows,
+    inputs: &Frame,
     computed: ModelScores,
     call: (u64, Duration),
 ) -> ScoredRows {
@@ -96,7 +98,7 @@ pub(super) async fn score(
         let rows = first..first + part.uncached().rows();
         first = rows.end;
         let counted = if rows.is_empty() { 0 } else { std::mem::take(&mut executions) };
-        complete(loaded, (part, inputs), scores.slice(rows), (counted, elapsed))
+        complete(loaded, part, inputs, scores.slice(rows), (counted, elapsed))
     });
     Ok(scored.collect())
 }
@@ -224,7 +226,8 @@ async fn compute(
         false => {
             run_in_pool(
                 loaded,
-                (call_timeout.deadline, call_timeout.abandoned(expected)),
+                call_timeout.deadline,
+                call_timeout.abandoned(expected),
                 work,
             )
             .await
@@ -235,7 +238,8 @@ async fn compute(
 /// Runs work for a model in the compute pool, until the deadline or cancellation.
 pub(super) async fn run_in_pool<T: Send + 'static>(
     loaded: &Arc<LoadedVersion>,
-    (deadline, cancelled): (Instant, impl Future<Output = ()>),
+    deadline: Instant,
+    cancelled: impl Future<Output = ()>,
     work: impl FnOnce(&LoadedVersion) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     if loaded.is_stuck() {
@@ -243,7 +247,7 @@ pub(super) async fn run_in_pool<T: Send + 'static>(
     }
     let model = Arc::clone(loaded);
     let work = move || catch_panic(&model, work);
-    match loaded.compute.run_until((deadline, cancelled), work).await {
+    match loaded.compute.run_until(deadline, cancelled, work).await {
         Ok(result) => result,
         Err(call) if call.is_finished() => Err(deadline_error(loaded)),
         Err(call) => {

@@ -68,7 +68,7 @@ impl ColumnAccess {
             return Ok(());
         }
         drop(cached);
-        let permit = Permit::new(context, &catalog, (deployment, revision), job, &reads(&catalog))?;
+        let permit = Permit::new(context, &catalog, deployment, revision, job, &reads(&catalog))?;
         permit.count();
         // Other callers share the loaded model, and must not use the permit of a job's owner.
         if catalog.deployments.contains_key(deployment) {
@@ -82,7 +82,8 @@ impl Permit {
     fn new(
         context: &Context,
         catalog: &ControlState,
-        (name, revision): (&str, u64),
+        name: &str,
+        revision: u64,
         job: Option<&Job>,
         reads: &Reads,
     ) -> Result<Self, Failure> {

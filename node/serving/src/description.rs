@@ -141,7 +141,8 @@ mod tests {
     /// The report of a node with one replica.
     fn report(
         node: u64,
-        (model, version): (&str, u64),
+        model: &str,
+        version: u64,
         state: &str,
     ) -> (NodeId, Option<Vec<node_v1::DeploymentReplicas>>) {
         let replica = v1::Replica {
@@ -164,9 +165,9 @@ mod tests {
     #[test]
     fn all_versions_are_listed_and_the_newest_is_described() {
         let reports = [
-            report(1, ("delay", 3), "ready"),
-            report(2, ("delay", 2), "ready"),
-            report(3, ("delay", 4), "starting"),
+            report(1, "delay", 3, "ready"),
+            report(2, "delay", 2, "ready"),
+            report(3, "delay", 4, "starting"),
             (NodeId::new(4), None),
         ]
         .into();
@@ -180,10 +181,10 @@ mod tests {
 
     #[test]
     fn declared_model_is_preferred_once_ready() {
-        let before = report(1, ("other", 9), "ready");
+        let before = report(1, "other", 9, "ready");
         let reports = [before.clone()].into();
         assert_eq!(find_ready_versions(&record(), &reports).unwrap().model, "other");
-        let reports = [before, report(2, ("delay", 1), "ready")].into();
+        let reports = [before, report(2, "delay", 1, "ready")].into();
         assert_eq!(find_ready_versions(&record(), &reports).unwrap().versions, [1]);
         assert!(find_ready_versions(&record(), &BTreeMap::new()).is_none());
     }

@@ -66,7 +66,8 @@ pub(super) async fn explain(
     context: &Context,
     caller: &Caller,
     query: &PredictQuery,
-    (loaded, inputs): (&Arc<LoadedVersion>, &Frame),
+    loaded: &Arc<LoadedVersion>,
+    inputs: &Frame,
 ) -> Result<Option<RowExplanations>, Failure> {
     if !query.explains() {
         return Ok(None);
@@ -88,7 +89,7 @@ pub(super) async fn explain(
             fail::fail_point!("serving::explain");
             loaded.model.explain(&rows, loaded.profile.as_ref())
         };
-        let explained_rows = call::run_in_pool(loaded, (caller.deadline, pending()), explain);
+        let explained_rows = call::run_in_pool(loaded, caller.deadline, pending(), explain);
         explanations.values.extend(explained_rows.await?);
     }
     Ok(Some(explanations))

@@ -334,7 +334,7 @@ impl FollowerState {
             let versions = progress.zip(primary.loaded());
             name != spec.name
                 && versions.is_some_and(|(progress, loaded)| {
-                    takeover::is_first_attempt(progress, (loaded.id.number, next.number))
+                    takeover::is_first_attempt(progress, loaded.id.number, next.number)
                 })
         });
         let local = primary.as_ref().unwrap_or(&self.args.local);
@@ -372,7 +372,7 @@ impl FollowerState {
             Ok(next) if may_revert => {
                 local
                     .recent
-                    .obstacle(context, caller, (&serving.version, &next))
+                    .obstacle(context, caller, &serving.version, &next)
                     .await?
             }
             Ok(_) => None,

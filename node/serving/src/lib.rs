@@ -236,7 +236,7 @@ pub async fn predict(
     let reply = match query.record() {
         None => ensemble::predict(context, replica_table, caller, query).await,
         // Boxed, so that it does not enlarge the future of other predictions.
-        Some(name) => Box::pin(record::predict(context, replica_table, caller, (query, name))).await,
+        Some(name) => Box::pin(record::predict(context, replica_table, caller, query, name)).await,
     };
     outcome.end(reply.as_ref().err());
     let mut reply = reply?;

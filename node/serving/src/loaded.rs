@@ -68,7 +68,9 @@ impl LoadedVersion {
     /// A version that was read but not warmed up yet.
     pub(super) fn new(
         version: ModelVersion,
-        (model, profile, reader): (Scorer, Option<ReferenceProfile>, Reader),
+        model: Scorer,
+        profile: Option<ReferenceProfile>,
+        reader: Reader,
         (compute, metrics): (ComputePool, Arc<Metrics>),
     ) -> Self {
         let id = VersionId {
@@ -157,7 +159,7 @@ impl LoadedVersion {
     /// Records model faults.
     pub(super) fn record_faults(&self, fault: ModelFault, count: u64) {
         let metrics = &self.metrics.models;
-        metrics.record_faults(&self.id.model, self.id.number, (fault, count));
+        metrics.record_faults(&self.id.model, self.id.number, fault, count);
     }
 }
 
@@ -172,7 +174,7 @@ pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc
     let (background, warming_up) = (&context.background, format!("warming up {}", name(&version)));
     let resources = (context.compute.clone(), Arc::clone(&context.metrics));
     let reader = Reader::of(context, &version).await?;
-    let mut loaded = LoadedVersion::new(version, (scorer, profile, reader), resources);
+    let mut loaded = LoadedVersion::new(version, scorer, profile, reader, resources);
     if mismatch.is_some() {
         loaded.record_faults(ModelFault::Mismatch, 1);
     }

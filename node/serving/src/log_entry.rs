@@ -42,7 +42,8 @@ impl<'a> LogEntry<'a> {
     /// Logs the rows under the request's ids, or attaches them to the prediction if the request records events.
     pub(super) fn submit(
         self,
-        (context, tally): (&Context, &Tally),
+        context: &Context,
+        tally: &Tally,
         query: &PredictQuery,
         prediction: &mut Prediction,
     ) {
@@ -86,7 +87,7 @@ impl<'a> LogEntry<'a> {
         };
         match query.record() {
             Some(_) => prediction.deferred_log.push(served),
-            None => write(context, (deployment_of(&query.deployment), tally), served),
+            None => write(context, deployment_of(&query.deployment), tally, served),
         }
     }
 }
@@ -97,7 +98,7 @@ pub(super) fn sample_of(context: &Context, deployment: &str) -> Option<LogSample
 }
 
 /// Adds the sampled predictions to the buffer of a deployment's log. Their event times may be on different days.
-pub(super) fn write(context: &Context, (deployment, tally): (&str, &Tally), mut rows: ServedRows) {
+pub(super) fn write(context: &Context, deployment: &str, tally: &Tally, mut rows: ServedRows) {
     if let Some(sample) = sample_of(context, deployment) {
         sample.apply(&mut rows);
     }

@@ -206,7 +206,8 @@ impl OutputPlan {
     /// Adds the outputs to a prediction. `plan` is that of the features, unless the request supplied them.
     pub(super) fn apply(
         &self,
-        (context, caller): (&Context, &Caller),
+        context: &Context,
+        caller: &Caller,
         (query, now): (&PredictQuery, Timestamp),
         (plan, features): (Option<&ServicePlan>, &TableRows),
         prediction: &mut Prediction,
@@ -216,7 +217,7 @@ impl OutputPlan {
             plan.check_available(inputs)?;
             if !query.as_of.is_empty() {
                 let times = online::resolve_read_times(context, query.as_of.clone(), rows)?;
-                future::check((plan, inputs), &times, 0..rows, now)?;
+                future::check(plan, inputs, &times, 0..rows, now)?;
             }
         }
         let bytes = memory::estimate_table(query.rows.len(), self.origins.len() + self.columns().len());
@@ -234,7 +235,7 @@ impl OutputPlan {
         };
         let scores = (&prediction.scores, prediction.outputs.as_slice());
         let times = query.event_times(now);
-        let mut values = evaluate((&self.program, &self.origins), scores, feature, &times)?;
+        let mut values = evaluate(&self.program, &self.origins, scores, feature, &times)?;
         values.clear_failed(&prediction.reasons);
         prediction.output_values = Some(values);
         Ok(())
@@ -300,7 +301,7 @@ pub(super) fn for_constant(
     let scores = ModelScores::single(reply.predictions.clone());
     let times = query.event_times(context.clock.now());
     let feature = |name: &str| query.rows.column(name);
-    let values = evaluate((&program, &origins), (&scores, &[]), feature, &times)?;
+    let values = evaluate(&program, &origins, (&scores, &[]), feature, &times)?;
     Ok(v1::PredictReply {
         output_values: Some(values.into_wire(&[])),
         ..reply
@@ -309,7 +310,8 @@ pub(super) fn for_constant(
 
 /// Gathers a program's inputs and runs it. `names` are those of the classes or targets.
 fn evaluate<'a>(
-    (program, origins): (&Program, &[Origin]),
+    program: &Program,
+    origins: &[Origin],
     (scores, names): (&ModelScores, &[String]),
     feature: impl Fn(&str) -> Option<&'a [Value]>,
     times: &[Timestamp],

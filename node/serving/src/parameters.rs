@@ -19,7 +19,8 @@ const BYTES_MAX: usize = 16 << 10;
 
 /// The rows of a call: the inputs, followed by the parameters if the model declares any.
 pub(super) fn attach(
-    (context, caller): (&Context, &Caller),
+    context: &Context,
+    caller: &Caller,
     loaded: &LoadedVersion,
     given: &BTreeMap<String, String>,
     inputs: Arc<Frame>,

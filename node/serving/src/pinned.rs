@@ -146,7 +146,7 @@ impl PinnedVersion {
                     (&*valid, context.clock.now()),
                     (read.plan.as_deref(), &*read.features),
                 );
-                outputs.apply((context, caller), request, read, &mut prediction)?;
+                outputs.apply(context, caller, request, read, &mut prediction)?;
             }
         } else if !query.has_inputs(&self.0.version) {
             // A job is validated with an empty query.

@@ -359,7 +359,7 @@ impl Prediction {
 
     /// Expands the result to all rows, of which only those at `indexes` were scored.
     pub(super) fn scatter(mut self, indexes: &[usize], reasons: Vec<String>) -> Self {
-        self.scores = self.scores.scatter(indexes, (reasons.len(), self.outputs.len()));
+        self.scores = self.scores.scatter(indexes, reasons.len(), self.outputs.len());
         self.features = self
             .features
             .map(|features| features.scatter(indexes, reasons.len()));
@@ -387,7 +387,7 @@ impl Prediction {
         }
         self.scores.pad_columns(self.columns.len());
         let values = std::mem::take(&mut self.scores.columns);
-        let mut all = OutputValues::with_model_columns((&self.columns, values), expressions);
+        let mut all = OutputValues::with_model_columns(&self.columns, values, expressions);
         all.clear_failed(&self.reasons);
         Some(all)
     }

@@ -101,7 +101,7 @@ impl<'a> QueueSlot<'a> {
         mut input: ScoreInput,
         given: &BTreeMap<String, String>,
     ) -> Result<ScoreResponse, Failure> {
-        input.inputs = parameters::attach((self.context, caller), &self.loaded, given, input.inputs)?;
+        input.inputs = parameters::attach(self.context, caller, &self.loaded, given, input.inputs)?;
         let _trace_guard = caller.span("score", input.inputs.rows());
         let SlotReservation {
             replica_slot,
@@ -126,7 +126,7 @@ impl<'a> QueueSlot<'a> {
             };
             let scored = request.score(request.deadline.into()).await?;
             let is_awaited = Instant::now() < request.deadline;
-            return replica.respond(&request, scored, (request.sent_at, is_awaited));
+            return replica.respond(&request, scored, request.sent_at, is_awaited);
         }
         let version = Arc::clone(&request.loaded);
         let _guard = DeadlineGuard {

@@ -172,10 +172,11 @@ impl ReconcilerState {
         ensemble::update_routing(
             &self.context.control.current(),
             &self.replica_table,
-            (&local, record),
+            &local,
+            record,
         );
         local.set_spec(record.effective_spec(), service, record.revision);
-        rollout::update_split(&self.context, &self.replica_table, (&local, record));
+        rollout::update_split(&self.context, &self.replica_table, &local, record);
         for replica_slot in local.resize(desired) {
             self.stop(&replica_slot);
         }

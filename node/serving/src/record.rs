@@ -61,13 +61,14 @@ pub(super) async fn predict(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
-    (query, destination): (&PredictQuery, &str),
+    query: &PredictQuery,
+    destination: &str,
 ) -> Result<v1::PredictReply, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(&query.deployment);
     let record = record.ok_or_else(|| context.control.missing("deployment", &query.deployment))?;
     check_options(query, record, catalog.version())?;
-    check_regions(context, caller, &catalog, (&query.deployment, destination)).await?;
+    check_regions(context, caller, &catalog, &query.deployment, destination).await?;
     if record.spec.log_predictions {
         let tally = replica_table.tally(&query.deployment);
         tally
@@ -106,7 +107,7 @@ pub(super) async fn predict(
         }
         None if is_simultaneous => attempt.score_first(&query, prepared).await?,
         None => {
-            check_readable(context, caller, (record, &query)).await?;
+            check_readable(context, caller, record, &query).await?;
             attempt.write_first(&query, prepared).await?
         }
     };
@@ -131,7 +132,8 @@ async fn check_regions(
     context: &Context,
     caller: &Caller,
     catalog: &ControlState,
-    (deployment, destination): (&str, &str),
+    deployment: &str,
+    destination: &str,
 ) -> Result<(), Failure> {
     if catalog.restricted().next().is_none() {
         return Ok(());
@@ -226,7 +228,8 @@ fn scoring_query(query: &PredictQuery, request_id: &str) -> Result<(PredictQuery
 async fn check_readable(
     context: &Context,
     caller: &Caller,
-    (record, query): (&DeploymentRecord, &PredictQuery),
+    record: &DeploymentRecord,
+    query: &PredictQuery,
 ) -> Result<(), Failure> {
     let id = pinned::resolve(context, caller, &record.effective_spec().primary()).await?;
     let version = registry::version(context, caller, &id.model, id.number).await?;
@@ -423,7 +426,7 @@ impl Attempt {
         let deferred = deferred.map_err(|error| Failure::internal("logging predictions", error))?;
         for rows in deferred {
             let tally = self.replica_table.tally(&self.deployment);
-            log_entry::write(&self.context, (&self.deployment, &tally), rows);
+            log_entry::write(&self.context, &self.deployment, &tally, rows);
         }
         Ok(reply)
     }

@@ -296,8 +296,7 @@ impl ReplicaArgs {
             replica_slot: &self.replica_slot,
         };
         let has_caller = is_awaited(&work, Instant::now());
-        let response =
-            scored.and_then(|scored| replica.respond(&work.request, scored, (started, has_caller)));
+        let response = scored.and_then(|scored| replica.respond(&work.request, scored, started, has_caller));
         // Releases the slot in the queue and the memory before the response, so that they are free when the caller sends its next
         // request.
         drop((work.permit, work.request, work.caller));

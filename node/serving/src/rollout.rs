@@ -88,7 +88,8 @@ pub(super) async fn predict(
     context: &Context,
     caller: &Caller,
     query: &PredictQuery,
-    (local, split): (&Arc<ServedDeployment>, &Arc<TrafficSplit>),
+    local: &Arc<ServedDeployment>,
+    split: &Arc<TrafficSplit>,
 ) -> Result<Prediction, Failure> {
     let request = RolloutRequest {
         context,
@@ -146,7 +147,7 @@ impl RolloutRequest<'_> {
         let (name, local) = self.split.entry_for(side, self.local);
         let slot = QueueSlot::acquire(context, (name, local), query)?;
         let guard = InferenceGuard::begin(&slot.meter);
-        let result = validate_and_score(context, caller, query, (local, slot)).await;
+        let result = validate_and_score(context, caller, query, local, slot).await;
         guard.finish(&result, context.clock.now());
         result
     }
@@ -158,7 +159,7 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
     let partial = parts
         .iter()
         .map(|(indexes, part)| (indexes.as_slice(), &part.scores));
-    let scores = gather_scores((rows, width), partial);
+    let scores = gather_scores(rows, width, partial);
     let (mut reasons, mut row_versions) = (Vec::new(), vec![0; rows]);
     let mut read_point = ReadPoints::default();
     for (number, (indexes, part)) in (0..).zip(&parts) {
@@ -231,7 +232,8 @@ pub async fn apply_action(
     context: &Context,
     caller: &Caller,
     name: &str,
-    (order, reason): (ManualAction, String),
+    order: ManualAction,
+    reason: String,
 ) -> Result<v1::RolloutStatus, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(name);

@@ -42,22 +42,15 @@ pub(super) async fn predict(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
-    (query, timeout): (&PredictQuery, Duration),
+    query: &PredictQuery,
+    timeout: Duration,
 ) -> Result<v1::PredictReply, Failure> {
     let retry_deadline = caller.deadline.min(Instant::now() + timeout);
     let mut tried: Vec<NodeId> = Vec::new();
     let mut last = None;
     if let Some(node) = less_loaded_node(context, replica_table, query) {
         // Boxed, because few requests take this path.
-        match Box::pin(predict_remote(
-            context,
-            replica_table,
-            caller,
-            (node, false),
-            query,
-        ))
-        .await
-        {
+        match Box::pin(predict_remote(context, replica_table, caller, node, false, query)).await {
             Err(failure) if is_retryable(&failure) => {}
             result => return result,
         }
@@ -73,7 +66,7 @@ pub(super) async fn predict(
         ) {
             tried.push(node);
             let is_last = untried_nodes(context, &query.deployment, &tried)?.is_empty();
-            match predict_remote(context, replica_table, caller, (node, is_last), query).await {
+            match predict_remote(context, replica_table, caller, node, is_last, query).await {
                 Err(failure) if is_retryable(&failure) => keep_most_informative(&mut last, failure),
                 result => return result,
             }
@@ -132,11 +125,11 @@ pub(super) async fn predict_local(
         // A recommendation runs the steps itself, before it has candidates.
         ServingMode::Ensemble(_) if query.ranking().is_some() => local.routing.pinned_version(),
         ServingMode::Ensemble(models) => {
-            return ensemble::execute(context, replica_table, caller, query, (&local, &models)).await;
+            return ensemble::execute(context, replica_table, caller, query, &local, &models).await;
         }
         // Boxed, so that it does not enlarge the future for other deployments.
         ServingMode::Rollout(split) => {
-            let result = Box::pin(rollout::predict(context, caller, query, (&local, &split))).await;
+            let result = Box::pin(rollout::predict(context, caller, query, &local, &split)).await;
             return result.inspect(|_| local.recent.record(query));
         }
         ServingMode::NotReady(reason) => {
@@ -151,7 +144,7 @@ pub(super) async fn predict_local(
         (slot.loaded, slot.meter) = served;
     }
     let guard = InferenceGuard::begin(&slot.meter);
-    let result = validate_and_score(context, caller, query, (&local, slot)).await;
+    let result = validate_and_score(context, caller, query, &local, slot).await;
     guard.finish(&result, context.clock.now());
     result.inspect(|_| local.recent.record(query))
 }
@@ -161,21 +154,22 @@ pub(super) async fn validate_and_score(
     context: &Context,
     caller: &Caller,
     query: &PredictQuery,
-    (local, slot): (&ServedDeployment, QueueSlot<'_>),
+    local: &ServedDeployment,
+    slot: QueueSlot<'_>,
 ) -> Result<Prediction, Failure> {
     explanations::check_size(query, &slot.loaded)?;
     // Checked even if no row is valid.
     check_version(query, &slot.loaded.version)?;
     if query.ranking().is_some() {
-        return crate::recommend::serve(context, caller, query, (local, slot)).await;
+        return crate::recommend::serve(context, caller, query, local, slot).await;
     }
     if !query.row_by_row {
-        return score(context, caller, query, (local, slot)).await;
+        return score(context, caller, query, local, slot).await;
     }
     let loaded = Arc::clone(&slot.loaded);
     let validated = validation::validate_rows(context, caller, query, &loaded.version).await?;
     let result = match validated.valid_query(query) {
-        Some(valid) => score(context, caller, &valid, (local, slot)).await?,
+        Some(valid) => score(context, caller, &valid, local, slot).await?,
         None => Prediction::empty(&loaded, context.groups.node()),
     };
     Ok(validated.scatter(result))
@@ -185,13 +179,14 @@ async fn score(
     context: &Context,
     caller: &Caller,
     query: &PredictQuery,
-    (local, slot): (&ServedDeployment, QueueSlot<'_>),
+    local: &ServedDeployment,
+    slot: QueueSlot<'_>,
 ) -> Result<Prediction, Failure> {
     let (started, now) = (Instant::now(), context.clock.now());
     let loaded = Arc::clone(&slot.loaded);
     // If the replica fails, the request is retried, so the memory of this attempt must be released by then.
     let attempt = caller.attempt();
-    let outputs = OutputCache::get(context, local, (query.deployment.as_str(), &*loaded))?;
+    let outputs = OutputCache::get(context, local, query.deployment.as_str(), &loaded)?;
     let reader = outputs.as_deref().filter(|_| !query.has_inputs(&loaded.version));
     let adapted = adapt_query(
         context,
@@ -207,7 +202,7 @@ async fn score(
         read_point,
         plan,
     } = read;
-    let explanations = explanations::explain(context, &attempt, query, (&loaded, &inputs)).await?;
+    let explanations = explanations::explain(context, &attempt, query, &loaded, &inputs).await?;
     let mut logged = None;
     if !query.ids.is_empty() && local.logs_predictions() {
         let copies = memory::estimate_table(query.rows.len(), features.names().len());
@@ -238,11 +233,11 @@ async fn score(
     };
     if let Some(outputs) = &outputs {
         let features = (plan.as_deref(), &*features);
-        outputs.apply((context, &attempt), (query, now), features, &mut prediction)?;
+        outputs.apply(context, &attempt, (query, now), features, &mut prediction)?;
     }
     if let Some(columns) = logged.filter(|_| Instant::now() < caller.deadline) {
         let entry = LogEntry::new(&loaded.id, (0..query.rows.len()).collect(), columns, now);
-        entry.submit((context, &*local.tally), query, &mut prediction);
+        entry.submit(context, &local.tally, query, &mut prediction);
     }
     if query.return_features || prediction.explanations.is_some() || outputs.is_some() {
         caller.adopt(&attempt);
@@ -257,7 +252,8 @@ async fn predict_remote(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
-    (node, is_last): (NodeId, bool),
+    node: NodeId,
+    is_last: bool,
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
     let mut attempt = caller.clone();

@@ -106,7 +106,8 @@ impl ReplicaContext<'_> {
         self,
         request: &ScoreRequest,
         scored: ScoredRows,
-        (started, is_awaited): (Instant, bool),
+        started: Instant,
+        is_awaited: bool,
     ) -> Result<ScoreResponse, Failure> {
         if let Some(error) = failed_rows::first_error(&scored.reasons).filter(|_| !request.input.row_by_row) {
             return Err(error);
@@ -147,7 +148,7 @@ impl ReplicaContext<'_> {
         let rows = failed_rows::count_succeeded(predictions.len(), &scored.reasons);
         self.replica_slot.predictions.fetch_add(rows, Ordering::Relaxed);
         let (metrics, counters) = (&context.metrics.serving, &self.local.counters);
-        counters.record_predictions(metrics, (name, request.loaded.version.number), rows);
+        counters.record_predictions(metrics, name, request.loaded.version.number, rows);
         counters.cache_hits(metrics, name).inc_by(scored.cached.into());
         let catalog = context.control.current();
         let components = request.loaded.monitored_outputs(&scored.scores.outputs);
@@ -181,7 +182,7 @@ impl Counters {
             .get_or_init(|| metrics.cache_hits.with_label_values(&[deployment]))
     }
 
-    fn record_predictions(&self, metrics: &ServingMetrics, (deployment, version): (&str, u64), rows: u64) {
+    fn record_predictions(&self, metrics: &ServingMetrics, deployment: &str, version: u64, rows: u64) {
         let mut predictions = self.predictions.lock().unwrap_or_else(PoisonError::into_inner);
         let counter = match predictions.take() {
             Some((cached, counter)) if cached == version => counter,

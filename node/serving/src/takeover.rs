@@ -66,7 +66,8 @@ impl RecentRequests {
         &self,
         context: &Context,
         caller: &Caller,
-        (serving, next): (&ModelVersion, &ModelVersion),
+        serving: &ModelVersion,
+        next: &ModelVersion,
     ) -> Result<Option<String>, Failure> {
         let shapes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for shape in shapes.iter().filter(|shape| shape.seen.elapsed() < CURRENT_FOR) {
@@ -90,7 +91,7 @@ impl RecentRequests {
 }
 
 /// Whether a rollout from `serving` to `next` is loading, and is not a retry, which overrides the check.
-pub(super) fn is_first_attempt(progress: &Progress, (serving, next): (u64, u64)) -> bool {
+pub(super) fn is_first_attempt(progress: &Progress, serving: u64, next: u64) -> bool {
     let mut current = progress.current.iter();
     let mut earlier = progress
         .history

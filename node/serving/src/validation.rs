@@ -78,7 +78,8 @@ async fn rejection_reasons(
                     *fault = retention::check(&plan, &read_times, row..row + 1, now)
                         .and_then(|()| {
                             covey_features::future::check(
-                                (&plan, &spec.signature),
+                                &plan,
+                                &spec.signature,
                                 &read_times,
                                 row..row + 1,
                                 now,

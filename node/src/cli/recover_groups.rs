@@ -108,7 +108,7 @@ impl RecoverGroups {
             .map(|path| recover_groups::restore_points(path, &keys, plan));
         let points = points.transpose()?.unwrap_or_default();
         let choose = |lost: &v1::LostGroup| {
-            let source = recover_groups::choose(lost, (&points, &keys), slots)?;
+            let source = recover_groups::choose(lost, &points, &keys, slots)?;
             Ok((
                 lost.clone(),
                 source.or((self.empty && lost.group != 0).then_some(Source::Empty)),
@@ -132,7 +132,7 @@ async fn load_all(client: &Client, choices: &[Choice], slots: &SlotTable) -> Res
             Some(Source::Replica) | None => continue,
         };
         let group = GroupId::new(lost.group);
-        let loaded = recover_groups::load(client, (group, slots), point).await;
+        let loaded = recover_groups::load(client, group, slots, point).await;
         let node = loaded.map_err(|error| to_cli_error(error, HINT).during(&format!("loading {group}")))?;
         print_notice(&format!("loaded {group} on {node}"));
     }

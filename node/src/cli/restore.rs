@@ -71,7 +71,7 @@ impl Restore {
         }
         let data_dir = config.data_dir.display().to_string();
         let extent = if self.catalog_only { Extent::Catalog } else { Extent::Everything };
-        let restored = run::restore(&config, &point, erasures, (self.regions, extent))
+        let restored = run::restore(&config, &point, erasures, self.regions, extent)
             .await
             .map_err(|error| {
                 CliError::rejected(

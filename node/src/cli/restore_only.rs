@@ -67,7 +67,7 @@ impl Part {
             erasures,
             regions,
         };
-        let report = partial_restore::restore((&clients.0, &clients.1), point, selection).await;
+        let report = partial_restore::restore(&clients.0, &clients.1, point, selection).await;
         let report = report.map_err(|error| to_cli_error(error, "fix the error and repeat the command"))?;
         let mut listing = Listing::new(&["kind", "name", "count", "erased entities"]);
         for item in report.restored {

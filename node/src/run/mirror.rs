@@ -185,7 +185,7 @@ impl Mirror {
             None => self.reset(as_of)?,
         };
         let imported =
-            restore_suppression::apply(&self.config, &mut identity, self.stores, (list, BTreeSet::new()))
+            restore_suppression::apply(&self.config, &mut identity, self.stores, list, BTreeSet::new())
                 .await?;
         self.data.store(&identity)?;
         MirrorStatus::remove(&self.config.data_dir)?;
@@ -295,7 +295,7 @@ impl Mirror {
             for (group, _) in pages.iter().rev().filter(|(_, page)| page.cut) {
                 tracing::info!(%group, "copying the group");
                 let staging = self.config.store_path(restore::STAGING);
-                let copied = copy::group(source, &self.stores, (*group, &staging));
+                let copied = copy::group(source, &self.stores, *group, &staging);
                 copied
                     .await
                     .with_context(|| format!("cannot copy group {group}"))?;

@@ -82,7 +82,8 @@ impl RunningNode {
     /// peer discovery.
     pub(super) async fn start(
         config: Config,
-        (data, encryption): (DataDir, Encryption),
+        data: DataDir,
+        encryption: Encryption,
         identity: Identity,
         ports: Ports,
         mut seeds: Vec<String>,
@@ -98,7 +99,7 @@ impl RunningNode {
             clock.mark_compared();
         }
         let machine = Arc::new(TimedMachine::new(covey_plan::plan, clock.clone()));
-        let host = start_host((&config, &metrics), &identity, &stores, machine).await?;
+        let host = start_host(&config, &metrics, &identity, &stores, machine).await?;
         if identity.founding.is_some() {
             bootstrap::create_groups(&host, &config, &identity).await?;
         } else if host.group(GroupId::CONTROL).is_none() {
@@ -108,7 +109,7 @@ impl RunningNode {
                 .await?;
         }
         let (catalog_tx, catalog) = ControlWatch::channel();
-        let context = build_context((config, metrics), &identity, (host, stores, catalog), clock)?;
+        let context = build_context(config, metrics, &identity, (host, stores, catalog), clock)?;
         let root = RootSupervisor::start(context.groups.node()).await?;
         spawn_catalog_watch(&context, &root, catalog_tx);
         let quorum = spawn_quorum_monitor(&context, &root);
@@ -231,7 +232,8 @@ impl NodeStores {
 }
 
 async fn start_host(
-    (config, metrics): (&Config, &Metrics),
+    config: &Config,
+    metrics: &Metrics,
     identity: &Identity,
     stores: &NodeStores,
     machine: Arc<TimedMachine>,
@@ -260,7 +262,8 @@ async fn start_host(
 }
 
 fn build_context(
-    (config, metrics): (Arc<Config>, Arc<Metrics>),
+    config: Arc<Config>,
+    metrics: Arc<Metrics>,
     identity: &Identity,
     components: (Host, NodeStores, ControlWatch),
     clock: Clock,
@@ -273,7 +276,8 @@ fn build_context(
     let disks = Disks::new(identity.node_id, &config.data_dir, config.disk_full_at);
     let artifacts = Artifacts::new(
         identity.node_id,
-        (stores.artifacts, Ledger::open(&config.data_dir)),
+        stores.artifacts,
+        Ledger::open(&config.data_dir),
         peers.clone(),
         control.clone(),
         disks.clone(),

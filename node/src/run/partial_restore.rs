@@ -78,7 +78,8 @@ struct Origin<'a> {
 
 /// Restores a part of a backup. The first client covers all projects, and the second is in that of the new objects.
 pub(crate) async fn restore(
-    (cluster, client): (&Client, &Client),
+    cluster: &Client,
+    client: &Client,
     point: &RestorePoint,
     mut selection: Selection,
 ) -> anyhow::Result<Report> {
@@ -112,17 +113,17 @@ pub(crate) async fn restore(
         catalog,
         inheritance,
     };
-    let mut target = Target::open((cluster, client), selection.regions, &interrupt).await?;
+    let mut target = Target::open(cluster, client, selection.regions, &interrupt).await?;
     let new_name = &selection.new_name;
     let result = match &selection.object {
         Object::View(name) => {
             origin
-                .restore_view(&mut target, (name, new_name), &mut report)
+                .restore_view(&mut target, name, new_name, &mut report)
                 .await
         }
         Object::Project(name) => {
             origin
-                .restore_project(&mut target, (name, new_name), &mut report)
+                .restore_project(&mut target, name, new_name, &mut report)
                 .await
         }
     };
@@ -137,7 +138,8 @@ impl Origin<'_> {
     async fn restore_view(
         &self,
         target: &mut Target<'_>,
-        (name, new_name): (&str, &str),
+        name: &str,
+        new_name: &str,
         report: &mut Report,
     ) -> anyhow::Result<()> {
         let view = self
@@ -153,7 +155,8 @@ impl Origin<'_> {
     async fn restore_project(
         &self,
         target: &mut Target<'_>,
-        (name, new_name): (&str, &str),
+        name: &str,
+        new_name: &str,
         report: &mut Report,
     ) -> anyhow::Result<()> {
         let stored = self
@@ -262,7 +265,7 @@ impl Origin<'_> {
                 .for_each(|(id, count)| *erased.entry(id).or_default() += count);
             for (view, name) in views {
                 let (stored, at) = (state.read(), self.point.complete_until());
-                let copy = rows::copy(target.client, &stored, (view, name), at);
+                let copy = rows::copy(target.client, &stored, view, name, at);
                 let copied = target.interrupt.cancels(copy).await;
                 *rows.entry(view.id).or_default() +=
                     copied.with_context(|| format!("copying the rows of view `{name}`"))?;

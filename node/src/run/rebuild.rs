@@ -155,7 +155,8 @@ async fn leave_group(peers: &Peers, identity: &Identity, group: GroupId) {
             request_dismissal(
                 peers,
                 leader,
-                (group, identity.node_id),
+                group,
+                identity.node_id,
                 Instant::now() + REMOVAL_TIMEOUT,
             )
         });

@@ -152,7 +152,7 @@ fn inspect_stores(survivors: &Survivors) -> anyhow::Result<RecoveryReport> {
             children.insert(child);
             remaining.insert(child);
         }
-        match salvage::inspect((&stores.raftdb, &stores.statedb), group)? {
+        match salvage::inspect(&stores.raftdb, &stores.statedb, group)? {
             Some(found) => {
                 let (at, files) = inspect_group(survivors, group)?;
                 report.groups.push((found, at));

@@ -82,7 +82,8 @@ pub(crate) fn restore_points(
 /// The source that loses least; `None` if the group has none.
 pub(crate) fn choose(
     lost: &v1::LostGroup,
-    (points, keys): (&[RestorePoint], &Keys),
+    points: &[RestorePoint],
+    keys: &Keys,
     slots: &SlotTable,
 ) -> anyhow::Result<Option<Source>> {
     let group = GroupId::new(lost.group);
@@ -153,7 +154,8 @@ pub(crate) async fn suppression_list(client: &Client) -> anyhow::Result<ListFile
 /// Restores a group in a temporary store, or creates it empty, and sends it to the cluster. Returns the node that has it.
 pub(crate) async fn load(
     client: &Client,
-    (group, slots): (GroupId, &SlotTable),
+    group: GroupId,
+    slots: &SlotTable,
     point: Option<&RestorePoint>,
 ) -> anyhow::Result<String> {
     let scratch = Scratch::new()?;

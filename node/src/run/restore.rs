@@ -73,7 +73,8 @@ pub(crate) async fn restore(
     config: &Config,
     restore_point: &RestorePoint,
     mut erasures: Erasures,
-    (regions, extent): (RegionCheck, Extent),
+    regions: RegionCheck,
+    extent: Extent,
 ) -> anyhow::Result<Restored> {
     check_version(restore_point)?;
     let data = DataDir::lock(&config.data_dir)?;
@@ -91,7 +92,7 @@ pub(crate) async fn restore(
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
     let (settings, point) = (config.clone(), restore_point.clone());
     let restored = covey_runtime::blocking::spawn(move || {
-        let restored = restore_stores(&settings, &point, &stores, (regions, extent))?;
+        let restored = restore_stores(&settings, &point, &stores, regions, extent)?;
         let notices = if erasures.follows_newer_backups {
             restore_suppression::add_newer_backup(&point, &mut erasures.list)
         } else {
@@ -100,7 +101,7 @@ pub(crate) async fn restore(
         anyhow::Ok((restored, stores, erasures.list, notices))
     });
     let ((mut identity, missing), stores, list, notices) = restored.await??;
-    let imported = restore_suppression::apply(config, &mut identity, stores, (list, missing.clone())).await?;
+    let imported = restore_suppression::apply(config, &mut identity, stores, list, missing.clone()).await?;
     data.end_restore(&identity)?;
     Ok(Restored {
         identity,
@@ -127,7 +128,8 @@ fn restore_stores(
     config: &Config,
     point: &RestorePoint,
     stores: &NodeStores,
-    (regions, extent): (RegionCheck, Extent),
+    regions: RegionCheck,
+    extent: Extent,
 ) -> anyhow::Result<(Identity, BTreeSet<GroupId>)> {
     let (staging, control) = (config.store_path(STAGING), stores.statedb.group(GroupId::CONTROL));
     let target = (staging.as_path(), stores.statedb.encryption());
@@ -200,7 +202,7 @@ pub(super) fn install_group(
     let (base, group) = (&point.base, state.id().get());
     let install = || {
         let files = base.manifest.groups.get(&group).context("the backup lacks it")?;
-        state.install(&stage((base, group, files), staging, encryption)?, staging)?;
+        state.install(&stage(base, group, files, staging, encryption)?, staging)?;
         for page in point.increment(group) {
             replay(covey_plan::plan, state, &page?.entries, Timestamp::MAX)?;
         }
@@ -293,11 +295,12 @@ pub(super) fn reset_to_single_node(
     if let Some(group) = missing.iter().find(|group| !behind.contains_key(group)) {
         bail!("the data is incomplete: group {group} is missing");
     }
-    restart_groups(stores, groups, (&local, event.at), reset.changes)?;
+    restart_groups(stores, groups, &local, event.at, reset.changes)?;
     list_behind(
         stores,
         &mut identity,
-        (behind, former.zip(as_of)),
+        behind,
+        former.zip(as_of),
         !missing.is_empty(),
     )?;
     stores.statedb.flush().context("cannot write the states")?;
@@ -308,7 +311,8 @@ pub(super) fn reset_to_single_node(
 fn restart_groups(
     stores: &NodeStores,
     groups: &BTreeSet<GroupId>,
-    (local, now): (&Peer, Timestamp),
+    local: &Peer,
+    now: Timestamp,
     control: Vec<Change>,
 ) -> anyhow::Result<()> {
     // No log has more than one entry per microsecond.
@@ -318,7 +322,7 @@ fn restart_groups(
             .take_if(|_| *group == GroupId::CONTROL)
             .unwrap_or_default();
         changes.extend(restore::lift_fence(&stores.statedb.group(*group).read())?);
-        reinitialize((&stores.raftdb, &stores.statedb), *group, (local, index), changes)?;
+        reinitialize(&stores.raftdb, &stores.statedb, *group, local, index, changes)?;
     }
     Ok(())
 }
@@ -327,7 +331,8 @@ fn restart_groups(
 fn list_behind(
     stores: &NodeStores,
     identity: &mut Identity,
-    (groups, origin): (BTreeMap<GroupId, Timestamp>, Option<(u128, Timestamp)>),
+    groups: BTreeMap<GroupId, Timestamp>,
+    origin: Option<(u128, Timestamp)>,
     is_any_missing: bool,
 ) -> anyhow::Result<()> {
     let control = stores.statedb.group(GroupId::CONTROL);
@@ -363,7 +368,9 @@ fn restore_event(operation: Operation) -> restore::RestoreEvent {
 
 /// Copies a group's files to the staging directory, using this node's encryption.
 fn stage(
-    (backup, group, group_backup): (&Backup, u64, &Group),
+    backup: &Backup,
+    group: u64,
+    group_backup: &Group,
     staging: &Path,
     encryption: &Encryption,
 ) -> anyhow::Result<SnapshotManifest> {
@@ -373,7 +380,7 @@ fn stage(
         check_file_name(&file.name)?;
         let source = backup.read_group_file(group, file);
         let source = source.with_context(|| format!("cannot read `{}`", file.name))?;
-        copy(source, &staging.join(&file.name), (file, encryption))?;
+        copy(source, &staging.join(&file.name), file, encryption)?;
         files.push(SnapshotFile {
             name: file.name.clone(),
             table: file.table.clone(),
@@ -393,7 +400,8 @@ fn stage(
 fn copy(
     mut source: Box<dyn Read + '_>,
     to: &Path,
-    (file, encryption): (&GroupFile, &Encryption),
+    file: &GroupFile,
+    encryption: &Encryption,
 ) -> anyhow::Result<()> {
     let target = encryption
         .create(to)

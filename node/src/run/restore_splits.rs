@@ -24,7 +24,7 @@ pub(super) fn reconcile(
         .into_iter()
         .chain(stores.raftdb.groups()?);
     for group in stored.collect::<BTreeSet<_>>().difference(&listed) {
-        covey_cluster::restore::erase((&stores.raftdb, &stores.statedb), *group)?;
+        covey_cluster::restore::erase(&stores.raftdb, &stores.statedb, *group)?;
     }
     Ok(listed)
 }

@@ -94,7 +94,8 @@ pub(super) async fn apply(
     config: &Config,
     identity: &mut Identity,
     stores: NodeStores,
-    (list, missing): (ListFile, BTreeSet<GroupId>),
+    list: ListFile,
+    missing: BTreeSet<GroupId>,
 ) -> anyhow::Result<Option<v1::ImportSuppressionListReply>> {
     let known = ListFile::read(&stores.statedb.group(GroupId::CONTROL).read())?;
     if !unapplied(list.clone(), &known)

@@ -44,7 +44,7 @@ impl Server {
             encrypted: encryption.is_enabled(),
             ..identity
         })?;
-        let node = RunningNode::start(config, (data, encryption), identity, ports, seeds).await?;
+        let node = RunningNode::start(config, data, encryption, identity, ports, seeds).await?;
         Ok(Self {
             node,
             _driver: driver,

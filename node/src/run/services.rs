@@ -127,7 +127,7 @@ pub(super) async fn public_routes(
     gate: AdmissionControl,
 ) -> anyhow::Result<(Health, Routes)> {
     let (health, services) = Health::serving().await;
-    let services = covey_api::routes::add_public(services, (context, membership), gate.authorizer());
+    let services = covey_api::routes::add_public(services, context, membership, gate.authorizer());
     let services = InferenceApi::new(context.clone())
         .add_to(services)
         .into_axum_router()

@@ -129,11 +129,7 @@ fn request(protocol: Protocol, name: &str, token: Option<&str>) -> Request<Body>
     .unwrap()
 }
 
-async fn send_call(
-    channel: &Channel,
-    token: Option<&str>,
-    (protocol, name): (Protocol, &str),
-) -> AuthOutcome {
+async fn send_call(channel: &Channel, token: Option<&str>, protocol: Protocol, name: &str) -> AuthOutcome {
     let mut channel = channel.clone();
     let pending = async {
         std::future::poll_fn(|context| channel.poll_ready(context)).await?;
@@ -368,7 +364,7 @@ async fn every_call_is_authorized_according_to_the_permission_table() {
             .iter()
             .flat_map(|way| fixture.callers.iter().map(move |caller| (way, caller)))
         {
-            let actual = send_call(&caller.channel, caller.token.as_deref(), (*protocol, name)).await;
+            let actual = send_call(&caller.channel, caller.token.as_deref(), *protocol, name).await;
             let expected_outcome = expected(call, &caller.kind);
             if actual != expected_outcome {
                 mismatches.push(format!(
@@ -391,7 +387,7 @@ async fn peer_port_mismatches(callers: &[TestCaller]) -> Vec<String> {
         let limit = if caller.is_node { usize::MAX } else { 1 };
         for (name, call) in grpc_calls().take(limit) {
             let token = caller.token.as_deref();
-            let actual = send_call(&caller.peer_channel, token, (Protocol::Grpc, name)).await;
+            let actual = send_call(&caller.peer_channel, token, Protocol::Grpc, name).await;
             let expected_outcome = match caller.is_node {
                 false => AuthOutcome::ConnectionFailed,
                 true if DISCOVERY_CALLS.contains(&name) => AuthOutcome::Allowed,

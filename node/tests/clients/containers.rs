@@ -118,7 +118,7 @@ async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node
         import(&cluster, &[&inputs[..], &run].concat())
     };
     assert_success(&import_at("unix:{socket}"));
-    world::deploy_model(&cluster, "outside", "wind", (1, 1)).await;
+    world::deploy_model(&cluster, "outside", "wind", 1, 1).await;
 
     let sample = &trips(0..1, 0.0)[..7];
     let request = v1::PredictRequest {
@@ -152,7 +152,7 @@ async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node
 
     // The next version listens on a TCP port.
     assert_success(&import_at("0.0.0.0:{port}"));
-    world::wait_until_ready(&cluster, "outside", (1, 2)).await;
+    world::wait_until_ready(&cluster, "outside", 1, 2).await;
     predict_wind(&cluster, 1.0).await.unwrap();
     cluster.kill(0).await;
     until("the containers to be removed", async || {

@@ -102,7 +102,7 @@ async fn an_external_model_receives_features_and_runs_while_its_version_is_serve
     let inputs = ["--inputs", "trips__wind,trips__origin:text", "--with", &program];
     let command = ["--command", &python, SERVER_SCRIPT, "127.0.0.1:{port}"];
     assert_success(&import(&cluster, &[&inputs[..], &command].concat()));
-    world::deploy_model(&cluster, "outside", "wind", (1, 1)).await;
+    world::deploy_model(&cluster, "outside", "wind", 1, 1).await;
 
     let sample = &trips(0..1, 0.0)[..7];
     let request = v1::PredictRequest {
@@ -148,7 +148,7 @@ async fn an_external_model_receives_features_and_runs_while_its_version_is_serve
     );
     std::fs::write(&file, text).unwrap();
     assert_success(&import(&cluster, &file_args));
-    world::wait_until_ready(&cluster, "outside", (1, 2)).await;
+    world::wait_until_ready(&cluster, "outside", 1, 2).await;
     wait_for_exit(&third).await;
     let fourth = server_pid(&cluster).await;
     cluster.kill(0).await;

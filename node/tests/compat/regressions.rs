@@ -49,7 +49,7 @@ fn run(terminal: &Terminal, command: &str) -> (Value, String) {
 }
 
 /// Runs a command on a temporary file.
-fn run_on(terminal: &Terminal, command: &str, (name, content): (&str, &str)) -> (Value, String) {
+fn run_on(terminal: &Terminal, command: &str, name: &str, content: &str) -> (Value, String) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(name);
     std::fs::write(&path, content).unwrap();
@@ -58,7 +58,7 @@ fn run_on(terminal: &Terminal, command: &str, (name, content): (&str, &str)) -> 
 
 /// Applies the definitions and pushes one row per loan.
 fn prepare(terminal: &Terminal) {
-    run_on(terminal, "apply", ("definitions.yaml", DEFINITIONS));
+    run_on(terminal, "apply", "definitions.yaml", DEFINITIONS);
     let mut rows = "item,event_time,debt,failed,months\n".to_owned();
     for loan in 0..100 {
         writeln!(
@@ -69,7 +69,7 @@ fn prepare(terminal: &Terminal) {
         )
         .unwrap();
     }
-    run_on(terminal, "feature push loans", ("loans.csv", &rows));
+    run_on(terminal, "feature push loans", "loans.csv", &rows);
 }
 
 /// Pushes one sale per item, always at the same time and price. Returns the window count of the first item.
@@ -82,7 +82,8 @@ fn sell(terminal: &Terminal, items: &[&str], options: &str) -> Value {
     run_on(
         terminal,
         &format!("feature push sales {options}"),
-        ("sales.csv", &rows),
+        "sales.csv",
+        &rows,
     );
     let read = format!(
         "feature get sales --row item={} --as-of 2024-03-02T00:00:00Z --consistency linearizable",
@@ -159,7 +160,7 @@ async fn building_and_training_warn_about_an_all_null_feature_and_name_the_cause
     assert!(!stderr.contains("WARNING"), "{stderr}");
 
     let earlier = "item,event_time,debt,failed,months\nloan1,2023-12-01T00:00:00Z,5,false,12\n";
-    run_on(&terminal, "feature push loans", ("earlier.csv", earlier));
+    run_on(&terminal, "feature push loans", "earlier.csv", earlier);
     let (_, stderr) = run(&terminal, BUILD);
     assert!(!stderr.contains("WARNING"), "one value is enough: {stderr}");
 }

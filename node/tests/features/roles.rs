@@ -130,7 +130,7 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
         "{error:?}"
     );
 
-    let batch = build_and_read(&server, &mut features, (Kind::View(every_trade()), "cheated")).await;
+    let batch = build_and_read(&server, &mut features, Kind::View(every_trade()), "cheated").await;
     for (name, expected) in FEATURES.into_iter().zip(expected) {
         assert_eq!(floats(&batch, name), expected, "{name}");
     }
@@ -145,11 +145,7 @@ fn every_trade() -> ViewSpine {
 }
 
 /// Builds the training set `trades` from these examples, and reads it.
-async fn build_and_read(
-    server: &Server,
-    features: &mut Features,
-    (spine, label): (Kind, &str),
-) -> RecordBatch {
+async fn build_and_read(server: &Server, features: &mut Features, spine: Kind, label: &str) -> RecordBatch {
     let spec = v1::DatasetSpec {
         negative_sampling: None,
         name: "trades".to_owned(),
@@ -196,7 +192,7 @@ async fn deploy(server: &Server, features: &mut Features) {
         ("cheated", (0..40).map(|number| flag(number % 10 > 4)).collect()),
     ]);
     features.push(push("trades", trades)).await.unwrap();
-    build_and_read(server, features, (Kind::View(every_trade()), "cheated")).await;
+    build_and_read(server, features, Kind::View(every_trade()), "cheated").await;
     let job = v1::SubmitJobRequest {
         id: "first".to_owned(),
         spec: Some(v1::JobSpec {
@@ -279,7 +275,7 @@ async fn predictions_take_and_log_the_keys_of_each_role() {
         deployment: "live".to_owned(),
         ..ServedSpine::default()
     };
-    let batch = build_and_read(&server, &mut features, (Kind::Served(served), "")).await;
+    let batch = build_and_read(&server, &mut features, Kind::Served(served), "").await;
     for (name, expected) in FEATURES.into_iter().zip(expected) {
         assert_eq!(floats(&batch, name), expected, "{name}");
     }

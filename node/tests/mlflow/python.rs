@@ -97,7 +97,7 @@ impl Python {
     }
 
     /// Runs a script from this directory against a node with the given client version. It must succeed.
-    pub(crate) fn run(&self, release: Release, script: &str, (node, file): (&str, &Path)) {
+    pub(crate) fn run(&self, release: Release, script: &str, node: &str, file: &Path) {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mlflow");
         let mut command = Command::new(&self.interpreter);
         command

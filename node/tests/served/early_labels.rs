@@ -15,7 +15,7 @@ async fn an_early_label_waits_for_its_prediction_and_a_duplicate_is_not_unmatche
         ),
         (&0.into(), &3.into(), &3.into())
     );
-    shop.visit(("early", 3), Some("2024-07-01"), user);
+    shop.visit("early", 3, Some("2024-07-01"), user);
     shop.json(&["drift", "flush", "buys"]);
     let labels = || shop.json(&["drift", "performance", "buys"])[0]["labels"].clone();
     assert_eq!(labels(), 2, "both labels are joined to their predictions");

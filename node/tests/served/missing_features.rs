@@ -17,11 +17,11 @@ async fn features_of_unknown_users_drift_and_an_always_null_column_does_not() {
     shop.apply(MONITOR);
     let known = |visit| format!("u{}", user_of(visit + 5_000));
     let unknown = |visit| format!("eu-{}", known(visit));
-    shop.visit(("usual", 400), Some("2024-07-01T10:30:00Z"), known);
-    shop.visit(("half", 400), Some("2024-07-01T11:30:00Z"), |visit| {
+    shop.visit("usual", 400, Some("2024-07-01T10:30:00Z"), known);
+    shop.visit("half", 400, Some("2024-07-01T11:30:00Z"), |visit| {
         if visit % 2 == 0 { known(visit) } else { unknown(visit) }
     });
-    shop.visit(("none", 400), Some("2024-07-01T12:30:00Z"), unknown);
+    shop.visit("none", 400, Some("2024-07-01T12:30:00Z"), unknown);
     shop.json(&["drift", "flush", "buys"]);
 
     let windows = shop.list(&["drift", "list", "buys"]);

@@ -35,8 +35,8 @@ fn strings(batch: &RecordBatch, name: &str) -> Vec<String> {
 async fn training_on_the_prediction_log_uses_served_features_not_corrected_ones() {
     let shop = Shop::open().await;
     let user = |visit| format!("u{}", user_of(visit));
-    let predicted = shop.visit(("v", 40), Some("2024-07-01T10:00:00Z"), user);
-    shop.visit(("later", 5), Some("2024-07-03T10:00:00Z"), user);
+    let predicted = shop.visit("v", 40, Some("2024-07-01T10:00:00Z"), user);
+    shop.visit("later", 5, Some("2024-07-03T10:00:00Z"), user);
     shop.json(&["drift", "flush", "buys"]);
     shop.label(&[("v-0", true), ("v-1", false), ("v-2", true), ("later-0", true)]);
 

@@ -129,7 +129,8 @@ impl Shop {
     /// Requests predictions for visits as of a given time, each with the id `PREFIX-NUMBER`. `user` selects the user of a visit.
     pub(crate) fn visit(
         &self,
-        (prefix, count): (&str, usize),
+        prefix: &str,
+        count: usize,
         as_of: Option<&str>,
         user: impl Fn(usize) -> String,
     ) -> Value {

@@ -30,7 +30,7 @@ async fn start() -> (Cluster, Receiver) {
 }
 
 /// Declares a rule through a node.
-async fn apply_rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limit): (&str, &str, f64)) {
+async fn apply_rule(cluster: &Cluster, node: usize, name: &str, watch: &str, of: &str, limit: f64) {
     let rule = v1::AlertRule {
         name: name.to_owned(),
         watch: watch.to_owned(),
@@ -221,7 +221,7 @@ async fn alertmanager_is_refreshed_without_a_quorum() {
     let path: &'static str = file.path().to_str().unwrap().to_owned().leak();
     let mut cluster = Cluster::start_with_options(3, vec!["--alert-receivers", path].leak()).await;
     let more_than = async |count: usize| (posts.load(Ordering::Relaxed) > count).then_some(());
-    apply_rule(&cluster, 0, "no-backup", ("backup", "", 0.0)).await;
+    apply_rule(&cluster, 0, "no-backup", "backup", "", 0.0).await;
     until("the alert", || more_than(0)).await;
     let leader = leader(&cluster).await;
     let survivor = AlertingClient::connect(format!("http://{}", cluster.address((leader + 2) % 3))).await;
@@ -242,11 +242,11 @@ async fn drift_quality_and_freshness_alerts_fire_and_resolve() {
     let (cluster, receiver) = start().await;
     train_and_deploy(&cluster, 3).await;
     world::watch_wind(&cluster, "").await;
-    apply_rule(&cluster, 0, "lenient", ("freshness", "", 1e10)).await;
-    apply_rule(&cluster, 0, "others", ("drift", "other*", 0.0)).await;
-    apply_rule(&cluster, 0, "drifts", ("drift", "li*", 0.0)).await;
-    apply_rule(&cluster, 0, "bad", ("quality", "live", 0.6)).await;
-    apply_rule(&cluster, 0, "stale", ("freshness", "trips", 3_600.0)).await;
+    apply_rule(&cluster, 0, "lenient", "freshness", "", 1e10).await;
+    apply_rule(&cluster, 0, "others", "drift", "other*", 0.0).await;
+    apply_rule(&cluster, 0, "drifts", "drift", "li*", 0.0).await;
+    apply_rule(&cluster, 0, "bad", "quality", "live", 0.6).await;
+    apply_rule(&cluster, 0, "stale", "freshness", "trips", 3_600.0).await;
     let brier = v1::AlertRule {
         name: "brier".to_owned(),
         watch: "quality".to_owned(),
@@ -301,9 +301,9 @@ async fn drift_quality_and_freshness_alerts_fire_and_resolve() {
 async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resolve() {
     let (mut cluster, receiver) = start().await;
     train_and_deploy(&cluster, 3).await;
-    apply_rule(&cluster, 0, "lenient", ("latency", "", 60.0)).await;
-    apply_rule(&cluster, 0, "slow", ("latency", "live", 1e-6)).await;
-    apply_rule(&cluster, 0, "failing", ("errors", PUSH, 0.5)).await;
+    apply_rule(&cluster, 0, "lenient", "latency", "", 60.0).await;
+    apply_rule(&cluster, 0, "slow", "latency", "live", 1e-6).await;
+    apply_rule(&cluster, 0, "failing", "errors", PUSH, 0.5).await;
     let (slow, failing) = (("slow", LIVE, "raised"), ("failing", PUSHES, "raised"));
     let first = [
         repeat_until_notified(&receiver, slow, 1, async || predict(&cluster, 1).await).await,
@@ -327,7 +327,7 @@ async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resol
     }
 
     let survivor = (killed + 1) % 3;
-    apply_rule(&cluster, survivor, "slow", ("latency", "live", 60.0)).await;
+    apply_rule(&cluster, survivor, "slow", "latency", "live", 60.0).await;
     let mut rows = keys(&trips(0..1, 0.0)[..1]);
     let values = world::values(&trips(0..1, 0.0)[..1]);
     rows.columns.extend(values);
@@ -350,7 +350,7 @@ async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resol
 async fn recent_errors_still_count_after_their_node_dies() {
     let (mut cluster, receiver) = start().await;
     let other = (leader(&cluster).await + 1) % 3;
-    apply_rule(&cluster, 0, "failing", ("errors", PUSH, 0.5)).await;
+    apply_rule(&cluster, 0, "failing", "errors", PUSH, 0.5).await;
     let failing = ("failing", PUSHES, "raised");
     repeat_until_notified(&receiver, failing, 1, async || {
         send_failing_pushes(&cluster, other).await
@@ -360,7 +360,7 @@ async fn recent_errors_still_count_after_their_node_dies() {
     // By the time the second alert arrives, the rules have been evaluated at least once without the node.
     let dead_node = format!("node/n{}", other + 1);
     for name in ["gone", "still-gone"] {
-        apply_rule(&cluster, (other + 1) % 3, name, ("node", "", 0.0)).await;
+        apply_rule(&cluster, (other + 1) % 3, name, "node", "", 0.0).await;
         wait_for_notification(&receiver, (name, &dead_node, "raised")).await;
     }
     assert!(received(&receiver, ("failing", PUSHES, "ended")).await.is_empty());

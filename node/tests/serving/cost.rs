@@ -80,7 +80,7 @@ async fn assign_owners(cluster: &Cluster) {
 async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_listed() {
     let mut cluster = start_with_model(3, 2).await;
     assign_owners(&cluster).await;
-    world::deploy(&cluster, "spare", (1, 1)).await;
+    world::deploy(&cluster, "spare", 1, 1).await;
     let before = costs(&cluster).await;
     let unused = [
         "deployment/live",

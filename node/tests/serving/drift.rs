@@ -177,5 +177,5 @@ async fn an_alert_has_started_the_pipeline(cluster: &Cluster) {
         "{run:?}"
     );
     assert!(run.candidate_metric < run.champion_metric, "{run:?}");
-    world::wait_until_ready(cluster, "live", (2, 2)).await;
+    world::wait_until_ready(cluster, "live", 2, 2).await;
 }

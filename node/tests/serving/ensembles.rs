@@ -19,7 +19,7 @@ use crate::serving::{request, start_with_model};
 
 /// Trains a second model whose predictions differ from those of `delay`.
 pub(crate) async fn train_other(cluster: &Cluster) {
-    let version = world::train_model(cluster, "other", "other", (0.000_1, "champion")).await;
+    let version = world::train_model(cluster, "other", "other", 0.000_1, "champion").await;
     assert_eq!(version, 1);
 }
 
@@ -69,7 +69,8 @@ pub(crate) async fn deploy(cluster: &Cluster, spec: v1::DeploymentSpec) {
 /// Requests a deployment's predictions for these trips by join key.
 async fn predict_by_key(
     cluster: &Cluster,
-    (node, deployment): (usize, &str),
+    node: usize,
+    deployment: &str,
     trips: &[Trip],
 ) -> v1::PredictReply {
     let predict_request = v1::PredictRequest {
@@ -116,16 +117,16 @@ pub(crate) fn average(weight: f64) -> v1::Ensemble {
 async fn models_are_switched_between_and_averaged_over_one_read() {
     let cluster = start_with_model(2, 2).await;
     train_other(&cluster).await;
-    world::deploy_model(&cluster, "reference", "other", (2, 1)).await;
+    world::deploy_model(&cluster, "reference", "other", 2, 1).await;
     deploy(&cluster, spec("by-origin", switch("JFK"))).await;
     deploy(&cluster, spec("mean", average(3.0))).await;
     let sample = &trips(1..2, 0.0)[..30];
     for node in [0, 1] {
-        let one = predict_by_key(&cluster, (node, "live"), sample).await;
-        let two = predict_by_key(&cluster, (node, "reference"), sample).await;
+        let one = predict_by_key(&cluster, node, "live", sample).await;
+        let two = predict_by_key(&cluster, node, "reference", sample).await;
         assert_ne!(one.predictions, two.predictions);
 
-        let switched = predict_by_key(&cluster, (node, "by-origin"), sample).await;
+        let switched = predict_by_key(&cluster, node, "by-origin", sample).await;
         let by: Vec<&str> = switched.answered_by.iter().map(|by| by.model.as_str()).collect();
         assert_eq!(by, ["delay", "other"]);
         for (row, trip) in sample.iter().enumerate() {
@@ -141,7 +142,7 @@ async fn models_are_switched_between_and_averaged_over_one_read() {
             "all models see the same features"
         );
 
-        let mean = predict_by_key(&cluster, (node, "mean"), sample).await;
+        let mean = predict_by_key(&cluster, node, "mean", sample).await;
         assert_eq!((mean.answered_by.len(), mean.answered.len()), (2, 0));
         for row in 0..sample.len() {
             let expected = (one.predictions[row] + 3.0 * two.predictions[row]) / 4.0;
@@ -153,7 +154,7 @@ async fn models_are_switched_between_and_averaged_over_one_read() {
         .filter(|trip| trip.origin == "JFK")
         .cloned()
         .collect();
-    let only = predict_by_key(&cluster, (0, "by-origin"), &from_jfk).await;
+    let only = predict_by_key(&cluster, 0, "by-origin", &from_jfk).await;
     assert_eq!((only.model.as_str(), only.version), ("other", 1));
     assert!(only.answered_by.is_empty() && only.answered.is_empty());
     an_output_feeds_the_next_model(&cluster, sample).await;
@@ -197,8 +198,8 @@ async fn an_output_feeds_the_next_model(cluster: &Cluster, sample: &[Trip]) {
         ..spec("verdict", chain)
     };
     deploy(cluster, verdict).await;
-    let risks = predict_by_key(cluster, (0, "live"), sample).await.predictions;
-    let reply = predict_by_key(cluster, (1, "verdict"), sample).await;
+    let risks = predict_by_key(cluster, 0, "live", sample).await.predictions;
+    let reply = predict_by_key(cluster, 1, "verdict", sample).await;
     let expected: Vec<f64> = risks
         .iter()
         .map(|risk| if *risk <= 0.5 { 1.0 } else { 2.0 })
@@ -278,12 +279,12 @@ async fn rows_by_model(cluster: &Cluster) -> BTreeMap<String, u64> {
 async fn a_client_requests_the_deployments_version(cluster: &Cluster, from_jfk: &Trip) {
     let job = ("other", "other-again");
     assert_eq!(
-        world::train_model(cluster, job.0, job.1, (0.000_2, "champion")).await,
+        world::train_model(cluster, job.0, job.1, 0.000_2, "champion").await,
         2
     );
     let one = std::slice::from_ref(from_jfk);
     until("the new version to serve", async || {
-        let reply = predict_by_key(cluster, (0, "by-origin"), one).await;
+        let reply = predict_by_key(cluster, 0, "by-origin", one).await;
         (reply.version == 2).then_some(())
     })
     .await;

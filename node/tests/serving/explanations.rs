@@ -99,7 +99,7 @@ async fn boosted_trees_are_explained_too(cluster: &Cluster) {
         ..v1::JobSpec::default()
     };
     let version = world::train_as(cluster, "trees", spec).await;
-    world::deploy_model(cluster, "trees", "trees", (1, version)).await;
+    world::deploy_model(cluster, "trees", "trees", 1, version).await;
     let sample = &trips(1..2, 0.0)[..100];
     for node in 0..2 {
         let predict_request = v1::PredictRequest {
@@ -153,7 +153,7 @@ async fn import_sample(cluster: &Cluster) -> Json {
     let file = sample.with_extension("txt");
     let import = ["model", "import", "sample", "--alias", "champion", "--file"];
     covey(cluster, &[&import[..], &[file.to_str().unwrap()]].concat()).await;
-    world::deploy_model(cluster, "sample", "sample", (1, 1)).await;
+    world::deploy_model(cluster, "sample", "sample", 1, 1).await;
     let reference = std::fs::read(sample.with_extension("explained.json")).unwrap();
     serde_json::from_slice(&reference).unwrap()
 }

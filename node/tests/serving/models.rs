@@ -74,7 +74,7 @@ async fn queued_requests_are_batched_with_bit_identical_results() {
     // A call takes 5 ms however many rows it has.
     let cluster = Cluster::start_with_faults(1, (0, "serving::model=delay(5)")).await;
     train_and_deploy(&cluster, 1).await;
-    world::deploy(&cluster, "alone", (1, 1)).await;
+    world::deploy(&cluster, "alone", 1, 1).await;
     let sample = &trips(1..2, 0.0)[..60];
     let predict = |deployment: &str, trip: &Trip| {
         let mut predict_request = request(inputs(std::slice::from_ref(trip)), true);
@@ -277,7 +277,7 @@ async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model
     };
     let deploy = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(deploy).await.unwrap();
-    world::wait_until_ready(&cluster, "linear", (1, 1)).await;
+    world::wait_until_ready(&cluster, "linear", 1, 1).await;
 
     let rows = || {
         let column = |index: usize| {

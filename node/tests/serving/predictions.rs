@@ -19,8 +19,8 @@ async fn predictions_survive_a_version_switch_and_a_node_failure() {
     invalid_inputs_are_reported(&cluster).await;
     switching_the_alias_drops_nothing(&cluster).await;
     losing_a_node_fails_nothing_and_counts_nothing_twice(&mut cluster).await;
-    world::wait_until_ready(&cluster, "live", (3, 2)).await;
-    world::wait_until_ready(&cluster, "far", (2, 2)).await;
+    world::wait_until_ready(&cluster, "live", 3, 2).await;
+    world::wait_until_ready(&cluster, "far", 2, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,13 +91,13 @@ async fn switching_a_deployments_model_separates_predictions_and_drift_counts() 
         .await
         .unwrap()
         .into_inner();
-    let version = world::train_model(&cluster, "other", "other", (0.000_1, "champion")).await;
+    let version = world::train_model(&cluster, "other", "other", 0.000_1, "champion").await;
     assert_eq!(
         (before.version, version),
         (1, 1),
         "both are version 1 of their model"
     );
-    world::deploy_model(&cluster, "reference", "other", (1, 1)).await;
+    world::deploy_model(&cluster, "reference", "other", 1, 1).await;
     let expected = v1::PredictRequest {
         deployment: "reference".to_owned(),
         ..predict_request()
@@ -105,7 +105,7 @@ async fn switching_a_deployments_model_separates_predictions_and_drift_counts() 
     let expected = cluster.serving(0).predict(expected).await.unwrap().into_inner();
     assert_ne!(expected.predictions, before.predictions);
 
-    world::deploy_model(&cluster, "live", "other", (1, 1)).await;
+    world::deploy_model(&cluster, "live", "other", 1, 1).await;
     let after = until("the other model to serve", async || {
         let reply = cluster
             .serving(0)
@@ -162,7 +162,7 @@ async fn an_unserved_version_is_rejected_even_if_no_row_can_be_scored() {
 /// A node is lost while the others serve and flush. The deployment `live` has a replica on every node; `far` does not, so that
 /// nodes also forward requests to each other.
 async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Cluster) {
-    world::deploy(cluster, "far", (2, 2)).await;
+    world::deploy(cluster, "far", 2, 2).await;
     let (rows, rounds) = (&trips(0..1, 0.0)[..20], 100);
     let window = START + 50 * DAY;
     for round in 0..rounds {
@@ -326,7 +326,7 @@ async fn switching_the_alias_drops_nothing(cluster: &Cluster) {
         force: false,
     };
     cluster.registry(1).set_alias(change).await.unwrap();
-    world::wait_until_ready(cluster, "live", (3, second)).await;
+    world::wait_until_ready(cluster, "live", 3, second).await;
     stop.store(true, Ordering::Relaxed);
     for task in clients {
         assert!(task.await.unwrap().is_superset(&[1].into()));

@@ -192,11 +192,11 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
 
 /// Trains a version on the newest training set and returns its number.
 pub(crate) async fn train(cluster: &Cluster, job: &str, c: f64, alias: &str) -> u64 {
-    train_model(cluster, "delay", job, (c, alias)).await
+    train_model(cluster, "delay", job, c, alias).await
 }
 
 /// Trains a version of this model on the newest training set and returns its number.
-pub(crate) async fn train_model(cluster: &Cluster, model: &str, job: &str, (c, alias): (f64, &str)) -> u64 {
+pub(crate) async fn train_model(cluster: &Cluster, model: &str, job: &str, c: f64, alias: &str) -> u64 {
     let spec = v1::JobSpec {
         algorithm: "logistic_regression".to_owned(),
         parameters: [("c".to_owned(), c)].into(),
@@ -230,17 +230,12 @@ pub(crate) async fn train_as(cluster: &Cluster, job: &str, spec: v1::JobSpec) ->
 }
 
 /// Declares a deployment of the alias `champion` and waits until all its replicas are ready with `version`.
-pub(crate) async fn deploy(cluster: &Cluster, name: &str, (replicas, version): (u32, u64)) {
-    deploy_model(cluster, name, "delay", (replicas, version)).await;
+pub(crate) async fn deploy(cluster: &Cluster, name: &str, replicas: u32, version: u64) {
+    deploy_model(cluster, name, "delay", replicas, version).await;
 }
 
 /// Deploys the alias `champion` of that model and waits until all its replicas are ready with `version`.
-pub(crate) async fn deploy_model(
-    cluster: &Cluster,
-    name: &str,
-    model: &str,
-    (replicas, version): (u32, u64),
-) {
+pub(crate) async fn deploy_model(cluster: &Cluster, name: &str, model: &str, replicas: u32, version: u64) {
     let spec = v1::DeploymentSpec {
         name: name.to_owned(),
         model: model.to_owned(),
@@ -260,11 +255,11 @@ pub(crate) async fn deploy_model(
     };
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(request).await.unwrap();
-    wait_until_ready(cluster, name, (replicas as usize, version)).await;
+    wait_until_ready(cluster, name, replicas as usize, version).await;
 }
 
 /// Waits until this number of replicas serve this version.
-pub(crate) async fn wait_until_ready(cluster: &Cluster, name: &str, (replicas, version): (usize, u64)) {
+pub(crate) async fn wait_until_ready(cluster: &Cluster, name: &str, replicas: usize, version: u64) {
     until("the replicas to be ready", async || {
         let request = v1::ListDeploymentsRequest {
             name: name.to_owned(),

@@ -64,7 +64,7 @@ async fn read(
     consistency: Consistency,
 ) -> Result<Option<Experiment>, Failure> {
     let query = move |view: &dyn StateReader| view.get(&Key::Experiment(id));
-    match group::read_inline(context, caller, (GroupId::CONTROL, consistency), query).await? {
+    match group::read_inline(context, caller, GroupId::CONTROL, consistency, query).await? {
         Some(Record::Experiment(experiment)) => Ok(Some(experiment)),
         _ => Ok((id == Experiment::DEFAULT).then(|| default_experiment(context))),
     }

@@ -14,7 +14,8 @@ use super::{change, group};
 pub async fn put_file(
     context: &Context,
     caller: &Caller,
-    (run, path): (&str, &str),
+    run: &str,
+    path: &str,
     content: Artifact,
 ) -> Result<(), Failure> {
     context.artifacts.check_uploaded("content", &content).await?;

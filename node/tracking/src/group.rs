@@ -35,27 +35,30 @@ where
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
     let fresh = Consistency::Linearizable;
-    execute(context, caller, (group, fresh, QuerySize::Large), query).await
+    execute(context, caller, group, fresh, QuerySize::Large, query).await
 }
 
 /// Runs a query that reads only a few records.
 pub(super) async fn read_inline<T, Q>(
     context: &Context,
     caller: &Caller,
-    (group, consistency): (GroupId, Consistency),
+    group: GroupId,
+    consistency: Consistency,
     query: Q,
 ) -> Result<T, Failure>
 where
     T: Send + 'static,
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
-    execute(context, caller, (group, consistency, QuerySize::Small), query).await
+    execute(context, caller, group, consistency, QuerySize::Small, query).await
 }
 
 async fn execute<T, Q>(
     context: &Context,
     caller: &Caller,
-    (group, consistency, size): (GroupId, Consistency, QuerySize),
+    group: GroupId,
+    consistency: Consistency,
+    size: QuerySize,
     query: Q,
 ) -> Result<T, Failure>
 where

@@ -70,7 +70,7 @@ pub fn create_run<'a>(
         let created = context.groups.propose_unique(&audited, group, create).await?;
         let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
         let read = move |view: &dyn StateReader| content(view, &run_id);
-        let found = group::read_inline(context, caller, (group, written), read).await?;
+        let found = group::read_inline(context, caller, group, written, read).await?;
         found.ok_or_else(|| Failure::not_found("run", id))
     })
 }

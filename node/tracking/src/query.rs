@@ -43,7 +43,7 @@ pub fn search<'a>(
         let deletions = experiments::deletion_times(context, caller, &search.experiments).await?;
         let scope = scope(search, &deletions);
         let limit = limit.clamp(1, PAGE_RUNS_MAX);
-        let (hits, has_more) = gather(context, caller, (search, scope), (after.as_ref(), limit)).await?;
+        let (hits, has_more) = gather(context, caller, search, scope, after.as_ref(), limit).await?;
         let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
         for chunk in hits.chunks(RUN_BATCH_SIZE) {
             if bytes >= PAGE_BYTES {
@@ -83,8 +83,10 @@ fn scope(search: &Search, deletions: &BTreeMap<u64, Option<Timestamp>>) -> Vec<(
 async fn gather(
     context: &Context,
     caller: &Caller,
-    (search, scope): (&Search, Vec<(u64, Lifecycle)>),
-    (after, limit): (Option<&RunSortKey>, usize),
+    search: &Search,
+    scope: Vec<(u64, Lifecycle)>,
+    after: Option<&RunSortKey>,
+    limit: usize,
 ) -> Result<(Vec<RunSortKey>, bool), Failure> {
     let ids: Vec<u64> = scope.iter().map(|(id, _)| *id).collect();
     let groups = experiments::groups_of(context, caller, &ids).await?;
@@ -165,8 +167,9 @@ pub fn history<'a>(
         let query = move |view: &dyn covey_state::StateReader| {
             match view.get(&Key::Run(run_id.clone(), RunPart::Head))? {
                 // One extra point shows whether there is a next page.
-                Some(_) => covey_state::registry::tracking::history(view, (&run_id, &name), after, limit + 1)
-                    .map(Some),
+                Some(_) => {
+                    covey_state::registry::tracking::history(view, &run_id, &name, after, limit + 1).map(Some)
+                }
                 None => Ok(None),
             }
         };

@@ -169,7 +169,7 @@ async fn ended_since(
     let from = Key::Due(since, Expiry::Responses(Timestamp::MIN));
     let mut pages = context
         .groups
-        .pages(caller, group, (from, same_kind), Consistency::Local);
+        .pages(caller, group, from, same_kind, Consistency::Local);
     while let Some(page) = pages.next().await? {
         for (key, _) in page {
             let Key::Due(at, due) = key else { continue };

@@ -127,7 +127,7 @@ impl ClaimedJob {
             Some(trainer) => trainer,
             None => {
                 let trainer = Self::new_trainer(context, job, &dataset)?;
-                time_split::with_time_split(context, (&job.spec, &dataset), trainer).await?
+                time_split::with_time_split(context, &job.spec, &dataset, trainer).await?
             }
         };
         Ok((dataset, search, search_bytes, trainer))
@@ -162,7 +162,8 @@ impl ClaimedJob {
             let spec = &self.claim.job.spec;
             let started = tuning::begin(
                 &self.claim.context,
-                (spec, &search_spec),
+                spec,
+                &search_spec,
                 &self.dataset,
                 &self.trainer,
             )
@@ -176,7 +177,7 @@ impl ClaimedJob {
         if let Some(next) = search.next() {
             let spec = self.trainer.spec();
             let outcome = tokio::select! {
-                outcome = tuning::attempt(&watched, &self.dataset, (&*search, next), spec) => outcome?,
+                outcome = tuning::attempt(&watched, &self.dataset, &*search, next, spec) => outcome?,
                 () = watched.revoked() => {
                     tracing::info!(job = watched.job.id, "search stopped on this node");
                     return Ok(false);
@@ -191,7 +192,7 @@ impl ClaimedJob {
         }
         let spec = &self.claim.job.spec;
         let best = tuning::best(spec, search, &self.trainer)?;
-        self.trainer = time_split::with_time_split(&self.claim.context, (spec, &self.dataset), best).await?;
+        self.trainer = time_split::with_time_split(&self.claim.context, spec, &self.dataset, best).await?;
         let version = self.claim.context.control.current().version();
         let end_marker = checkpoint::encode_search_end()?;
         self.search_bytes = self.claim.job.checkpoint.len() + end_marker.len();
@@ -279,7 +280,7 @@ impl ClaimedJob {
         let search = self.search.as_ref();
         let model = (&self.trainer, trained);
         let report = tokio::select! {
-            report = reporting::report(&self.claim, &self.dataset, model, (search, &classes)) => report?,
+            report = reporting::report(&self.claim, &self.dataset, model, search, &classes) => report?,
             () = self.claim.revoked() => return Ok(()),
         };
         let holdout = tokio::select! {
@@ -301,7 +302,7 @@ impl ClaimedJob {
         let owner = self.claim.authorize().await?;
         let caller = caller.owned_by(owner.as_ref());
         let lineage = (job, &self.dataset);
-        let (version, metrics) = finish::register(context, &caller, lineage, (trained, metadata)).await?;
+        let (version, metrics) = finish::register(context, &caller, lineage, trained, metadata).await?;
         let finish = Command::FinishJob {
             id: job.id.clone(),
             epoch: job.epoch,

@@ -42,7 +42,8 @@ const RUNNER: &str = "job runner";
 /// Submits a custom job for `principal`. Submitting the same job again returns the existing one.
 pub async fn submit(
     context: &Context,
-    (caller, principal): (&Caller, &Principal),
+    caller: &Caller,
+    principal: &Principal,
     id: &str,
     mut spec: JobSpec,
 ) -> Result<Job, Failure> {
@@ -51,7 +52,7 @@ pub async fn submit(
     };
     let has_explicit_role = !program.role.is_empty();
     admit(context, principal, &Object::named(ObjectKind::Job, id), program)?;
-    submit_admitted(context, caller, (id, spec), has_explicit_role).await
+    submit_admitted(context, caller, id, spec, has_explicit_role).await
 }
 
 /// Admits the custom job of a pipeline that `principal` applies. With an owner, the pipeline keeps its role unless it names another,
@@ -101,7 +102,8 @@ fn admit(
 pub(crate) async fn submit_admitted(
     context: &Context,
     caller: &Caller,
-    (id, mut spec): (&str, JobSpec),
+    id: &str,
+    mut spec: JobSpec,
     has_explicit_role: bool,
 ) -> Result<Job, Failure> {
     let command = Command::SubmitJob {

@@ -74,7 +74,8 @@ impl TrainingRows {
     pub(super) fn on_disk(
         jobs: &Budget,
         file: StoredDataset,
-        (dataset, decoded_bytes): (&DatasetManifest, u64),
+        dataset: &DatasetManifest,
+        decoded_bytes: u64,
     ) -> Result<Self, Failure> {
         let largest = dataset.partitions.iter().max().copied().unwrap_or(0);
         let partition = (decoded_bytes / dataset.rows.max(1) + 1) * largest;

@@ -36,8 +36,7 @@ pub(super) async fn score_rows(
     rows: Range<u64>,
 ) -> Result<(ScoredRows, Lease), Failure> {
     let scorer = load(context, version, dataset).await?;
-    let (measurements, memory) =
-        score(context, (scorer, &version.spec.signature), dataset, rows, None).await?;
+    let (measurements, memory) = score(context, scorer, &version.spec.signature, dataset, rows, None).await?;
     Ok((
         context.compute.run(move || measurements.into_rows()).await?,
         memory,
@@ -75,33 +74,28 @@ pub(super) async fn holdout_metrics(
     );
     let model = context.compute.run(move || Model::new(artifact)).await;
     let scorer = Scorer::Native(Box::new(model.map_err(invalid)?));
-    let metrics = measure(
-        context,
-        (scorer, &signature),
-        dataset,
-        0..dataset.rows,
-        Some(split),
-    )
-    .await?;
+    let metrics = measure(context, scorer, &signature, dataset, 0..dataset.rows, Some(split)).await?;
     relevant(metrics, "the holdout set")
 }
 
 /// The metrics of a model on a range of rows. With a split, only its test rows count.
 pub(super) async fn measure(
     context: &Context,
-    (scorer, signature): (Scorer, &[SignatureField]),
+    scorer: Scorer,
+    signature: &[SignatureField],
     dataset: &DatasetManifest,
     rows: Range<u64>,
     split: Option<&TestSplit>,
 ) -> Result<BTreeMap<String, f64>, Failure> {
-    let (measurements, _memory) = score(context, (scorer, signature), dataset, rows, split).await?;
+    let (measurements, _memory) = score(context, scorer, signature, dataset, rows, split).await?;
     context.compute.run(move || measurements.into_metrics()).await
 }
 
 /// Scores a range of rows. The lease holds the memory of the scores.
 async fn score(
     context: &Context,
-    (scorer, signature): (Scorer, &[SignatureField]),
+    scorer: Scorer,
+    signature: &[SignatureField],
     dataset: &DatasetManifest,
     rows: Range<u64>,
     split: Option<&TestSplit>,
@@ -122,7 +116,7 @@ async fn score(
             continue;
         }
         let (start, split) = (range.start as usize, split.cloned());
-        let (frame, _memory) = read(context, (file.clone(), dataset), range).await?;
+        let (frame, _memory) = read(context, file.clone(), dataset, range).await?;
         let select = move || -> Result<(Frame, Measurements), Failure> {
             let mask = match split {
                 Some(split) => split.test_mask(&frame, start).map_err(invalid)?,
@@ -164,7 +158,7 @@ pub async fn column(context: &Context, dataset: &DatasetManifest, name: &str) ->
     let file = StoredDataset::open(context, dataset).await?.only(name);
     let (mut numbers, mut first) = (Vec::new(), 0);
     for rows in &dataset.partitions {
-        let (frame, _memory) = read(context, (file.clone(), dataset), first..first + rows).await?;
+        let (frame, _memory) = read(context, file.clone(), dataset, first..first + rows).await?;
         numbers.extend_from_slice(frame.floats(name).map_err(invalid)?);
         first += rows;
     }
@@ -178,7 +172,7 @@ pub(super) async fn is_numeric(
     name: &str,
 ) -> Result<bool, Failure> {
     let file = StoredDataset::open(context, dataset).await?.only(name);
-    let (frame, _memory) = read(context, (file, dataset), 0..dataset.rows.min(1)).await?;
+    let (frame, _memory) = read(context, file, dataset, 0..dataset.rows.min(1)).await?;
     Ok(frame.floats(name).is_ok())
 }
 
@@ -194,7 +188,8 @@ pub fn time_column(spec: &DatasetSpec) -> &str {
 /// Reads some rows of a dataset. The lease holds the memory that they need.
 pub(super) async fn read(
     context: &Context,
-    (file, dataset): (StoredDataset, &DatasetManifest),
+    file: StoredDataset,
+    dataset: &DatasetManifest,
     rows: Range<u64>,
 ) -> Result<(Frame, Lease), Failure> {
     file.fetch(rows.clone()).await?;

@@ -161,7 +161,7 @@ async fn run_batch(
     // Library-based training has no timeout: its duration is unknown, and another node would take as long. A broken connection
     // reveals a lost node.
     let limit = (!order.whole).then(|| order.timeout(partitions).min(LIBRARY_FIT_TIMEOUT));
-    let sent = send(context, node, (request, limit.unwrap_or(LIBRARY_FIT_TIMEOUT)));
+    let sent = send(context, node, request, limit.unwrap_or(LIBRARY_FIT_TIMEOUT));
     let reply = match limit {
         None => sent.await?,
         Some(limit) => timeout(limit, sent)
@@ -179,7 +179,8 @@ async fn run_batch(
 async fn send(
     context: &Context,
     node: NodeId,
-    (request, limit): (node_v1::TrainRequest, Duration),
+    request: node_v1::TrainRequest,
+    limit: Duration,
 ) -> Result<node_v1::TrainReply, Failure> {
     if node == context.groups.node() {
         return worker::train(context, request).await;

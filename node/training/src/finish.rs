@@ -47,7 +47,8 @@ pub(super) async fn register(
     context: &Context,
     caller: &Caller,
     (job, dataset): (&Job, &DatasetManifest),
-    (trained, metadata): (&TrainedModel, TrainingMetadata<'_>),
+    trained: &TrainedModel,
+    metadata: TrainingMetadata<'_>,
 ) -> Result<(ModelVersion, BTreeMap<String, f64>), Failure> {
     let failed = |error: covey_ml::Error| Failure::internal("writing the model", error);
     let model = Bytes::from(trained.artifact.to_bytes().map_err(failed)?);
@@ -96,7 +97,7 @@ pub(super) async fn register(
     let provenance = lineage::of_dataset(context, caller, &dataset.spec, dataset.service_revision).await?;
     spec.lineage.training = Some(Box::new(TrainingLineage::new(dataset, provenance, &spec)));
     let version =
-        registry::create_version(context, caller, request_id(job, 0), (&job.spec.model, spec)).await?;
+        registry::create_version(context, caller, request_id(job, 0), &job.spec.model, spec).await?;
     move_alias(context, caller, job, version.number).await?;
     Ok((version, metrics))
 }

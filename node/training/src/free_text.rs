@@ -43,7 +43,7 @@ pub(super) async fn warnings(
     let file = StoredDataset::open(context, dataset).await?;
     for FeatureSpec { name, .. } in strings {
         let rows = 0..dataset.rows.min(SAMPLE_ROWS_MAX);
-        let (frame, _memory) = evaluate::read(context, (file.clone().only(name), dataset), rows).await?;
+        let (frame, _memory) = evaluate::read(context, file.clone().only(name), dataset, rows).await?;
         let column = name.clone();
         let detect = move || frame.texts(&column).is_ok_and(is_free_text);
         if context.compute.run(detect).await {

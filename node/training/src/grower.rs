@@ -77,7 +77,7 @@ impl Grower {
             // The source rows are released as soon as the shard is built.
             let shard = move || {
                 let read = |range: &PartitionSpan| dataset.partition(range).map_err(store_error);
-                load_shard(&spec, &plan, (&ranges, storage), read)
+                load_shard(&spec, &plan, &ranges, storage, read)
             };
             context
                 .background

@@ -48,11 +48,11 @@ pub(super) async fn grow(
     let (job, epoch) = (claim.job.id.clone(), claim.job.epoch);
     let guard = context.jobs.begin(&job, progress::for_trees(dataset.rows));
     let on_progress =
-        |rounds: usize| guard.set_stage("trees", (u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max));
-    let pool = TreeWorkerPool::new(&context, (&job, epoch), &order)?;
+        |rounds: usize| guard.set_stage("trees", u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max);
+    let pool = TreeWorkerPool::new(&context, &job, epoch, &order)?;
     let (finished, uncommitted) = mpsc::channel(UNCOMMITTED_ROUNDS_MAX);
     let (coordinator, ()) = tokio::try_join!(
-        grow_rounds((&context, lookahead), pool, coordinator, (finished, on_progress)),
+        grow_rounds(&context, lookahead, pool, coordinator, finished, on_progress),
         save(claim, uncommitted)
     )?;
     trainer.finish_trees(&coordinator).map_err(data_error)?;
@@ -78,14 +78,16 @@ pub(super) async fn grow_for_trial(
         whole: false,
         task,
     };
-    let pool = TreeWorkerPool::new(&claim.context, (&claim.job.id, claim.job.epoch), &order)?;
+    let pool = TreeWorkerPool::new(&claim.context, &claim.job.id, claim.job.epoch, &order)?;
     // The finished rounds are discarded.
     let (finished, _) = mpsc::channel(1);
     let coordinator = grow_rounds(
-        (&claim.context, lookahead),
+        &claim.context,
+        lookahead,
         pool,
         coordinator,
-        (finished, |_: usize| ()),
+        finished,
+        |_: usize| (),
     )
     .await?;
     trainer.finish_trees(&coordinator).map_err(data_error)?;
@@ -99,10 +101,12 @@ fn lookahead_for(features: usize) -> usize {
 }
 
 async fn grow_rounds(
-    (context, lookahead): (&Context, usize),
+    context: &Context,
+    lookahead: usize,
     mut pool: TreeWorkerPool<'_>,
     mut coordinator: Coordinator,
-    (finished, on_progress): (mpsc::Sender<Round>, impl Fn(usize)),
+    finished: mpsc::Sender<Round>,
+    on_progress: impl Fn(usize),
 ) -> Result<Coordinator, Failure> {
     let mut rounds = coordinator.rounds().len();
     on_progress(rounds);

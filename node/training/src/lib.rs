@@ -87,7 +87,7 @@ pub fn submit<'a>(
         algorithm
             .check_constraints(&features)
             .map_err(|error| Failure::invalid("parameters.monotone_constraints", error.to_string()))?;
-        settings::check_memory(context, &algorithm, (features.len(), &dataset))?;
+        settings::check_memory(context, &algorithm, features.len(), &dataset)?;
         if let Some(alias) = &spec.alias {
             let mut signature = registry::signature(&features);
             signature.retain(|input| !dataset.masked.iter().any(|it| it == input.feature()));
@@ -99,13 +99,8 @@ pub fn submit<'a>(
             };
             readers::check_import(context, caller, &spec.model, alias, &version).await?;
         }
-        registry::create_model_with_id(
-            context,
-            caller,
-            caller.request_part(MODEL_PART),
-            (&spec.model, ""),
-        )
-        .await?;
+        registry::create_model_with_id(context, caller, caller.request_part(MODEL_PART), &spec.model, "")
+            .await?;
         let requested = spec.clone();
         let command = Command::SubmitJob {
             id: id.to_owned(),

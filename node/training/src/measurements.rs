@@ -156,7 +156,7 @@ impl Measurements {
         let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
         if let Some(column) = column.filter(|_| !labels.is_empty()) {
             let queries = Frame::concat(&self.queries).map_err(invalid)?;
-            let ndcg = metrics::ndcg(labels, predictions, (&queries, column.as_str()));
+            let ndcg = metrics::ndcg(labels, predictions, &queries, column.as_str());
             measured.insert("ndcg".to_owned(), ndcg.map_err(invalid)?);
         }
         if self.output != Output::Class

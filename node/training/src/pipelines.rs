@@ -105,7 +105,8 @@ pub async fn start(
 /// first, and a denial while the owner has lost access.
 async fn start_scheduled(
     context: &Context,
-    (pipeline, schedule): (&Pipeline, &Schedule),
+    pipeline: &Pipeline,
+    schedule: &Schedule,
     due: Timestamp,
 ) -> Result<bool, Failure> {
     let name = &pipeline.name;

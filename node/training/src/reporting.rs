@@ -24,7 +24,8 @@ pub(super) async fn report(
     claim: &Claim,
     dataset: &DatasetManifest,
     (trainer, trained): (&Trainer, &TrainedModel),
-    (search, names): (Option<&Search>, &[String]),
+    search: Option<&Search>,
+    names: &[String],
 ) -> Result<Option<ModelReport>, Failure> {
     let Claim { context, job, .. } = claim;
     if context
@@ -49,8 +50,8 @@ pub(super) async fn report(
     let warnings = free_text::warnings(context, dataset, &trainer.spec().features).await?;
     let model = (&trained.artifact, &trained.profile);
     Ok(Some(ModelReport {
-        trained_on: trained_on((job, dataset), trainer.spec(), search),
-        report: Report::new(model, &sums, (names, trainer.curve())),
+        trained_on: trained_on(job, dataset, trainer.spec(), search),
+        report: Report::new(model, &sums, names, trainer.curve()),
         warnings,
     }))
 }
@@ -73,7 +74,8 @@ fn merge_sums(partials: Vec<Partial>) -> Result<ReportSums, Failure> {
 }
 
 fn trained_on(
-    (job, dataset): (&Job, &DatasetManifest),
+    job: &Job,
+    dataset: &DatasetManifest,
     spec: &TrainingSpec,
     search: Option<&Search>,
 ) -> TrainedOn {

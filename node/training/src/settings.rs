@@ -99,7 +99,8 @@ pub(super) fn query_column(algorithm: &Algorithm) -> Option<&String> {
 pub(super) fn check_memory(
     context: &Context,
     algorithm: &Algorithm,
-    (features, dataset): (usize, &DatasetManifest),
+    features: usize,
+    dataset: &DatasetManifest,
 ) -> Result<(), Failure> {
     let Algorithm::GrownTrees { settings, .. } = algorithm.base() else {
         return Ok(());

@@ -23,7 +23,8 @@ pub(super) fn label_gap(dataset: &DatasetManifest) -> Option<f64> {
 /// Configures a new trainer with the timestamps of its rows.
 pub(super) async fn with_time_split(
     context: &Context,
-    (job, dataset): (&JobSpec, &DatasetManifest),
+    job: &JobSpec,
+    dataset: &DatasetManifest,
     trainer: Trainer,
 ) -> Result<Trainer, Failure> {
     // A view spine is sorted by time and has no gap.
@@ -39,7 +40,7 @@ pub(super) async fn with_time_split(
     let configured = move || -> covey_ml::Result<Trainer> {
         let spec = trainer.spec().clone();
         let split =
-            fraction.map(|fraction| TestSplit::new(fraction, (column.as_str(), times.as_slice()), &sizes));
+            fraction.map(|fraction| TestSplit::new(fraction, column.as_str(), times.as_slice(), &sizes));
         let split = match (split.transpose()?, gap) {
             (Some(split), Some(gap)) => Some(split.with_gap(gap, &times, &sizes)?),
             (split, _) => split,

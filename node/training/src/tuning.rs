@@ -108,7 +108,8 @@ pub(super) fn check(
 /// Starts a job's search: samples the trials and splits the rows into folds.
 pub(super) async fn begin(
     context: &Context,
-    (spec, search_spec): (&JobSpec, &SearchSpec),
+    spec: &JobSpec,
+    search_spec: &SearchSpec,
     dataset: &DatasetManifest,
     trainer: &Trainer,
 ) -> Result<Search, Failure> {
@@ -133,7 +134,8 @@ pub(super) async fn begin(
 pub(super) async fn attempt(
     claim: &Claim,
     dataset: &DatasetManifest,
-    (search, attempt): (&Search, Attempt),
+    search: &Search,
+    attempt: Attempt,
     spec: &TrainingSpec,
 ) -> Result<Outcome, Failure> {
     let Claim { context, job, .. } = claim;

@@ -102,7 +102,7 @@ impl Actor for Worker {
         if work.reply.is_closed() {
             return Ok(());
         }
-        let frames = state.frames((&work.dataset, &work.vectors), work.whole, work.extra_memory);
+        let frames = state.frames(&work.dataset, &work.vectors, work.whole, work.extra_memory);
         let result = frames.instrument(work.span).await;
         // An error means that the caller no longer waits.
         let _ = work.reply.send(result);
@@ -113,7 +113,8 @@ impl Actor for Worker {
 impl WorkerState {
     async fn frames(
         &mut self,
-        (dataset, vectors): (&DatasetManifest, &BTreeMap<String, u16>),
+        dataset: &DatasetManifest,
+        vectors: &BTreeMap<String, u16>,
         whole: bool,
         (purpose, bytes): (Purpose, u64),
     ) -> Result<(Arc<TrainingRows>, Lease), Failure> {
@@ -203,7 +204,7 @@ impl WorkerState {
         dataset: &DatasetManifest,
     ) -> Result<Arc<TrainingRows>, Failure> {
         let jobs = self.context.memory.jobs.clone();
-        let open = || TrainingRows::on_disk(&jobs, cached.file.clone(), (dataset, cached.decoded_bytes));
+        let open = || TrainingRows::on_disk(&jobs, cached.file.clone(), dataset, cached.decoded_bytes);
         let rows = self.reserve_evicting(open)?;
         tracing::info!(
             dataset = dataset.spec.name,
@@ -265,7 +266,7 @@ pub fn train(
             let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), cache.clone());
             context
                 .compute
-                .run(move || compute_partial(&task, (&frames, cache.as_ref()), partition))
+                .run(move || compute_partial(&task, &frames, cache.as_ref(), partition))
         });
         // The results are in the order of the partitions.
         let partials = try_join_all(partials).await?;
@@ -311,15 +312,16 @@ async fn fit(context: &Context, job: &str, order: WorkerTask) -> Result<Bytes, F
     let fitting = context.compute.run(encode).await?;
     let fitting = fitting.ok_or_else(|| Failure::invalid("task", "there is nothing to fit"))?;
     let stage = fitting.algorithm.info().progress;
-    guard.set_stage(stage, (0, 0));
-    let on_progress = |grown: FitProgress| guard.set_stage(stage, (grown.done, grown.total));
+    guard.set_stage(stage, 0, 0);
+    let on_progress = |grown: FitProgress| guard.set_stage(stage, grown.done, grown.total);
     let fitted = fitting::run(&context.compute, fitting, on_progress).await?;
     encode_partial(&Partial::Local(fitted))
 }
 
 fn compute_partial(
     task: &PreparedTask,
-    (rows, cache): (&TrainingRows, Option<&PartitionCaches>),
+    rows: &TrainingRows,
+    cache: Option<&PartitionCaches>,
     partition: u32,
 ) -> Result<Bytes, Failure> {
     let range = rows.locate(partition)?;

@@ -78,7 +78,8 @@ impl<'a> TreeWorkerPool<'a> {
     /// An empty pool. Workers are started on demand.
     pub(super) fn new(
         context: &'a Context,
-        (job, epoch): (&str, u64),
+        job: &str,
+        epoch: u64,
         order: &'a WorkerTask,
     ) -> Result<Self, Failure> {
         let task = postcard::to_stdvec(order).map_err(|error| Failure::internal("encoding a task", error))?;

@@ -82,7 +82,7 @@ impl From<Predict> for v1::pipeline::Predict {
 }
 
 /// A run in stage `written`.
-fn written(run: v1::PipelineRun, job: String, (rows, skipped_rows): (u64, u64)) -> v1::PipelineRun {
+fn written(run: v1::PipelineRun, job: String, rows: u64, skipped_rows: u64) -> v1::PipelineRun {
     let reason = match skipped_rows {
         0 => String::new(),
         _ => format!(
@@ -210,7 +210,7 @@ impl From<PipelineRun> for v1::PipelineRun {
                 job,
                 rows,
                 skipped_rows,
-            } => written(started, job, (rows, skipped_rows)),
+            } => written(started, job, rows, skipped_rows),
             Stage::Failed { reason } => Self {
                 stage: stage("failed"),
                 reason,

@@ -265,16 +265,17 @@ impl<'de> Visitor<'de> for Items<'_, '_> {
         let Self { field, kind, encoder } = self;
         let number = field.number();
         if field.is_packed() {
-            encoder.length_delimited(number, |encoder| write_items((None, kind), encoder, items))
+            encoder.length_delimited(number, |encoder| write_items(None, kind, encoder, items))
         } else {
-            write_items((Some(number), kind), encoder, items)
+            write_items(Some(number), kind, encoder, items)
         }
     }
 }
 
 /// Writes all items, each with the field number unless they are packed.
 fn write_items<'de, S: SeqAccess<'de>>(
-    (number, kind): (Option<u32>, &Kind),
+    number: Option<u32>,
+    kind: &Kind,
     encoder: &mut MessageEncoder<'_>,
     mut items: S,
 ) -> Result<(), S::Error> {

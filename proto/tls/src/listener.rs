@@ -75,7 +75,7 @@ pub fn accept(
                 Ok((stream, from)) => {
                     let (identity, sender) = (identity.clone(), sender.clone());
                     tokio::spawn(async move {
-                        if let Some(accepted) = handshake(stream, from, (&identity, callers), permit).await {
+                        if let Some(accepted) = handshake(stream, from, &identity, callers, permit).await {
                             // An error means that the port is closed.
                             let _ = sender.send(Ok(accepted)).await;
                         }
@@ -96,7 +96,8 @@ pub fn accept(
 async fn handshake(
     stream: TcpStream,
     from: SocketAddr,
-    (identity, callers): (&Identity, Callers),
+    identity: &Identity,
+    callers: Callers,
     _permit: OwnedSemaphorePermit,
 ) -> Option<AcceptedConnection> {
     // Do not delay small responses. A closed connection fails in the handshake.

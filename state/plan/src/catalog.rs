@@ -125,7 +125,7 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     let key = Key::View(definition.name.clone());
     let existing = draft.get::<InstalledView>(&key)?;
     let previous = existing.as_ref().map(|view| &view.definition);
-    stream::check(draft, (&entity.join_keys, definition), previous)?;
+    stream::check(draft, &entity.join_keys, definition, previous)?;
     let definition = &if draft.version.supports(ClusterFeature::Float32Comparisons) {
         evolution::round_constants(existing.as_ref(), definition)
     } else {

@@ -75,7 +75,8 @@ pub(crate) fn create_version(draft: &mut Draft<'_>, name: &str, spec: &VersionSp
 /// Moves an alias, if it still points to the expected version.
 pub(crate) fn set_alias(
     draft: &mut Draft<'_>,
-    (model, alias): (&str, &str),
+    model: &str,
+    alias: &str,
     version: Option<u64>,
     expected: Option<Option<u64>>,
     reason: &str,
@@ -109,7 +110,7 @@ pub(crate) fn set_alias(
             .into()),
         };
     }
-    let reason = match protection::consume_approval(draft, (stored, alias), version)? {
+    let reason = match protection::consume_approval(draft, stored, alias, version)? {
         Some(by) if reason.is_empty() => format!("approved by {by}"),
         Some(by) => format!("approved by {by}: {reason}"),
         None => reason.to_owned(),

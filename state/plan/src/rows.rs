@@ -159,9 +159,9 @@ fn store(
     let current = draft.get_many::<Row>(&keys)?;
     if incoming.is_partial {
         let stored = (current.as_slice(), events::oldest(draft, head));
-        partial::mark(draft, (&schema, incoming), (&mut batch, &mut rejected), stored)?;
+        partial::mark(draft, &schema, incoming, &mut batch, &mut rejected, stored)?;
     }
-    let (has_new_letters, receipts) = letters::put(draft, &schema, (incoming, provenance), &rejected)?;
+    let (has_new_letters, receipts) = letters::put(draft, &schema, incoming, provenance, &rejected)?;
     let identity = identity::RowIdentity::new(draft, &schema, incoming)?;
     for ValidRow { row, .. } in &mut batch.rows {
         schema.narrow(&mut row.values);
@@ -170,24 +170,24 @@ fn store(
     let mut skipped = replay::Skipped::default();
     if let Some(Provenance::Replay(replayed)) = provenance {
         let origins = (replayed.as_slice(), incoming.copies);
-        skipped = replay::filter(draft, (&schema, head, &identity), &mut batch, origins)?;
+        skipped = replay::filter(draft, &schema, head, &identity, &mut batch, origins)?;
     }
     let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
     let order = (incoming, provenance.is_some_and(Provenance::is_ordered));
     let schemas = (&schema, head, &identity);
-    let mut event_changes = events::resolve_versions(draft, schemas, (&mut batch, &current), order)?;
+    let mut event_changes = events::resolve_versions(draft, schemas, &mut batch, &current, order)?;
     if let Some(Provenance::Source(_)) = provenance {
         letters::put_read_receipts(draft, receipts, &event_changes.confirmed);
     }
     let stored = (current.as_slice(), incoming.copies);
-    dedup::remove_duplicates(draft, schemas, (&mut batch, &mut event_changes), stored)?;
+    dedup::remove_duplicates(draft, schemas, &mut batch, &mut event_changes, stored)?;
     if draft.version.lacks(ClusterFeature::DeadLetterDetails) {
         event_changes.warnings.clear();
     }
     draft.reserve(3 * batch.entities.len());
     let newest: Vec<_> = current.iter().map(|row| row.as_ref().map(Row::version)).collect();
-    put_current(draft, head, (keys, current), (&batch, &event_changes))?;
-    put_history(draft, head, (batch, &newest), &event_changes)?;
+    put_current(draft, head, keys, current, &batch, &event_changes)?;
+    put_history(draft, head, batch, &newest, &event_changes)?;
     if has_new_letters {
         let letters = Expiry::DeadLetters(view, draft.position.index);
         draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
@@ -208,7 +208,8 @@ fn store(
 fn put_history(
     draft: &mut Draft<'_>,
     head: &InstalledView,
-    (batch, newest): (Batch, &[Option<RowVersion>]),
+    batch: Batch,
+    newest: &[Option<RowVersion>],
     events: &EventChanges,
 ) -> Result<(), PlanError> {
     if draft.version.lacks(ClusterFeature::ColumnarHistory) {
@@ -243,11 +244,12 @@ fn put_history(
         .iter_mut()
         .for_each(|changes| changes.added.sort_by_key(Row::version));
     let sealer = Sealer::new(head, draft.now);
-    tiles::put(draft, (head, sealer.oldest), &changes)?;
+    tiles::put(draft, head, sealer.oldest, &changes)?;
     for changes in changes {
         sealer.put(
             draft,
-            (changes.entity, changes.newest),
+            changes.entity,
+            changes.newest,
             changes.added,
             changes.removed,
         )?;
@@ -269,7 +271,8 @@ fn partition_rows(
     let checker = RowChecker::new(
         relaxed.as_ref().unwrap_or(schema),
         head.stored(),
-        (draft.now, draft.version),
+        draft.now,
+        draft.version,
     );
     let producer = incoming
         .request
@@ -326,8 +329,10 @@ fn partition_rows(
 fn put_current(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    (keys, current): (Vec<Key>, Vec<Option<Row>>),
-    (batch, event_changes): (&Batch, &EventChanges),
+    keys: Vec<Key>,
+    current: Vec<Option<Row>>,
+    batch: &Batch,
+    event_changes: &EventChanges,
 ) -> Result<(), PlanError> {
     if let Some(merged) = partial::merge_current(batch, &current) {
         for ((key, merged), current) in keys.into_iter().zip(merged).zip(current) {

@@ -21,13 +21,13 @@ pub const AGGREGATED_MAGNITUDE_MAX: f64 = 1e290;
 
 /// A function that returns whether a group would accept a row at time `now`. Its second argument is true for a deletion.
 pub fn row_validator(schema: &InstalledView, now: Timestamp) -> impl Fn(&IncomingRow, bool) -> bool {
-    let checker = RowChecker::new(schema, schema.stored(), (now, ClusterVersion::CURRENT));
+    let checker = RowChecker::new(schema, schema.stored(), now, ClusterVersion::CURRENT);
     move |row: &IncomingRow, is_deletion: bool| checker.check(row, is_deletion).is_ok()
 }
 
 /// A function that returns why a group would reject a row at time `now`, if it would.
 pub fn row_error(schema: &InstalledView, now: Timestamp) -> impl Fn(&IncomingRow) -> Option<String> {
-    let checker = RowChecker::new(schema, schema.stored(), (now, ClusterVersion::CURRENT));
+    let checker = RowChecker::new(schema, schema.stored(), now, ClusterVersion::CURRENT);
     move |row: &IncomingRow| checker.check(row, false).err()
 }
 
@@ -65,7 +65,8 @@ impl<'a> RowChecker<'a> {
     pub fn new(
         schema: &'a InstalledView,
         head: &FeatureView,
-        (now, version): (Timestamp, ClusterVersion),
+        now: Timestamp,
+        version: ClusterVersion,
     ) -> Self {
         let columns = &schema.stored().columns;
         let limits = columns

@@ -96,7 +96,7 @@ pub fn is_current(
         return Ok(false);
     }
     // Another row may have been current then, and may have been replaced since.
-    History::new(view, scope, (as_of.through, Columns::All)).sees_all_replacements(&RowVisibility::new(as_of))
+    History::new(view, scope, as_of.through, Columns::All).sees_all_replacements(&RowVisibility::new(as_of))
 }
 
 /// The row that is current at `as_of`, from history.
@@ -106,7 +106,7 @@ fn earlier_row(view: &dyn StateReader, scope: RowScope<'_>, as_of: AsOf) -> Resu
         ReadTime::AsOf(_) | ReadTime::Before(_) => as_of.read_time.newest(),
     };
     let mut found = None;
-    let history = History::new(view, scope, (as_of.through, Columns::All));
+    let history = History::new(view, scope, as_of.through, Columns::All);
     history.visit(newest, as_of.read_time, &mut |row| {
         found = Some(row.clone());
         ControlFlow::Break(())

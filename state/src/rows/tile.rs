@@ -195,8 +195,8 @@ impl Tile {
 
     /// Adds `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
-        self.count_rows((row.log_index, Some(row.created_time)), 1);
-        observe_parts(&mut self.columns, (&layout.columns, row), |column, value| {
+        self.count_rows(row.log_index, Some(row.created_time), 1);
+        observe_parts(&mut self.columns, &layout.columns, row, |column, value| {
             if let Some(number) = value.as_number() {
                 column.observe(row.version(), number);
             }
@@ -208,21 +208,21 @@ impl Tile {
 
     fn observe_details(&mut self, row: &Row, layout: &Layout<'_>) {
         let details = &mut self.details;
-        observe_parts(&mut details.squares, (&layout.squares, row), |squares, value| {
+        observe_parts(&mut details.squares, &layout.squares, row, |squares, value| {
             value
                 .as_number()
                 .into_iter()
                 .for_each(|number| squares.add(number));
         });
-        observe_parts(&mut details.distinct, (&layout.distinct, row), Distinct::add);
-        observe_parts(&mut details.ranked, (&layout.ranked, row), |ranked, value| {
+        observe_parts(&mut details.distinct, &layout.distinct, row, Distinct::add);
+        observe_parts(&mut details.ranked, &layout.ranked, row, |ranked, value| {
             value
                 .as_number()
                 .into_iter()
                 .for_each(|number| ranked.add(number));
         });
         let lists = &mut details.lists;
-        observe_parts(&mut lists.frequent, (&layout.frequent, row), Frequent::add);
+        observe_parts(&mut lists.frequent, &layout.frequent, row, Frequent::add);
         pad_to(&mut lists.recent, layout.recent.len());
         for (recent, source) in lists.recent.iter_mut().zip(&layout.recent) {
             if let Some(value) = source.value(row) {
@@ -232,7 +232,7 @@ impl Tile {
     }
 
     /// Adds to the row count, and advances the tile's log index and known time.
-    fn count_rows(&mut self, (through, known): (u64, Option<Timestamp>), rows: u64) {
+    fn count_rows(&mut self, through: u64, known: Option<Timestamp>, rows: u64) {
         self.through = self.through.max(through);
         self.known = self.known.zip(known).map(|(one, other)| one.max(other));
         self.rows += rows;
@@ -262,7 +262,7 @@ impl Tile {
 
     /// Merges `other` into this tile.
     pub fn merge(&mut self, other: &Self) {
-        self.count_rows((other.through, other.known), other.rows);
+        self.count_rows(other.through, other.known, other.rows);
         merge(&mut self.columns, &other.columns, ColumnTile::merge);
         if other.details.is_empty() {
             return;
@@ -287,7 +287,8 @@ impl Tile {
 /// Adds a row to each part of one kind for which it has a matching value.
 fn observe_parts<T: Default>(
     parts: &mut Vec<T>,
-    (sources, row): (&[Source<'_>], &Row),
+    sources: &[Source<'_>],
+    row: &Row,
     add: impl Fn(&mut T, &Value),
 ) {
     pad_to(parts, sources.len());

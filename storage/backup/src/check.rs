@@ -28,7 +28,7 @@ impl Backup {
         let group_problems = groups.flat_map(move |(group, snapshot)| {
             snapshot.files.iter().map(move |file| {
                 let content = self.read_group_file(*group, file);
-                let fault = check_content(content, (file.bytes, &file.sha256), on_progress)?;
+                let fault = check_content(content, file.bytes, &file.sha256, on_progress)?;
                 Some(format!("`{}` of group g{group} {fault}", file.name))
             })
         });
@@ -36,7 +36,7 @@ impl Backup {
         let files = self.manifest.files.iter().chain(pages);
         let file_problems = files.map(move |(sha256, bytes)| {
             let content = self.read(&self.stored_file(sha256));
-            let fault = check_content(content, (*bytes, sha256), on_progress)?;
+            let fault = check_content(content, *bytes, sha256, on_progress)?;
             Some(format!("file `{sha256}` {fault}"))
         });
         group_problems.chain(file_problems)
@@ -46,7 +46,8 @@ impl Backup {
 /// Checks content against its expected length and SHA-256, and describes any problem.
 fn check_content(
     content: io::Result<Box<dyn Read + '_>>,
-    (bytes, sha256): (u64, &str),
+    bytes: u64,
+    sha256: &str,
     on_progress: &dyn Fn(u64),
 ) -> Option<String> {
     match content.and_then(|content| digest(content, on_progress)) {

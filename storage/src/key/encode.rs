@@ -64,7 +64,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::OpenRun(name, number) => out.u8(tag::OPEN_RUN).text(name).u64(*number),
         Key::Latest(of, view) => entity(out.u8(tag::LATEST), of).u32(view.get()),
         Key::History(of, view, version) => row(out.u8(tag::HISTORY), of, *view, &version.0),
-        Key::Tile(of, view, hop, start) => tile(out.u8(tag::TILE), of, *view, (*hop, *start)),
+        Key::Tile(of, view, hop, start) => tile(out.u8(tag::TILE), of, *view, *hop, *start),
         Key::Plain(bytes) => out.u8(tag::PLAIN).bytes(bytes),
         Key::Response(span, id) => request(out.u8(tag::RESPONSE).i64(span.micros()), id),
         Key::Due(at, what) => due(out.u8(tag::DUE).i64(at.micros()), what),
@@ -80,7 +80,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Run(run, of_run) => part(out.u8(tag::RUN).text(run), of_run),
         Key::RunFile(run, path) => out.u8(tag::RUN_FILE).text(run).text(path),
         Key::RunPoint(run, metric, place) => point(out.u8(tag::RUN_POINT).text(run).text(metric), place),
-        Key::RunIndex(kind, of, by, run) => indexed(out.u8(tag::RUN_INDEX), (*kind, *of), by).text(run),
+        Key::RunIndex(kind, of, by, run) => indexed(out.u8(tag::RUN_INDEX), *kind, *of, by).text(run),
         Key::Notes(model, version) => out.u8(tag::NOTES).text(model).u64(*version),  Key::AlertRule(name) => out.u8(tag::ALERT_RULE).text(name),
         Key::StoredRows(account, until) => out.u8(tag::STORED_ROWS).text(account).i64(until.micros()),
         Key::Derived(name, input) => out.u8(tag::DERIVED).text(name).text(input), Key::DeletedVersions(model) => out.u8(tag::DELETED_VERSIONS).text(model),
@@ -125,7 +125,7 @@ fn part<'w>(out: &'w mut Writer, part: &RunPart) -> &'w mut Writer {
     }
 }
 
-fn indexed<'w>(out: &'w mut Writer, (kind, experiment): (RunKind, u64), by: &IndexValue) -> &'w mut Writer {
+fn indexed<'w>(out: &'w mut Writer, kind: RunKind, experiment: u64, by: &IndexValue) -> &'w mut Writer {
     let out = out.u8(kind_number(kind)).u64(experiment);
     match by {
         IndexValue::Started(at) => out.u8(tag::INDEXED_STARTED).descending(|out| {
@@ -211,7 +211,8 @@ fn tile<'w>(
     out: &'w mut Writer,
     key: &EntityKey,
     view: ViewId,
-    (hop, start): (Hop, Timestamp),
+    hop: Hop,
+    start: Timestamp,
 ) -> &'w mut Writer {
     entity(out, key)
         .u32(view.get())

@@ -31,9 +31,11 @@ pub(crate) fn read_row(
 
 /// Visits the rows of the history entry under `key`, newest first from version `newest`, decoding each into `row`.
 pub(crate) fn visit_rows(
-    (key, value): (&[u8], &[u8]),
+    key: &[u8],
+    value: &[u8],
     newest: RowVersion,
-    (columns, row): (Columns<'_>, &mut Row),
+    columns: Columns<'_>,
+    row: &mut Row,
     visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, RecordDecodeError> {
     if value.first() != Some(&FORMAT_BLOCK) {
@@ -46,7 +48,8 @@ pub(crate) fn visit_rows(
 
 /// The newest event time of the history entry under `key`, whose oldest is `oldest`.
 pub(crate) fn newest_time(
-    (key, value): (&[u8], &[u8]),
+    key: &[u8],
+    value: &[u8],
     oldest: Timestamp,
 ) -> Result<Timestamp, RecordDecodeError> {
     match value.first() {

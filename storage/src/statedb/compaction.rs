@@ -73,7 +73,7 @@ pub(super) fn compacted_through(shared: &Shared, group: GroupId) -> Result<u64, 
 }
 
 /// See [`super::GroupState::compact`]. `erasures` is the group's erasure count when its state was opened.
-pub(super) fn compact(shared: &Shared, (group, erasures): (GroupId, u64), through: u64) -> Result<(), Error> {
+pub(super) fn compact(shared: &Shared, group: GroupId, erasures: u64, through: u64) -> Result<(), Error> {
     rewrite(shared, group, Some((through, erasures)))
 }
 

@@ -85,7 +85,7 @@ impl GroupState {
     pub fn install(&self, manifest: &SnapshotManifest, from: &Path) -> Result<(), Error> {
         let _feed = self.shared.control_feed.begin_write_all(self.group);
         let _guard = self.shared.hot.begin_write_all(self.group);
-        let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
+        let installed = install::install(&self.shared, self.group, self.erasures, manifest, from);
         self.shared.reset_scan_hints(self.group);
         self.shared.row_feeds.reset(self.group);
         // A snapshot has no deleted data. The next read reports an unreadable clock.
@@ -107,7 +107,7 @@ impl GroupState {
                 compaction::compact_files(&self.shared, child)?;
             }
         }
-        compaction::compact(&self.shared, (self.group, self.erasures), through)
+        compaction::compact(&self.shared, self.group, self.erasures, through)
     }
 
     /// Erases all data of the group, durably. To write to the group afterwards, get its state from the database again.

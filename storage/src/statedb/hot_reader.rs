@@ -46,7 +46,7 @@ impl StateReader for HotReader<'_> {
             let key = layout::stored_key(self.0.group(), &Key::Latest((*entity).clone(), view));
             let value = find(&key).ok_or_else(cache_miss)?;
             if let Some(value) = &value {
-                self.0.read_row((Table::Latest, &key), value, columns, &mut row)?;
+                self.0.read_row(Table::Latest, &key, value, columns, &mut row)?;
             }
             visit(index, value.map(|_| &row))?;
         }

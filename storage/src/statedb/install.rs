@@ -45,7 +45,8 @@ const INGEST_DIR: &str = "given";
 /// See [`super::GroupState::install`].
 pub(super) fn install(
     shared: &Shared,
-    (group, erasures): (GroupId, u64),
+    group: GroupId,
+    erasures: u64,
     manifest: &SnapshotManifest,
     from: &Path,
 ) -> Result<(), Error> {

@@ -113,7 +113,7 @@ impl GroupView {
                     .map_err(|error| self.with_files(error, table, stored))?;
                 if !cutoffs.is_empty() {
                     let key = layout::parse_key(self.group(), table, stored)?;
-                    if is_expired(&cutoffs, &key, (stored, value)) {
+                    if is_expired(&cutoffs, &key, stored, value) {
                         return Ok(ControlFlow::Continue(()));
                     }
                 }

@@ -56,20 +56,20 @@ impl RetentionFilter {
         cutoffs.is_some_and(|(group, cutoffs)| {
             // Keep corrupt keys, so that a reader reports them.
             layout::parse_key(group, Table::History, stored_key)
-                .is_ok_and(|key| is_expired(cutoffs, &key, (stored_key, value)))
+                .is_ok_and(|key| is_expired(cutoffs, &key, stored_key, value))
         })
     }
 }
 
 /// Whether everything under a key is older than the retention of its view.
-pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, (stored_key, value): (&[u8], &[u8])) -> bool {
+pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, stored_key: &[u8], value: &[u8]) -> bool {
     let (view, newest) = match key {
         Key::History(_, view, oldest)
             if cutoffs
                 .get(view)
                 .is_some_and(|since| oldest.0.event_time < *since) =>
         {
-            let newest = record::newest_time((stored_key, value), oldest.0.event_time);
+            let newest = record::newest_time(stored_key, value, oldest.0.event_time);
             (view, newest.unwrap_or(Timestamp::MAX))
         }
         Key::Replaced(_, view, version) => (view, version.0.event_time),

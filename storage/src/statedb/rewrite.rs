@@ -29,7 +29,7 @@ pub(super) fn build(rewrite: &Rewrite, config: &StateDbConfig, staging: &Path) -
         let view = old.view(group);
         let exporting = Export::begin(&old, view, &exported);
         match exporting.and_then(|mut export| export.finish()) {
-            Ok(manifest) => install::install(&new, (group, new.erasures(group)), &manifest, &exported)?,
+            Ok(manifest) => install::install(&new, group, new.erasures(group), &manifest, &exported)?,
             Err(error @ Error::Corrupt { .. }) => {
                 tracing::error!(%group, %error, "skipping a group with corrupt state");
             }

@@ -95,8 +95,11 @@ impl<'a> Session<'a> {
     /// Reads one batch for [`StateReader::newest_rows`]. `first` is the index of its first entity.
     fn read_batch(
         &self,
-        (first, entities, view): (usize, &[&EntityKey], ViewId),
-        (columns, row): (Columns<'_>, &mut Row),
+        first: usize,
+        entities: &[&EntityKey],
+        view: ViewId,
+        columns: Columns<'_>,
+        row: &mut Row,
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
         let (table, group, db) = (Table::Latest, self.view.group(), self.view.db());
@@ -124,7 +127,7 @@ impl<'a> Session<'a> {
                 }
             };
             if let Some(value) = value {
-                self.view.read_row((table, key), value, columns, row)?;
+                self.view.read_row(table, key, value, columns, row)?;
             }
             if hot.is_none() {
                 self.view.cache_record(key, value);
@@ -173,7 +176,7 @@ impl StateReader for Session<'_> {
     ) -> Result<(), Fault> {
         let mut row = Row::default();
         for (round, entities) in entities.chunks(BATCH_ROWS).enumerate() {
-            self.read_batch((round * BATCH_ROWS, entities, view), (columns, &mut row), visit)?;
+            self.read_batch(round * BATCH_ROWS, entities, view, columns, &mut row, visit)?;
         }
         Ok(())
     }
@@ -195,9 +198,11 @@ impl StateReader for Session<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             record::visit_rows(
-                (key, value),
+                key,
+                value,
                 RowVersion::newest_at(newest),
-                (columns, &mut row),
+                columns,
+                &mut row,
                 visit,
             )
             .map_err(|reason| self.view.decode_error(table, key, reason))

@@ -61,7 +61,7 @@ impl GroupState {
         let (shared, group) = (&*self.shared, self.id());
         let _turn = shared.copy_locks.acquire(group);
         let pending = self.shard_state()?.and_then(|state| state.pending_child());
-        copy::retarget(shared, (group, self.erasures), pending)?;
+        copy::retarget(shared, group, self.erasures, pending)?;
         match copy::step(shared, group)? {
             Some(bytes) => Ok(Some(bytes)),
             None => purge::step(shared, group),

@@ -60,7 +60,7 @@ impl StateDb {
                 if !should_continue() {
                     return Ok(None);
                 }
-                usage.read((db, table), range, keys_per_range).map_err(failed)?;
+                usage.read(db, table, range, keys_per_range).map_err(failed)?;
             }
         }
         Ok(Some(usage))
@@ -71,7 +71,8 @@ impl StateUsage {
     /// Adds a key range of a table, reading about `keys` keys.
     fn read(
         &mut self,
-        (db, table): (&DB, Table),
+        db: &DB,
+        table: Table,
         (start, end): (&[u8], &[u8]),
         keys: usize,
     ) -> Result<(), rocksdb::Error> {

@@ -133,7 +133,8 @@ impl GroupView {
     /// Decodes a stored value into `row`. Unselected columns are null.
     pub(super) fn read_row(
         &self,
-        (table, stored_key): (Table, &[u8]),
+        table: Table,
+        stored_key: &[u8],
         value: &[u8],
         columns: Columns<'_>,
         row: &mut Row,

@@ -113,7 +113,7 @@ pub(crate) async fn measure(binary: Option<PathBuf>, options: &HistoryOptions) -
     let binary = options.resolve_binary(binary)?;
     let temporary = tempfile::tempdir()?;
     let root = options.work_dir.as_deref().unwrap_or(temporary.path());
-    let mut results = run_driver(&binary, (temporary.path(), root), options).await?;
+    let mut results = run_driver(&binary, temporary.path(), root, options).await?;
     if options.includes(Phase::HotKey) {
         let measured = hot_key::measure(&binary, &root.join("hot-key")).await;
         results.extend(measured.context("measuring hot keys")?);
@@ -137,7 +137,8 @@ pub(crate) async fn measure(binary: Option<PathBuf>, options: &HistoryOptions) -
 /// Writes the scripts to their directory, and runs the driver's phases in `root`.
 async fn run_driver(
     binary: &Path,
-    (scripts, root): (&Path, &Path),
+    scripts: &Path,
+    root: &Path,
     options: &HistoryOptions,
 ) -> Result<Vec<(String, f64)>> {
     let phases: Vec<&str> = DRIVER_PHASES

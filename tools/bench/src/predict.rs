@@ -50,7 +50,7 @@ async fn measure_security_overhead(open: &FlightsFixture) -> Result<Vec<(&'stati
     let security = Security::create(directory.path())?;
     let secure = FlightsFixture::three_nodes_with(directory.path(), Some(&security)).await?;
     // Build the requests up front, because clients and nodes share the same CPUs.
-    let requests = (0..REQUESTS_1).map(|number| request(open, (number, 1), Vectors::Repeating));
+    let requests = (0..REQUESTS_1).map(|number| request(open, number, 1, Vectors::Repeating));
     let requests: Arc<Vec<v1::PredictRequest>> = Arc::new(requests.collect());
     let send = move |client: Client, number: usize| {
         let request = requests[number % requests.len()].clone();
@@ -75,9 +75,9 @@ async fn measure_latency(fixture: &FlightsFixture) -> Result<Vec<(&'static str, 
         present >= PRESENT_MIN,
         "only {present:.2} of the feature values are present; the results would be too optimistic"
     );
-    let one = run(fixture, (1, REQUESTS_1), Vectors::Repeating).await?;
-    let distinct = run(fixture, (1, REQUESTS_1), Vectors::Distinct).await?;
-    let hundred = run(fixture, (100, REQUESTS_100), Vectors::Repeating).await?;
+    let one = run(fixture, 1, REQUESTS_1, Vectors::Repeating).await?;
+    let distinct = run(fixture, 1, REQUESTS_1, Vectors::Distinct).await?;
+    let hundred = run(fixture, 100, REQUESTS_100, Vectors::Repeating).await?;
     Ok(vec![
         ("predict_1_p50_ms", one.percentile(0.50)),
         ("predict_1_p99_ms", one.percentile(0.99)),
@@ -103,14 +103,15 @@ struct PredictStats {
 /// Sends the requests sequentially.
 async fn run(
     fixture: &FlightsFixture,
-    (rows, requests): (usize, usize),
+    rows: usize,
+    requests: usize,
     vectors: Vectors,
 ) -> Result<PredictStats> {
     let mut serving = fixture.connection()?.serving();
     let mut latencies = Vec::with_capacity(requests);
     let mut cached = 0;
     for number in 0..WARM_UP + requests {
-        let request = request(fixture, (number * rows, rows), vectors);
+        let request = request(fixture, number * rows, rows, vectors);
         let started = Instant::now();
         let reply = serving.predict(request).await.context("predicting")?.into_inner();
         let elapsed = started.elapsed();
@@ -135,7 +136,7 @@ async fn run(
 async fn present_fraction(fixture: &FlightsFixture) -> Result<f64> {
     let request = v1::PredictRequest {
         return_features: true,
-        ..request(fixture, (0, 100), Vectors::Repeating)
+        ..request(fixture, 0, 100, Vectors::Repeating)
     };
     let reply = fixture
         .connection()?
@@ -151,7 +152,8 @@ async fn present_fraction(fixture: &FlightsFixture) -> Result<f64> {
 
 pub(super) fn request(
     fixture: &FlightsFixture,
-    (from, rows): (usize, usize),
+    from: usize,
+    rows: usize,
     vectors: Vectors,
 ) -> v1::PredictRequest {
     let (table, as_of_micros) = fixture.request_rows(from, rows, vectors);

@@ -50,7 +50,7 @@ async fn measure_phases(fixture: &FlightsFixture) -> Result<Vec<(String, f64)>> 
     for (phase, clients, seconds) in PHASES {
         let deadline = Instant::now() + Duration::from_secs(seconds);
         let outcomes =
-            try_join_all((0..clients).map(|client| run_client(fixture, (client, clients), deadline)))
+            try_join_all((0..clients).map(|client| run_client(fixture, client, clients, deadline)))
                 .await?
                 .concat();
         let mut latencies: Vec<f64> = outcomes.iter().flatten().copied().collect();
@@ -110,7 +110,8 @@ async fn deployment(fixture: &FlightsFixture) -> Result<v1::Deployment> {
 /// Runs one of `clients` clients round-robin against the nodes. Returns each request's outcome.
 async fn run_client(
     fixture: &FlightsFixture,
-    (client, clients): (usize, usize),
+    client: usize,
+    clients: usize,
     deadline: Instant,
 ) -> Result<Vec<Option<f64>>> {
     let mut outcomes = Vec::new();
@@ -123,7 +124,7 @@ async fn run_client(
 /// Returns the latency of request `number` in milliseconds, or `None` if it fails.
 async fn time_request(fixture: &FlightsFixture, number: usize) -> Result<Option<f64>> {
     let (message, started) = (
-        request(fixture, (number * ROWS, ROWS), Vectors::Repeating),
+        request(fixture, number * ROWS, ROWS, Vectors::Repeating),
         Instant::now(),
     );
     let result = fixture.connection()?.serving().predict(message).await;

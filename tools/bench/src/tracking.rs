@@ -47,12 +47,12 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
         }
     }
     let mut scenarios = Vec::new();
-    scenarios.extend(measure_call(&systems, ("create_run", Call::Create), &[1, SATURATING_CLIENTS]).await?);
-    scenarios.extend(measure_call(&systems, ("log_batch", Call::Log), &[1, SATURATING_CLIENTS]).await?);
+    scenarios.extend(measure_call(&systems, "create_run", Call::Create, &[1, SATURATING_CLIENTS]).await?);
+    scenarios.extend(measure_call(&systems, "log_batch", Call::Log, &[1, SATURATING_CLIENTS]).await?);
     fill(&systems, 0, SMALL_SWEEP_RUNS).await?;
-    scenarios.extend(measure_call(&systems, ("search_5000", Call::Search), &[1, SATURATING_CLIENTS]).await?);
+    scenarios.extend(measure_call(&systems, "search_5000", Call::Search, &[1, SATURATING_CLIENTS]).await?);
     fill(&systems, SMALL_SWEEP_RUNS, LARGE_SWEEP_RUNS).await?;
-    scenarios.extend(measure_call(&systems, ("search_100000", Call::Search), &[1]).await?);
+    scenarios.extend(measure_call(&systems, "search_100000", Call::Search, &[1]).await?);
     for system in systems {
         system.stop().await?;
     }
@@ -63,7 +63,8 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 /// Measures a call on every system at each client count.
 async fn measure_call(
     systems: &[System],
-    (name, call): (&'static str, Call),
+    name: &'static str,
+    call: Call,
     clients: &[usize],
 ) -> Result<Vec<Scenario>> {
     let scenario = |system: &System, clients| Scenario {

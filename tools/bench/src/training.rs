@@ -90,7 +90,7 @@ fn compare() -> Result<Vec<(String, f64)>> {
                 .filter(|trainer| trainers.has(trainer))
             {
                 let run =
-                    TrainingResult::measure(&trainers, (*set, trainer, threads), &labels, recipe.as_ref())?;
+                    TrainingResult::measure(&trainers, set, trainer, threads, &labels, recipe.as_ref())?;
                 println!(
                     "{set}, {trainer}, {threads} threads: {:.2} s",
                     run.cost.cpu_seconds
@@ -117,7 +117,9 @@ impl TrainingResult {
     /// Trains on the current data set.
     fn measure(
         trainers: &Trainers<'_>,
-        (set, trainer, threads): (&'static str, &'static str, usize),
+        set: &'static str,
+        trainer: &'static str,
+        threads: usize,
         labels: &[f64],
         recipe: Option<&DatasetGenerator>,
     ) -> Result<TrainingResult> {
@@ -252,7 +254,7 @@ fn growth(trainers: &Trainers<'_>, runs: &[TrainingResult]) -> Result<Vec<(Strin
     let baseline = runs.iter().find(|run| (run.set, run.trainer) == (*set, COVEY));
     let baseline = baseline.context("the set was not measured")?.cost;
     let labels = trainers.write_dataset(recipe.rows(SCALE_FACTOR * ROWS))?;
-    let scaled = TrainingResult::measure(trainers, (*set, COVEY, 1), &labels, Some(recipe))?.cost;
+    let scaled = TrainingResult::measure(trainers, set, COVEY, 1, &labels, Some(recipe))?.cost;
     let factor = SCALE_FACTOR as f64;
     Ok(vec![
         (

@@ -55,7 +55,7 @@ fn compare() -> Result<Vec<(String, f64)>> {
             for rows in ROWS {
                 let cell = Cell { rows, threads };
                 let name = format!("{shape}_{rows}{name}");
-                results.extend(measure_cell(&scorer, &mut libraries, (shape, cell), &name)?);
+                results.extend(measure_cell(&scorer, &mut libraries, shape, cell, &name)?);
             }
         }
     }
@@ -66,7 +66,8 @@ fn compare() -> Result<Vec<(String, f64)>> {
 fn measure_cell(
     scorer: &NativeScorer,
     libraries: &mut BaselineProcess,
-    (shape, cell): (&str, Cell),
+    shape: &str,
+    cell: Cell,
     name: &str,
 ) -> Result<Vec<(String, f64)>> {
     let before = scorer.measure(cell)?;

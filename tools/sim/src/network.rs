@@ -246,7 +246,8 @@ impl Network {
     /// Sends a call; `None` if it cannot get through.
     fn call(
         &self,
-        (from, to): (NodeId, NodeId),
+        from: NodeId,
+        to: NodeId,
         lossy: bool,
         parts: http::request::Parts,
         reply_tx: oneshot::Sender<Reply>,
@@ -362,7 +363,7 @@ impl Carrier for SimCarrier {
             let (parts, body) = call.into_parts();
             let (reply_tx, reply_rx) = oneshot::channel();
             let lossy = parts.uri.path().ends_with("/Exchange");
-            let Some(stream) = network.call((from, to), lossy, parts, reply_tx) else {
+            let Some(stream) = network.call(from, to, lossy, parts, reply_tx) else {
                 // sleep: the caller notices a lost packet only by a timeout.
                 tokio::time::sleep(Duration::from_millis(KEEP_ALIVE_MS)).await;
                 return Err("the connection timed out".into());

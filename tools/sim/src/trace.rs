@@ -95,7 +95,7 @@ impl Trace {
         for envelope in &frame.envelopes {
             if let Some(body) = &envelope.body {
                 let group = GroupId::new(envelope.group);
-                self.message(link, direction, (group, envelope.correlation), body);
+                self.message(link, direction, group, envelope.correlation, body);
             }
         }
     }
@@ -104,7 +104,8 @@ impl Trace {
         &self,
         link: (NodeId, NodeId),
         direction: Direction,
-        (group, correlation): (GroupId, u64),
+        group: GroupId,
+        correlation: u64,
         body: &Body,
     ) {
         let (from, to) = match direction {

@@ -167,7 +167,7 @@ impl Workload {
         match (outcome, &op.task) {
             (Outcome::Committed(response), Task::Write(request) | Task::Replay(request)) => {
                 let repeat = matches!(op.task, Task::Replay(_));
-                self.on_acknowledged((op.invoked, now), request, &response, repeat);
+                self.on_acknowledged(op.invoked, now, request, &response, repeat);
             }
             (Outcome::Recounted(index, ledger), Task::Recount(consistency)) => {
                 self.tally.recounts += 1;
@@ -209,7 +209,8 @@ impl Workload {
 
     fn on_acknowledged(
         &mut self,
-        (invoked, answered): (SimTime, SimTime),
+        invoked: SimTime,
+        answered: SimTime,
         request: &Request,
         response: &[u8],
         repeat: bool,

@@ -43,7 +43,7 @@ pub(super) async fn run(
     };
     let mut listing = Listing::new(&["kind", "name", "change"]);
     for (position, (object, change)) in objects.iter().zip(changes).enumerate() {
-        let change = refined(change, (position, object), &planned);
+        let change = refined(change, position, object, &planned);
         listing.row([object.kind().name(), object.name(), change.text()].map(Json::from));
     }
     for object in undefined {
@@ -83,7 +83,7 @@ pub(super) async fn run(
 }
 
 /// Corrects the comparison of declarations with the server's analysis.
-fn refined(change: Change, (position, object): (usize, &Object), planned: &Planned) -> Change {
+fn refined(change: Change, position: usize, object: &Object, planned: &Planned) -> Change {
     let is_stale = |version: u64| {
         let label = format!("{}@{version}", object.name());
         planned.values().any(|it| it.stale_datasets.contains(&label))

@@ -36,7 +36,7 @@ impl Replacement {
 
     /// Creates the new backup, deletes the cluster's earlier ones and reports each outcome.
     pub(in crate::commands) async fn run(self, client: &Client) -> Result<(), CliError> {
-        let new = create(client, (&self.directory, &self.keys), LogHistory::Omitted).await?;
+        let new = create(client, &self.directory, &self.keys, LogHistory::Omitted).await?;
         let name = &new.name;
         if let Some(error) = new.find_problems(&|_| {}).first() {
             let message =

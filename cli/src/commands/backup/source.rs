@@ -24,7 +24,8 @@ const PROBE_MS: u64 = 15_000;
 /// Writes a backup.
 pub(super) async fn create(
     client: &Client,
-    (root, keys): (&Path, &Keys),
+    root: &Path,
+    keys: &Keys,
     history: LogHistory,
 ) -> Result<Backup, CliError> {
     if keys.current_id().is_none() {

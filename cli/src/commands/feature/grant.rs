@@ -29,7 +29,7 @@ impl GrantedColumn {
                 readers.push(project);
             }
         }
-        self.apply(client, (view, version, position), output).await
+        self.apply(client, view, version, position, output).await
     }
 
     /// Removes projects from the column's grantees.
@@ -53,7 +53,7 @@ impl GrantedColumn {
             ..v1::CheckDefinitionsRequest::default()
         };
         let plan = client.definitions().plan_definitions(request).await?.into_inner();
-        self.apply(client, (view, version, position), output).await?;
+        self.apply(client, view, version, position, output).await?;
         for warning in plan.settings.unwrap_or_default().warnings {
             warn(&warning.problem);
         }
@@ -76,7 +76,9 @@ impl GrantedColumn {
     async fn apply(
         &self,
         client: &Client,
-        (view, version, position): (v1::FeatureView, u32, usize),
+        view: v1::FeatureView,
+        version: u32,
+        position: usize,
         output: Output,
     ) -> Result<(), CliError> {
         let readers = view.columns[position].model_readers.clone();

@@ -124,7 +124,7 @@ impl Push {
     pub(crate) async fn run_with_notices(self, client: &Client) -> Result<(), CliError> {
         let reader = self.reader(client).await?;
         let tally = self
-            .send_all(client, (reader, progress::counter("rows")), 0)
+            .send_all(client, reader, progress::counter("rows"), 0)
             .await?;
         tally.print_notices(&self.view)
     }
@@ -150,12 +150,12 @@ impl Push {
         };
         if !self.replace {
             return self
-                .send_all(client, (reader, bar), 0)
+                .send_all(client, reader, bar, 0)
                 .await?
                 .print(&self.view, output);
         }
         let load = Load::begin(client, &self.view).await?;
-        let sent = Load::until_interrupted(self.send_all(client, (reader, bar), load.id())).await;
+        let sent = Load::until_interrupted(self.send_all(client, reader, bar, load.id())).await;
         load.end(sent, output).await
     }
 
@@ -163,7 +163,8 @@ impl Push {
     async fn send_all(
         &self,
         client: &Client,
-        (reader, bar): (Reader, ProgressBar),
+        reader: Reader,
+        bar: ProgressBar,
         load: u32,
     ) -> Result<Tally, CliError> {
         let mut tally = Tally::new(reader.files.skipped(), self.strict);

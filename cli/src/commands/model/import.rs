@@ -123,7 +123,7 @@ impl Import {
             return Ok(ModelRegistration::default());
         };
         let versions = super::all_versions(client, &self.model).await?.into_iter();
-        let same = versions.filter(|version| self.is_same(version, (&digest, &extra_files), &file.inputs));
+        let same = versions.filter(|version| self.is_same(version, &digest, &extra_files, &file.inputs));
         let alias_version = self.alias.as_ref().and_then(|alias| model.aliases.get(alias));
         Ok(ModelRegistration {
             is_registered: true,
@@ -140,7 +140,8 @@ impl Import {
     fn is_same(
         &self,
         version: &v1::ModelVersion,
-        (digest, extra_files): (&str, &BTreeSet<(String, String)>),
+        digest: &str,
+        extra_files: &BTreeSet<(String, String)>,
         inputs: &[String],
     ) -> bool {
         let Some(spec) = &version.spec else { return false };
@@ -210,7 +211,7 @@ mod tests {
         };
         let service = Some("delay");
         let none = BTreeSet::new();
-        let is_same = |import: Import, digest| import.is_same(&version, (digest, &none), &import.inputs);
+        let is_same = |import: Import, digest| import.is_same(&version, digest, &none, &import.inputs);
         assert!(is_same(import(service, &["wind", "hour"]), "abc"));
         assert!(is_same(import(service, &[]), "abc"));
         assert!(!is_same(import(service, &["hour", "wind"]), "abc"));
@@ -227,7 +228,7 @@ mod tests {
             (server("main.py"), false),
             (none, false),
         ] {
-            let is_same = import(service, &[]).is_same(&external, ("abc", &extra_files), &[]);
+            let is_same = import(service, &[]).is_same(&external, "abc", &extra_files, &[]);
             assert_eq!(is_same, expected, "{extra_files:?}");
         }
     }

@@ -109,7 +109,7 @@ impl BatchPrediction {
                 Rows::Dataset(_) => None,
                 Rows::File(file, _, types) => Some((file.path(), types)),
             };
-            into_view::push(client, &finished, (input, to), view).await?;
+            into_view::push(client, &finished, input, to, view).await?;
         }
         id_file.remove();
         Ok(finished)

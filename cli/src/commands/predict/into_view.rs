@@ -36,7 +36,8 @@ pub(super) async fn check(client: &Client, view: &str) -> Result<(), CliError> {
 pub(super) async fn push(
     client: &Client,
     job: &v1::Job,
-    (input, result): (Option<(&Path, &ColumnTypes)>, &Path),
+    input: Option<(&Path, &ColumnTypes)>,
+    result: &Path,
     view: &str,
 ) -> Result<(), CliError> {
     let batch = job.spec.as_ref().and_then(|spec| spec.batch.as_ref());

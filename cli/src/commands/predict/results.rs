@@ -77,7 +77,8 @@ impl PredictionResults {
     pub(super) fn add(
         &mut self,
         batch: &Batch,
-        (predictions, reasons): (&[Json], &[String]),
+        predictions: &[Json],
+        reasons: &[String],
         extra: &[(String, Vec<Json>)],
     ) {
         let inputs = batch.names.iter().zip(&batch.columns);

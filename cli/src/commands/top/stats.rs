@@ -36,7 +36,7 @@ impl IntervalStats {
     /// Computes the statistics between two samples.
     pub(super) fn between(before: &Sample, now: &Sample) -> Self {
         let seconds = (now.at - before.at).as_secs_f64().max(1e-3);
-        let traffic = Traffic::between((&before.nodes, &now.nodes), client_traffic);
+        let traffic = Traffic::between(&before.nodes, &now.nodes, client_traffic);
         let (requests, failed) = traffic.per_second(seconds);
         Self {
             name: now.status.name.clone(),
@@ -127,7 +127,8 @@ fn nodes(before: &Sample, now: &Sample, seconds: f64) -> Listing {
         let to_vec =
             |sample: Option<&v1::NodeActivity>| sample.map(std::slice::from_ref).unwrap_or_default().to_vec();
         let traffic = Traffic::between(
-            (&to_vec(earlier.as_ref()), &to_vec(activity.as_ref())),
+            &to_vec(earlier.as_ref()),
+            &to_vec(activity.as_ref()),
             client_traffic,
         );
         let cpu_seconds = earlier
@@ -168,7 +169,7 @@ fn deployments(before: &Sample, now: &Sample, seconds: f64) -> Listing {
                 .cloned()
                 .unwrap_or_default()
         };
-        let traffic = Traffic::between((&before.nodes, &now.nodes), |node| {
+        let traffic = Traffic::between(&before.nodes, &now.nodes, |node| {
             let activity = activity_of(node);
             Traffic::new(
                 activity.requests,

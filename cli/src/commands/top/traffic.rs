@@ -18,7 +18,8 @@ impl Traffic {
     /// Sums the change in the counters that `pick` selects on each node. A node without an earlier sample is skipped, and a
     /// restarted node counts from its restart.
     pub(super) fn between(
-        (before, now): (&[v1::NodeActivity], &[v1::NodeActivity]),
+        before: &[v1::NodeActivity],
+        now: &[v1::NodeActivity],
         pick: impl Fn(&v1::NodeActivity) -> Self,
     ) -> Self {
         let mut all = Self::default();
@@ -113,7 +114,7 @@ mod tests {
         // The second node restarted, and the third is new.
         let now = [node("n1", 11.0, 130), node("n2", 0.5, 7), node("n3", 9.0, 1_000)];
         let counters = |node: &v1::NodeActivity| Traffic::new(node.memory_bytes, 0, None);
-        let found = Traffic::between((&before, &now), counters);
+        let found = Traffic::between(&before, &now, counters);
         assert_eq!(found.per_second(1.0), (37.0, 0.0));
     }
 

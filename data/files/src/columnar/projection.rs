@@ -98,12 +98,12 @@ impl<'a> Level<'a> {
         match table {
             None => {
                 for child in &self.children {
-                    self.add((child.0.name(), None), Some(child), columns);
+                    self.add(child.0.name(), None, Some(child), columns);
                 }
             }
             Some(fields) => {
                 for field in fields {
-                    self.add((field.name.as_str(), Some(field)), self.find(field), columns);
+                    self.add(field.name.as_str(), Some(field), self.find(field), columns);
                 }
             }
         }
@@ -124,7 +124,8 @@ impl<'a> Level<'a> {
 
     fn add(
         &self,
-        (name, field): (&str, Option<&TableField>),
+        name: &str,
+        field: Option<&TableField>,
         found: Option<&(&'a Type, StoredColumn)>,
         columns: &mut Vec<FileColumn>,
     ) {

@@ -194,7 +194,7 @@ impl SelectedColumn {
         options: &ReadOptions,
     ) -> Result<Option<Self>, FileReadError> {
         if let Some(default) = &mut column.default {
-            *default = constants::typed((name.as_str(), &*default), target, &options.format)?;
+            *default = constants::typed(name.as_str(), &*default, target, &options.format)?;
         } else if let Some(stored) = &column.stored {
             let arrow = type_choice::type_name(&stored.field);
             match target {

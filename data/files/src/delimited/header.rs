@@ -28,7 +28,8 @@ impl Header {
     /// Finds the best header line for any of the delimiters.
     pub(super) fn find(
         file: &Arc<File>,
-        (delimiters, escape): (&[u8], Option<Escape>),
+        delimiters: &[u8],
+        escape: Option<Escape>,
         layout: Layout,
         selection: &ColumnSelection,
     ) -> Result<Self, FileReadError> {
@@ -42,7 +43,7 @@ impl Header {
                 line_end: if is_cr_only { b'\r' } else { b'\n' },
                 escape,
             };
-            Self::in_dialect(&head, (dialect, layout), selection)
+            Self::in_dialect(&head, dialect, layout, selection)
         });
         // Ties go to the first candidate.
         let best = candidates.reduce(|best, next| {
@@ -62,7 +63,8 @@ impl Header {
 
     fn in_dialect(
         head: &[u8],
-        (dialect, layout): (Dialect, Layout),
+        dialect: Dialect,
+        layout: Layout,
         selection: &ColumnSelection,
     ) -> Option<Self> {
         let records = dialect.parser(head).into_byte_records();

@@ -117,7 +117,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
         let parts = parts.next_power_of_two().min(LANES_MAX);
         let round = (LANES_MAX / parts).min(ROUND_LANES_MAX);
         for first in (0..LANES_MAX).step_by(round) {
-            self.release_round((first..first + round, parts), sink, is_whole_input)?;
+            self.release_round(first..first + round, parts, sink, is_whole_input)?;
         }
         (self.requests, self.details_bytes, self.file, self.file_bytes) = (0.0, 0, None, 0);
         Ok(())
@@ -126,7 +126,8 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
     /// Divides each of these stored lanes into `parts` lanes, and releases them alternately.
     fn release_round(
         &mut self,
-        (indexes, parts): (Range<usize>, usize),
+        indexes: Range<usize>,
+        parts: usize,
         sink: &mut impl RowSink<T>,
         is_whole_input: bool,
     ) -> io::Result<()> {

@@ -148,7 +148,7 @@ impl RowDecoder {
     fn add(&mut self, location: RowLocation, object: &Fields<'_>, extra: &Fields<'_>) -> Result<(), String> {
         let added = self
             .mapper
-            .add((location, &mut self.batch), object, extra, &mut self.parser);
+            .add(location, &mut self.batch, object, extra, &mut self.parser);
         added.map_err(|error| error.message)?;
         self.bytes += self.batch.last_row_bytes();
         Ok(())

@@ -57,7 +57,8 @@ impl ObjectMapper {
     /// Adds a row. Only renames read `extra` fields. Fails, without adding it, if a key matches several columns or the reverse.
     pub(super) fn add(
         &mut self,
-        (location, batch): (RowLocation, &mut Batch),
+        location: RowLocation,
+        batch: &mut Batch,
         object: &Fields<'_>,
         extra: &Fields<'_>,
         parser: &mut CellParser,

@@ -27,7 +27,7 @@ impl Scorer {
         if groups.iter().any(Vec::is_empty) {
             return Err(unexplained("it has a CTR without a categorical feature"));
         }
-        let explainer = Explainer::with_inputs(forest, (groups.len(), column_groups));
+        let explainer = Explainer::with_inputs(forest, groups.len(), column_groups);
         let explainer = explainer.map_err(|error| match error {
             Error::Unexplained { reason } => unexplained(reason),
             other => unexplained(other.to_string()),

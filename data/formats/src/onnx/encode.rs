@@ -159,15 +159,15 @@ impl Graph {
 
     /// Declares an input with one column.
     pub(super) fn input(&mut self, name: &str, element: i64) {
-        self.add_value_info(11, name, (element, Some(1)));
+        self.add_value_info(11, name, element, Some(1));
     }
 
     /// Declares an output with `columns` columns; `None` for one value per row.
     pub(super) fn output(&mut self, name: &str, element: i64, columns: Option<i64>) {
-        self.add_value_info(12, name, (element, columns));
+        self.add_value_info(12, name, element, columns);
     }
 
-    fn add_value_info(&mut self, number: u32, name: &str, (element, columns): (i64, Option<i64>)) {
+    fn add_value_info(&mut self, number: u32, name: &str, element: i64, columns: Option<i64>) {
         let rows = Message::default().bytes(2, b"rows");
         let mut shape = Message::default().bytes(1, &rows.0);
         if let Some(columns) = columns {

@@ -119,7 +119,7 @@ fn slice(node: &Node<'_>) -> OperatorResult<Compute> {
             let axis = data.axis(axes.get(position).copied().unwrap_or(position as i64))?;
             let step = steps.get(position).copied().unwrap_or(1);
             meter.work(data.shape[axis])?;
-            selected[axis] = range((starts[position], ends[position], step), data.shape[axis])?;
+            selected[axis] = range(starts[position], ends[position], step, data.shape[axis])?;
             shape[axis] = selected[axis].len();
         }
         meter.reserve(&shape)?;
@@ -134,7 +134,7 @@ fn slice(node: &Node<'_>) -> OperatorResult<Compute> {
 }
 
 /// The indices of a slice. Bounds are clamped to `length`, and negative ones count from the end.
-fn range((start, end, step): (i64, i64, i64), length: usize) -> OperatorResult<Vec<usize>> {
+fn range(start: i64, end: i64, step: i64, length: usize) -> OperatorResult<Vec<usize>> {
     let length = length as i64;
     let offset = |value: i64| {
         if value < 0 { value.saturating_add(length) } else { value }

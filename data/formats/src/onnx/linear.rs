@@ -30,7 +30,7 @@ impl Linear {
             ));
         }
         Ok(Linear {
-            matrix: Matrix::transposed((targets, inner), coefficients, false),
+            matrix: Matrix::transposed(targets, inner, coefficients, false),
             intercepts,
         })
     }

@@ -132,7 +132,8 @@ impl<'a, 'b> Sources<'a, 'b> {
 impl Plan {
     /// Compiles the part of a graph that `outputs` need. `nested` marks a subgraph.
     pub(super) fn read<'a>(
-        (graph, nested): (&Graph<'a>, bool),
+        graph: &Graph<'a>,
+        nested: bool,
         versions: &[(&str, i64)],
         outputs: &[&'a str],
         meter: &Meter,

@@ -36,7 +36,7 @@ pub(super) struct Matrix {
 
 impl Matrix {
     /// From `inner` rows of `columns` numbers. ONNX Runtime packs constant matrices with a different block size.
-    pub(super) fn new((inner, columns): (usize, usize), values: Vec<f32>, packed: bool) -> Matrix {
+    pub(super) fn new(inner: usize, columns: usize, values: Vec<f32>, packed: bool) -> Matrix {
         Matrix {
             inner,
             columns,
@@ -46,10 +46,10 @@ impl Matrix {
     }
 
     /// From `columns` rows of `inner` numbers.
-    pub(super) fn transposed((columns, inner): (usize, usize), values: &[f32], packed: bool) -> Matrix {
+    pub(super) fn transposed(columns: usize, inner: usize, values: &[f32], packed: bool) -> Matrix {
         let column = |row: usize| (0..columns).map(move |column| values[column * inner + row]);
         let values = (0..inner).flat_map(column).collect();
-        Matrix::new((inner, columns), values, packed)
+        Matrix::new(inner, columns, values, packed)
     }
 
     /// Adds `scale * rows * self` to `sums`, which has `columns` values per row. `None` starts from zero.
@@ -130,11 +130,11 @@ fn matmul(context: &OperatorContext<'_>) -> OperatorResult<Compute> {
                 Values::Float(rows.chunks(inner.max(1)).map(|row| dot(row, column)).collect())
             }
             (Values::Float(rows), Values::Float(weights), None) => {
-                let matrix = Matrix::new((inner, columns), weights.clone(), false);
+                let matrix = Matrix::new(inner, columns, weights.clone(), false);
                 Values::Float(matrix.apply(rows, 1.0, None))
             }
             (Values::Double(rows), Values::Double(weights), _) => {
-                Values::Double(double_products(rows, weights, (inner, columns)))
+                Values::Double(double_products(rows, weights, inner, columns))
             }
             (left, right, _) => return wrong(format!("it multiplies {} by {}", left.kind(), right.kind())),
         };
@@ -160,13 +160,13 @@ fn matrix(tensor: &Tensor, transposed: bool, packed: bool) -> OperatorResult<Opt
         return Ok(None);
     };
     Ok(Some(if transposed {
-        Matrix::transposed((*rows, *columns), values, packed)
+        Matrix::transposed(*rows, *columns, values, packed)
     } else {
-        Matrix::new((*rows, *columns), values.clone(), packed)
+        Matrix::new(*rows, *columns, values.clone(), packed)
     }))
 }
 
-fn double_products(rows: &[f64], weights: &[f64], (inner, columns): (usize, usize)) -> Vec<f64> {
+fn double_products(rows: &[f64], weights: &[f64], inner: usize, columns: usize) -> Vec<f64> {
     let mut products = Vec::new();
     for row in rows.chunks(inner.max(1)) {
         let mut sums = vec![0.0; columns];
@@ -208,7 +208,7 @@ fn fused_batch_norm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorR
     let start = (0..columns).map(|column| offsets[column] - means[column] * slopes[column]);
     let start: Vec<f32> = start.collect();
     let weights: Vec<f32> = weights.collect();
-    let matrix = Matrix::new((weights.len() / columns.max(1), columns), weights, true);
+    let matrix = Matrix::new(weights.len() / columns.max(1), columns, weights, true);
     single_output(move |inputs, meter| {
         let left = inputs.get(0)?;
         let (Values::Float(rows), (count, width)) = (&left.values, left.matrix_shape()?) else {
@@ -304,7 +304,7 @@ fn double_gemm(
     } else {
         weights
     };
-    let mut sums = double_products(rows, weights, (inner, columns));
+    let mut sums = double_products(rows, weights, inner, columns);
     let bias = match inputs.optional(2) {
         Some(Tensor {
             shape: bias_shape,

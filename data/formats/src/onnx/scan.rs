@@ -40,7 +40,7 @@ pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorRe
     if context.nested {
         return unsupported("Scan within Scan");
     }
-    let plan = Plan::read((&body, true), &[("", context.version)], &outputs, context.meter)?;
+    let plan = Plan::read(&body, true, &[("", context.version)], &outputs, context.meter)?;
     Ok(Some(Box::new(move |inputs, meter| {
         let inputs = inputs.all()?;
         if inputs.len() != states + parts || parts == 0 {

@@ -62,7 +62,7 @@ impl SupportVectors {
             constant,
             degree,
             size: (count, width),
-            matrix: Matrix::transposed((count, width), &vectors, false),
+            matrix: Matrix::transposed(count, width, &vectors, false),
             vectors,
         })
     }
@@ -127,7 +127,7 @@ fn regressor(node: &Node<'_>) -> OperatorResult<Compute> {
     }
     let one_class = node.int("one_class")?.unwrap_or(0) != 0;
     let supports = SupportVectors::read(node, count)?;
-    let weights = Matrix::new((count, 1), coefficients, false);
+    let weights = Matrix::new(count, 1, coefficients, false);
     single_output(move |inputs, meter| {
         let (rows, kernels) = supports.kernels(inputs.only()?, meter)?;
         let mut values = weights.apply(&kernels, 1.0, Some(vec![offset; rows]));

@@ -32,12 +32,12 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
     let mut graph = Graph::default();
     let mut columns = Vec::with_capacity(forest.columns.len());
     for (index, (feature, bins)) in model.features.iter().zip(&forest.columns).enumerate() {
-        columns.push(column(&mut graph, (index, &feature.name), bins));
+        columns.push(column(&mut graph, index, &feature.name, bins));
     }
     let columns: Vec<&str> = columns.iter().map(String::as_str).collect();
     graph.add(Node::new("Concat", &columns, "covey:columns").int("axis", 1));
     let aggregate = if forest.averaged > 0 { "AVERAGE" } else { "SUM" };
-    let trees = EnsembleArrays::from_forest(forest).node(("covey:columns", "covey:scores"), &forest.scores);
+    let trees = EnsembleArrays::from_forest(forest).node("covey:columns", "covey:scores", &forest.scores);
     graph.add(trees.text("aggregate_function", aggregate));
     let reserved: Vec<&str> = model
         .features
@@ -46,7 +46,7 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
         .collect();
     match model.output {
         Output::Probability | Output::Class => {
-            classes(&mut graph, (forest, model.algorithm.classes()), &reserved);
+            classes(&mut graph, forest, model.algorithm.classes(), &reserved);
         }
         Output::Number | Output::Cluster => {
             let operator = match forest.objective {
@@ -62,7 +62,7 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
 }
 
 /// Declares the input of a feature, and returns the name of its numeric column.
-fn column(graph: &mut Graph, (index, name): (usize, &str), bins: &ColumnBins) -> String {
+fn column(graph: &mut Graph, index: usize, name: &str, bins: &ColumnBins) -> String {
     if matches!(bins, ColumnBins::Numbers(_)) {
         graph.input(name, DOUBLE);
         return name.to_owned();
@@ -86,7 +86,7 @@ fn column(graph: &mut Graph, (index, name): (usize, &str), bins: &ColumnBins) ->
 }
 
 /// Adds the class probabilities and the most probable label: its name, or else its index.
-fn classes(graph: &mut Graph, (forest, names): (&GrownForest, &[String]), reserved: &[&str]) {
+fn classes(graph: &mut Graph, forest: &GrownForest, names: &[String], reserved: &[&str]) {
     let (label, probabilities) = (
         unique_name("label", reserved),
         unique_name("probabilities", reserved),
@@ -152,7 +152,7 @@ fn positive(graph: &mut Graph, forest: &GrownForest) {
             let mut lists = EnsembleArrays::default();
             lists.add_segment_tree(margins, shares);
             graph.add(Node::new("Cast", &["covey:scores"], "covey:margins").int("to", DOUBLE));
-            graph.add(lists.node(("covey:margins", "covey:lines"), &[0.0; 3]));
+            graph.add(lists.node("covey:margins", "covey:lines", &[0.0; 3]));
             for (index, name) in ["covey:begin", "covey:height", line[0]].into_iter().enumerate() {
                 let column = format!("{INTERNAL_PREFIX}{index}");
                 graph.ints(&column, &[index as i64]);
@@ -209,8 +209,8 @@ impl EnsembleArrays {
             let index = index as i64;
             match node {
                 GrownNode::Leaf { value, .. } => {
-                    self.push((number, index), ("LEAF", 0, 0.0, false), (0, 0));
-                    self.leaf((number, index), (tree.output.into(), *value));
+                    self.push(number, index, ("LEAF", 0, 0.0, false), 0, 0);
+                    self.leaf(number, index, tree.output.into(), *value);
                 }
                 GrownNode::Split {
                     condition: question,
@@ -222,11 +222,7 @@ impl EnsembleArrays {
                     if let (Left::UpTo { bin, missing }, ColumnBins::Numbers(cuts)) = (question.left, bins) {
                         let cut = cuts.get(usize::from(bin).saturating_sub(1));
                         let cut = cut.copied().unwrap_or(f64::INFINITY);
-                        self.push(
-                            (number, index),
-                            ("BRANCH_LT", column, cut, missing),
-                            (left, right),
-                        );
+                        self.push(number, index, ("BRANCH_LT", column, cut, missing), left, right);
                         continue;
                     }
                     let mut current = index;
@@ -235,11 +231,7 @@ impl EnsembleArrays {
                         let side = if *is_member { left } else { right };
                         let is_last = step + 1 == steps.len();
                         let after = if is_last { right } else { next };
-                        self.push(
-                            (number, current),
-                            ("BRANCH_LT", column, *end, false),
-                            (side, after),
-                        );
+                        self.push(number, current, ("BRANCH_LT", column, *end, false), side, after);
                         current = next;
                         next += i64::from(!is_last);
                     }
@@ -266,17 +258,19 @@ impl EnsembleArrays {
         let (mut pending, mut next) = (vec![(0, 0..last + 1)], 1);
         while let Some((node, range)) = pending.pop() {
             if range.len() == 1 {
-                self.push((0, node), ("LEAF", 0, 0.0, false), (0, 0));
+                self.push(0, node, ("LEAF", 0, 0.0, false), 0, 0);
                 for (output, value) in line(range.start).into_iter().enumerate() {
-                    self.leaf((0, node), (output as i64, value));
+                    self.leaf(0, node, output as i64, value);
                 }
                 continue;
             }
             let middle = range.start + range.len() / 2;
             self.push(
-                (0, node),
+                0,
+                node,
                 ("BRANCH_LT", 0, margins[middle - 1], false),
-                (next, next + 1),
+                next,
+                next + 1,
             );
             pending.push((next, range.start..middle));
             pending.push((next + 1, middle..range.end));
@@ -284,7 +278,7 @@ impl EnsembleArrays {
         }
     }
 
-    fn leaf(&mut self, (tree, node): (i64, i64), (output, value): (i64, f64)) {
+    fn leaf(&mut self, tree: i64, node: i64, output: i64, value: f64) {
         self.leaves.0.push(tree);
         self.leaves.1.push(node);
         self.leaves.2.push(output);
@@ -293,9 +287,11 @@ impl EnsembleArrays {
 
     fn push(
         &mut self,
-        (tree, node): (i64, i64),
+        tree: i64,
+        node: i64,
         (mode, column, value, missing): (&'static str, i64, f64, bool),
-        (passed, failed): (i64, i64),
+        passed: i64,
+        failed: i64,
     ) {
         self.trees.push(tree);
         self.nodes.push(node);
@@ -308,7 +304,7 @@ impl EnsembleArrays {
     }
 
     /// Builds the operator.
-    fn node(self, (input, output): (&str, &str), start: &[f64]) -> Node {
+    fn node(self, input: &str, output: &str, start: &[f64]) -> Node {
         let node = Node::ml("TreeEnsembleRegressor", &[input], output);
         let node = node
             .int("n_targets", start.len() as i64)

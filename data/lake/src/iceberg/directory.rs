@@ -69,8 +69,7 @@ impl Directory {
         };
         let metadata = cache.get(store, file).await?;
         let leaves = leaves(&versions, newest, &metadata);
-        self.check_leaves(store, leaves, (file, metadata.as_ref()))
-            .await?;
+        self.check_leaves(store, leaves, file, metadata.as_ref()).await?;
         check_metadata_path(store, file, &metadata)?;
         Ok(Some(file.clone()))
     }
@@ -81,7 +80,8 @@ impl Directory {
         &mut self,
         store: &Store,
         leaves: BTreeSet<MetadataFile>,
-        (newest, metadata): (&MetadataFile, &Metadata),
+        newest: &MetadataFile,
+        metadata: &Metadata,
     ) -> Result<(), FileReadError> {
         if leaves.len() > LEAVES_MAX {
             let reason = format!("more than {LEAVES_MAX} metadata files are not in its history");

@@ -135,7 +135,7 @@ fn execute(volume: &mut Volume, node: u64, operation: FuseOp<'_>) -> Result<Fuse
         FuseOp::Rename { flags, .. } if flags != 0 => Err(Errno::INVAL),
         FuseOp::Rename { from, parent, to, .. } => volume.rename((node, from), (parent, to)).map(|()| done),
         FuseOp::Link { node: old, name } => {
-            volume.link(old, (node, name))?;
+            volume.link(old, node, name)?;
             entry(volume, old)
         }
         FuseOp::Open => Ok(done.opened()),

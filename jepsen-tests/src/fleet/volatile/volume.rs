@@ -108,7 +108,7 @@ impl Volume {
     }
 
     /// Creates another name (hard link) for a file.
-    pub(super) fn link(&mut self, number: u64, (parent, name): (u64, &OsStr)) -> Result<(), Errno> {
+    pub(super) fn link(&mut self, number: u64, parent: u64, name: &OsStr) -> Result<(), Errno> {
         self.bytes(number)?;
         match self.names_mut(parent)?.current.insert(name.to_owned(), number) {
             None => Ok(()),

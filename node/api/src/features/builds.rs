@@ -26,7 +26,8 @@ type ProgressSender = Sender<Result<v1::BuildDatasetProgress, Status>>;
 pub(super) async fn build(
     ctx: &Context,
     caller: &Caller,
-    (request, pii_policy): (BuildRequest, &PiiPolicy),
+    request: BuildRequest,
+    pii_policy: &PiiPolicy,
     sender: &ProgressSender,
 ) -> Result<v1::BuildDatasetProgress, Failure> {
     let BuildRequest {
@@ -50,7 +51,7 @@ pub(super) async fn build(
     let mut id = String::new();
     let (manifest, mut warnings) = if job::is_supported(ctx) || no_wait || part_rows > 0 {
         let part_rows = Some(part_rows).filter(|rows| *rows > 0);
-        id = job::submit(ctx, caller, (spec, part_rows), &is_hidden).await?;
+        id = job::submit(ctx, caller, spec, part_rows, &is_hidden).await?;
         if no_wait {
             return Ok(message(&id, 0, 0));
         }

@@ -38,7 +38,8 @@ pub(crate) fn broken_stream(status: Status) -> Failure {
 
 /// Converts a push request, whose rows are `converted` if they were Arrow. `fallback` is the id to use if it has none.
 pub(crate) fn parse_push(
-    (request, converted): (v1::PushRequest, Option<Unpacked>),
+    request: v1::PushRequest,
+    converted: Option<Unpacked>,
     caller: &Caller,
     fallback: u128,
 ) -> Result<Push, Failure> {

@@ -78,7 +78,7 @@ async fn read_encoded(
     }
     Ok(match format {
         TableFormat::Arrow => {
-            arrow((&ctx.memory.requests, caller), found.into_rows()?, pii_policy)?.encode_to_vec()
+            arrow(&ctx.memory.requests, caller, found.into_rows()?, pii_policy)?.encode_to_vec()
         }
         TableFormat::Columns if request.packed => lists(found, pii_policy),
         TableFormat::Columns => {
@@ -90,7 +90,8 @@ async fn read_encoded(
 
 /// The response as Arrow. A feature has no statuses if every row has a value.
 fn arrow(
-    (budget, caller): (&Budget, &Caller),
+    budget: &Budget,
+    caller: &Caller,
     rows: OnlineRows,
     pii_policy: &PiiPolicy,
 ) -> Result<v1::GetOnlineFeaturesReply, Failure> {
@@ -160,7 +161,8 @@ fn lists(found: OnlineVectors, pii_policy: &PiiPolicy) -> Vec<u8> {
         } else {
             append_feature(
                 &mut reply,
-                (name.as_str(), *data_type),
+                name.as_str(),
+                *data_type,
                 values,
                 sparse_statuses(statuses),
             );
@@ -174,7 +176,8 @@ fn lists(found: OnlineVectors, pii_policy: &PiiPolicy) -> Vec<u8> {
 /// longer than reading them. Other values are taken out of `values`.
 fn append_feature(
     reply: &mut Vec<u8>,
-    (name, data_type): (&str, DataType),
+    name: &str,
+    data_type: DataType,
     values: &mut Vec<Value>,
     statuses: Vec<i32>,
 ) {
@@ -273,7 +276,7 @@ mod tests {
                     ..packed::feature("view__f".to_owned(), data_type, values.clone())
                 };
                 let mut encoded = Vec::new();
-                append_feature(&mut encoded, ("view__f", data_type), &mut values, statuses);
+                append_feature(&mut encoded, "view__f", data_type, &mut values, statuses);
                 let reply = v1::GetOnlineFeaturesReply::decode(encoded.as_slice()).unwrap();
                 assert_eq!(reply.packed.len(), 1);
                 assert_eq!(

@@ -119,7 +119,7 @@ impl Join {
     ) -> Result<Vec<Vec<Value>>, Failure> {
         let ctx = &session.ctx;
         let times = exchange::row_times(&rows, &self.time_column)?;
-        let features = snapshot::read(ctx, step, (&self.plan, &self.indexes), (rows, times)).await?;
+        let features = snapshot::read(ctx, step, &self.plan, &self.indexes, rows, times).await?;
         let (mut table, mut packing_bytes) = (Vec::new(), 0);
         for (position, mut values) in features.into_iter().enumerate() {
             let name = &self.plan.names[position];

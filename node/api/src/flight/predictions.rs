@@ -65,7 +65,7 @@ pub(super) async fn read(session: Session, rows: &TicketRows) -> Result<Replies<
         .collect::<Result<Vec<_>, _>>()?;
     let (positions, schema) = project(rows, &batches::schema(&inputs))?;
     let range = log_range(&session.ctx, rows, snapshot)?;
-    let all = batches::read(session.ctx, session.caller, (range, inputs), session.pii_policy).await?;
+    let all = batches::read(session.ctx, session.caller, range, inputs, session.pii_policy).await?;
     let projected = all.map(move |batch| batch?.project(&positions).map_err(projection_error));
     Ok(messages::batches(schema, projected))
 }

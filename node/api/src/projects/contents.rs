@@ -52,7 +52,7 @@ pub(super) async fn objects(
     project: &str,
 ) -> Result<Vec<String>, Failure> {
     let home: Vec<GroupId> = context.groups.home(&qualify(project, "")).roots().collect();
-    search(context, caller, project, (&home, OBJECTS)).await
+    search(context, caller, project, &home, OBJECTS).await
 }
 
 /// Rejects the removal of a location that a source of the project uses, because the source would continue to read it.
@@ -131,7 +131,7 @@ pub(super) async fn check_name_is_free(
     } else {
         (context.groups.home("").roots().collect(), JOBS.to_vec())
     };
-    let found = search(context, caller, project, (&groups, &kinds)).await?;
+    let found = search(context, caller, project, &groups, &kinds).await?;
     match found.first() {
         None => Ok(()),
         Some(first) => {
@@ -146,7 +146,8 @@ async fn search(
     context: &Context,
     caller: &Caller,
     project: &str,
-    (groups, kinds): (&[GroupId], &[RecordKind]),
+    groups: &[GroupId],
+    kinds: &[RecordKind],
 ) -> Result<Vec<String>, Failure> {
     let mut found = BTreeSet::new();
     for &(word, first_key) in kinds {

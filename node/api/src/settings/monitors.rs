@@ -39,7 +39,7 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monit
         found.extend(check_inputs(monitor, &version_id(primary).to_string(), &inputs));
         found.extend(check_reference(audit, monitor, primary).await?);
     }
-    found.extend(check_quality(audit, catalog, (monitor, record), versions.first()).await?);
+    found.extend(check_quality(audit, catalog, monitor, record, versions.first()).await?);
     Ok(found)
 }
 
@@ -166,7 +166,8 @@ async fn check_reference(audit: &Audit, monitor: &Monitor, version: &ModelVersio
 async fn check_quality(
     audit: &Audit,
     catalog: &ControlState,
-    (monitor, record): (&Monitor, &DeploymentRecord),
+    monitor: &Monitor,
+    record: &DeploymentRecord,
     version: Option<&ModelVersion>,
 ) -> Checked {
     let Some(settings) = &monitor.quality else {

@@ -39,7 +39,8 @@ impl AuditAccess {
                 .and_then(|it| rules.roles_of(it).find_map(|held| held.project));
             visibility.require_held(
                 held.unwrap_or(DEFAULT_PROJECT),
-                (Action::Read, ObjectKind::Audit),
+                Action::Read,
+                ObjectKind::Audit,
                 audit,
             )?;
         }

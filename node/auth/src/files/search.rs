@@ -94,7 +94,7 @@ impl<'a> Search<'a> {
         for &group in groups {
             let mut pages = context
                 .groups
-                .pages(caller, group, (kind.clone(), same_kind), consistency);
+                .pages(caller, group, kind.clone(), same_kind, consistency);
             while let Some(page) = pages.next().await? {
                 for (key, record) in &page {
                     for file in record.files() {

@@ -128,7 +128,7 @@ impl<'a> ChangeAccess<'a> {
                 };
                 for &service in &changed {
                     if service.name == spec.service {
-                        self.replace_service(pipeline, (&spec, service), declared).await?;
+                        self.replace_service(pipeline, &spec, service, declared).await?;
                     }
                 }
             }
@@ -202,7 +202,8 @@ impl<'a> ChangeAccess<'a> {
     async fn replace_service(
         self,
         pipeline: &Pipeline,
-        (spec, service): (&DatasetSpec, &FeatureService),
+        spec: &DatasetSpec,
+        service: &FeatureService,
         declared: &Declarations,
     ) -> Result<(), Failure> {
         let control = self.context.control.current();
@@ -213,7 +214,7 @@ impl<'a> ChangeAccess<'a> {
         self.require_columns(pipeline, keys).await?;
         let before = self.trained_on(pipeline, spec).await?;
         let (context, views) = (self.context, &declared.views);
-        let after = columns::of_candidate(context, self.caller, pipeline, (spec, service), views).await?;
+        let after = columns::of_candidate(context, self.caller, pipeline, spec, service, views).await?;
         self.require_columns(pipeline, &after - &before).await
     }
 
@@ -303,7 +304,7 @@ impl<'a> ChangeAccess<'a> {
         let control = self.context.control.current();
         match control.services.get(&spec.service) {
             Some(service) => {
-                columns::of_candidate(self.context, self.caller, pipeline, (spec, service), &[]).await
+                columns::of_candidate(self.context, self.caller, pipeline, spec, service, &[]).await
             }
             None => Ok(Columns::new()),
         }

@@ -153,7 +153,8 @@ pub(super) async fn of_candidate(
     context: &Context,
     caller: &Caller,
     pipeline: &Pipeline,
-    (spec, service): (&DatasetSpec, &FeatureService),
+    spec: &DatasetSpec,
+    service: &FeatureService,
     views: &[FeatureView],
 ) -> Result<Columns, Failure> {
     let provenance = lineage::of_dataset(context, caller, spec, None).await?;

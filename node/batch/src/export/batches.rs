@@ -68,7 +68,8 @@ pub fn schema(inputs: &[(String, DataType)]) -> SchemaRef {
 pub async fn read(
     ctx: Context,
     caller: Caller,
-    (range, inputs): (PredictionLogRange, Vec<(String, DataType)>),
+    range: PredictionLogRange,
+    inputs: Vec<(String, DataType)>,
     pii_policy: PiiPolicy,
 ) -> Result<BoxStream<'static, Result<RecordBatch, Failure>>, Failure> {
     let memory = reserve_page(&ctx, &caller).await?;
@@ -101,13 +102,7 @@ impl Batches {
             let values = memory::estimate_table(rows, self.schema.fields().len());
             let strings = memory::STRING_COPIES * group.string_bytes;
             self.memory.resize(EXPORTING, PAGE_BYTES + values + strings)?;
-            mask(
-                &self.ctx,
-                &caller,
-                (&self.deployment, &self.pii_policy),
-                &mut found,
-            )
-            .await?;
+            mask(&self.ctx, &caller, &self.deployment, &self.pii_policy, &mut found).await?;
             group.add(&self.columns, found);
         }
         (!group.is_empty())

@@ -51,7 +51,7 @@ pub(super) async fn build(
                 .control
                 .current()
                 .check_shared(&run.record.pipeline.name, [view])?;
-            add_entities(run, &caller, (view, policy, is_wanted), &mut file).await?
+            add_entities(run, &caller, view, policy, is_wanted, &mut file).await?
         }
         PredictInput::Grid(name) => {
             let manifest = dataset::newest_manifest(context, &caller, name).await?;
@@ -80,7 +80,9 @@ pub(super) async fn build(
 async fn add_entities(
     run: &Run<'_>,
     caller: &Caller,
-    (view, policy, is_wanted): (&String, &PiiPolicy, ColumnFilter<'_>),
+    view: &String,
+    policy: &PiiPolicy,
+    is_wanted: ColumnFilter<'_>,
     file: &mut InputFile,
 ) -> Result<(), Failure> {
     let rows = (view.as_str(), ScanScope::Newest, Timestamp::MIN..Timestamp::MAX);
@@ -98,7 +100,7 @@ async fn add_entities(
     while let Some(table) = tables.next().await {
         let mut table = table?;
         table[keys].fill(Value::Timestamp(run.record.as_of));
-        let batch = to_batch(&columns, &table, (keys, is_wanted))?;
+        let batch = to_batch(&columns, &table, keys, is_wanted)?;
         file.add(run, batch).await?;
     }
     Ok(())
@@ -108,7 +110,8 @@ async fn add_entities(
 fn to_batch(
     columns: &[(String, DataType)],
     table: &[Vec<Value>],
-    (keys, is_wanted): (usize, ColumnFilter<'_>),
+    keys: usize,
+    is_wanted: ColumnFilter<'_>,
 ) -> Result<RecordBatch, Failure> {
     let mut arrays = Vec::new();
     for (position, ((name, data_type), values)) in columns.iter().zip(table).enumerate() {

@@ -66,14 +66,8 @@ async fn get_online_features(
     body: Body,
 ) -> Result<Response, FeastError> {
     let request: OnlineFeaturesRequest = read_json(&ctx, &caller, &headers, body).await?;
-    let features = read::read(&ctx, (&caller, &Guard::visibility(&extensions)?), request).await?;
-    Ok(response::encode(
-        &ctx,
-        &caller,
-        (features, &Guard::pii_policy(&extensions)),
-        headers,
-    )
-    .await?)
+    let features = read::read(&ctx, &caller, &Guard::visibility(&extensions)?, request).await?;
+    Ok(response::encode(&ctx, &caller, features, &Guard::pii_policy(&extensions), headers).await?)
 }
 
 async fn write_to_online_store(
@@ -87,7 +81,7 @@ async fn write_to_online_store(
         df,
     } = read_json(&ctx, &caller, &headers, body).await?;
     let visibility = Guard::visibility(&extensions)?;
-    write::write(&ctx, (&caller, &visibility), &feature_view_name, df).await?;
+    write::write(&ctx, &caller, &visibility, &feature_view_name, df).await?;
     Ok(with_length("application/json", b"null".to_vec()))
 }
 
@@ -100,13 +94,7 @@ async fn push(
     let request: FeastPushRequest = read_json(&ctx, &caller, &headers, body).await?;
     request.check_store()?;
     let visibility = Guard::visibility(&extensions)?;
-    write::write(
-        &ctx,
-        (&caller, &visibility),
-        &request.push_source_name,
-        request.df,
-    )
-    .await?;
+    write::write(&ctx, &caller, &visibility, &request.push_source_name, request.df).await?;
     Ok(with_length("application/json", Vec::new()))
 }
 

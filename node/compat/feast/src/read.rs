@@ -50,7 +50,8 @@ pub(super) struct KeyedFeatures {
 /// Reads the newest features of the entities. It requires `read` on the service, or on each view.
 pub(super) async fn read(
     ctx: &Context,
-    (caller, visibility): (&Caller, &Visibility),
+    caller: &Caller,
+    visibility: &Visibility,
     request: OnlineFeaturesRequest,
 ) -> Result<KeyedFeatures, Failure> {
     let OnlineFeaturesRequest {
@@ -243,7 +244,7 @@ fn parse_entities(
         let Some(column) = entities.remove(name) else {
             continue;
         };
-        columns.push(parse_column("entities", name, &column, (Some(data_type), None))?);
+        columns.push(parse_column("entities", name, &column, Some(data_type), None)?);
         names.push(name.to_owned());
     }
     TableRows::new("entities", names, columns)
@@ -254,7 +255,8 @@ pub(super) fn parse_column(
     field: &str,
     name: &str,
     column: &[Json],
-    (data_type, unit): (Option<DataType>, Option<TimestampUnit>),
+    data_type: Option<DataType>,
+    unit: Option<TimestampUnit>,
 ) -> Result<Vec<Value>, Failure> {
     let value = |(row, value): (usize, Result<Value, String>)| {
         value.map_err(|reason| Failure::invalid(field, format!("`{name}` of row {row}: {reason}")))

@@ -72,7 +72,8 @@ impl Serialize for FeastValue<'_> {
 pub(super) async fn encode(
     ctx: &Context,
     caller: &Caller,
-    (features, pii_policy): (KeyedFeatures, &PiiPolicy),
+    features: KeyedFeatures,
+    pii_policy: &PiiPolicy,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let names = &features.rows.plan.names;

@@ -67,7 +67,8 @@ impl FeastPushRequest {
 /// Authorizes and writes rows to a view or stream. Valid rows are stored even if others are rejected.
 pub(super) async fn write(
     ctx: &Context,
-    (caller, visibility): (&Caller, &Visibility),
+    caller: &Caller,
+    visibility: &Visibility,
     name: &str,
     df: DataFrame,
 ) -> Result<(), Failure> {
@@ -126,7 +127,7 @@ fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
         }
         let unit =
             (data_type == Some(DataType::Timestamp) && has_seconds(column)).then_some(TimestampUnit::Seconds);
-        let column = parse_column("df", name, column, (data_type, unit))?;
+        let column = parse_column("df", name, column, data_type, unit)?;
         names.push(name.to_owned());
         columns.push(column);
     }

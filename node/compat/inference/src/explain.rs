@@ -15,7 +15,8 @@ impl InferenceApi {
     /// Each row's prediction, with the base margin and each input's contribution.
     pub(super) async fn explain(
         &self,
-        (caller, pii_policy): (&Caller, &PiiPolicy),
+        caller: &Caller,
+        pii_policy: &PiiPolicy,
         mut request: InferRequest,
     ) -> Result<Json, Status> {
         let wire = v1::PredictRequest {

@@ -89,19 +89,21 @@ impl InferenceApi {
     /// Predicts for one message.
     pub(super) async fn infer_message(
         &self,
-        (caller, pii_policy): (&Caller, &PiiPolicy),
+        caller: &Caller,
+        pii_policy: &PiiPolicy,
         message: ModelInferRequest,
     ) -> Result<InferResponse, Status> {
         let read = self.read(caller, estimate_elements(&message), || {
             InferRequest::try_from(message)
         });
-        self.infer((caller, pii_policy), read.await?).await
+        self.infer(caller, pii_policy, read.await?).await
     }
 
     /// Predicts for one request.
     pub(super) async fn infer(
         &self,
-        (caller, pii_policy): (&Caller, &PiiPolicy),
+        caller: &Caller,
+        pii_policy: &PiiPolicy,
         mut request: InferRequest,
     ) -> Result<InferResponse, Status> {
         let reply = self.predict(caller, &mut request, v1::PredictRequest::default());
@@ -215,7 +217,8 @@ impl InferenceApi {
     /// Serves a stream of requests and responds in order. Each has its own deadline and memory reservation.
     pub(super) fn infer_each(
         self,
-        (caller, pii_policy): (Caller, Arc<PiiPolicy>),
+        caller: Caller,
+        pii_policy: Arc<PiiPolicy>,
         requests: Streaming<ModelInferRequest>,
     ) -> BoxStream<'static, Result<ModelStreamInferResponse, Status>> {
         let response = move |request: Result<ModelInferRequest, Status>| {
@@ -224,7 +227,7 @@ impl InferenceApi {
                 let request = request?;
                 let id = request.id.clone();
                 let caller = caller.with_deadline(Instant::now() + DEADLINE_DEFAULT);
-                let response = api.infer_message((&caller, &*pii_policy), request).await;
+                let response = api.infer_message(&caller, &pii_policy, request).await;
                 let response = response.map_err(|status| status.message().to_owned());
                 Ok(to_stream_response(response, id))
             }

@@ -36,9 +36,11 @@ impl InferenceApi {
     /// Predicts for a request body with about this many values.
     pub(crate) async fn invoke(
         &self,
-        (caller, pii_policy): (&Caller, &PiiPolicy),
+        caller: &Caller,
+        pii_policy: &PiiPolicy,
         deployment: &str,
-        (format, body): (Format, Bytes),
+        format: Format,
+        body: Bytes,
         elements: usize,
     ) -> Result<Invoked, Status> {
         let (context, replicas) = (&self.context, self.replicas().await?);

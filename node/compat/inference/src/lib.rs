@@ -145,7 +145,7 @@ impl GrpcInferenceService for InferenceApi {
         let caller = Caller::of(&request);
         let pii_policy = Guard::pii_policy(request.extensions());
         let response = self
-            .infer_message((&caller, &pii_policy), request.into_inner())
+            .infer_message(&caller, &pii_policy, request.into_inner())
             .await?;
         Ok(Response::new(response.into()))
     }
@@ -161,7 +161,7 @@ impl GrpcInferenceService for InferenceApi {
         let errors = ErrorFilter::of(request.extensions());
         let responses = self
             .clone()
-            .infer_each((caller, pii_policy), request.into_inner())
+            .infer_each(caller, pii_policy, request.into_inner())
             .map_ok(move |mut response: ModelStreamInferResponse| {
                 errors.apply(&mut response.error_message);
                 response
@@ -176,7 +176,7 @@ impl GrpcInferenceService for InferenceApi {
     ) -> Result<Response<RepositoryIndexResponse>, Status> {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let index = self
-            .index((&caller, &visibility), request.into_inner().ready)
+            .index(&caller, &visibility, request.into_inner().ready)
             .await?;
         Ok(Response::new(index))
     }

@@ -110,7 +110,8 @@ impl InferenceApi {
     /// The deployments that the request may list, or only those that can predict.
     pub(super) async fn index(
         &self,
-        (caller, visibility): (&Caller, &Visibility),
+        caller: &Caller,
+        visibility: &Visibility,
         ready: bool,
     ) -> Result<RepositoryIndexResponse, Status> {
         let deployments = covey_serving::list(&self.context, caller, "").await?;

@@ -158,7 +158,8 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let all = all.into_iter().rev().map(|it| request.display_experiment(it));
     let (page, next) = select(
         all.collect::<Vec<Experiment>>(),
-        (&clauses, &order),
+        &clauses,
+        &order,
         (limit, fields.string_or_empty("page_token")?),
     )?;
     Ok(Reply::page("experiments", page.iter().map(to_json), next))

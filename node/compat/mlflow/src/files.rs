@@ -87,7 +87,7 @@ pub(super) async fn upload(FileRequest(request): FileRequest, body: Body) -> Mlf
         upload.push(part.map_err(body_failure)?).await?;
     }
     let content = upload.finish().await?;
-    covey_tracking::put_file(context, caller, (&id, &path), content).await?;
+    covey_tracking::put_file(context, caller, &id, &path, content).await?;
     Ok(Reply::empty())
 }
 
@@ -96,7 +96,8 @@ pub(super) async fn version_files(
     context: &Context,
     caller: &Caller,
     access: &FileAccess,
-    (model, number): (&str, u64),
+    model: &str,
+    number: u64,
 ) -> Result<BTreeMap<String, File>, MlflowError> {
     let version = registry::version(context, caller, model, number).await?;
     let mut files = BTreeMap::new();
@@ -140,7 +141,7 @@ pub(super) async fn file(
             covey_tracking::file(context, caller, id, path).await?.content,
         )),
         ArtifactPath::Version { model, number, path } => {
-            let mut files = version_files(context, caller, access, (model, *number)).await?;
+            let mut files = version_files(context, caller, access, model, *number).await?;
             let missing = || MlflowError::not_found(format!("No such artifact: '{path}'"));
             files.remove(path).ok_or_else(missing)
         }
@@ -270,7 +271,7 @@ pub(super) async fn entries(
     Ok(match directory {
         ArtifactPath::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
         ArtifactPath::Version { model, number, path } => {
-            let files = version_files(context, caller, &request.files, (&model, number)).await?;
+            let files = version_files(context, caller, &request.files, &model, number).await?;
             children(
                 files.iter().map(|(path, file)| (path.as_str(), file.bytes())),
                 &path,

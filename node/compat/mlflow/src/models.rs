@@ -27,7 +27,8 @@ const REASON: &str = "by an MLflow client";
 /// Changes the notes on a model, or on one of its versions.
 pub(super) async fn annotate(
     request: &MlflowRequest,
-    (model, number): (&str, u64),
+    model: &str,
+    number: u64,
     set: BTreeMap<String, String>,
     remove: Vec<String>,
 ) -> Result<(), MlflowError> {
@@ -110,7 +111,7 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         notes.insert(note::NAME.to_owned(), name.to_owned());
     }
     remove.retain(|name| !notes.contains_key(name));
-    annotate(&request, (&internal_name, 0), notes, remove).await?;
+    annotate(&request, &internal_name, 0, notes, remove).await?;
     respond(&request, name).await
 }
 
@@ -122,7 +123,7 @@ pub(super) async fn update(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let description = request.fields.string_or_empty("description")?.to_owned();
     let set = BTreeMap::from([(note::DESCRIPTION.to_owned(), description)]);
-    annotate(&request, (&found.model.name, 0), set, Vec::new()).await?;
+    annotate(&request, &found.model.name, 0, set, Vec::new()).await?;
     respond(&request, found.name()).await
 }
 
@@ -237,7 +238,7 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     );
     let mut all = candidates(&request, &clauses).await?;
     all.sort_by(|one, other| one.name().cmp(other.name()));
-    let (found, next) = select(all, (&clauses, &order), page)?;
+    let (found, next) = select(all, &clauses, &order, page)?;
     Ok(Reply::page(
         "registered_models",
         found.iter().map(RegisteredModel::to_json),
@@ -259,14 +260,14 @@ pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
         request.fields.string_or_empty("value")?,
     );
     let set = BTreeMap::from([(format!("{}{key}", note::TAG), value.to_owned())]);
-    annotate(&request, (&found.model.name, 0), set, Vec::new()).await?;
+    annotate(&request, &found.model.name, 0, set, Vec::new()).await?;
     Ok(Reply::empty())
 }
 
 pub(super) async fn delete_tag(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let key = format!("{}{}", note::TAG, request.fields.string("key")?);
-    annotate(&request, (&found.model.name, 0), BTreeMap::new(), vec![key]).await?;
+    annotate(&request, &found.model.name, 0, BTreeMap::new(), vec![key]).await?;
     Ok(Reply::empty())
 }
 
@@ -278,7 +279,7 @@ pub(super) async fn set_alias(request: MlflowRequest) -> MlflowResult {
     let version = found.version(number)?.version.number;
     if internal_name != alias {
         let set = BTreeMap::from([(format!("{}{internal_name}", note::ALIAS), alias.to_owned())]);
-        annotate(&request, (&found.model.name, 0), set, Vec::new()).await?;
+        annotate(&request, &found.model.name, 0, set, Vec::new()).await?;
     }
     let change = alias_change(&found, &internal_name, Some(version));
     registry::check_alias_meaning(&request.context, &request.caller, &change).await?;

@@ -68,7 +68,7 @@ pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
     notes.insert(note::NAME.to_owned(), name.to_owned());
     notes.insert(note::FIRST_VERSION.to_owned(), old.first_version().to_string());
     notes.insert(note::CREATED_AT.to_owned(), old.created_millis().to_string());
-    replace_notes(&request, (&new, 0), notes).await?;
+    replace_notes(&request, &new, 0, notes).await?;
     hide(&request, &old).await?;
     respond(&request, name).await
 }
@@ -99,7 +99,7 @@ async fn create_hidden(
         (note::FIRST_VERSION, next.to_string()),
     ];
     let notes = notes.map(|(name, text)| (name.to_owned(), text));
-    annotate(request, (&internal_name, 0), notes.into(), Vec::new()).await?;
+    annotate(request, &internal_name, 0, notes.into(), Vec::new()).await?;
     RegisteredModel::load(request, model).await
 }
 
@@ -119,13 +119,14 @@ async fn copy(request: &MlflowRequest, old: Version<'_>, new: &RegisteredModel) 
     let mut notes = old.parent.all_notes(number);
     notes.insert(note::CREATED_AT.to_owned(), old.created_millis().to_string());
     notes.insert(note::CREATED_BY.to_owned(), old.created_by().to_owned());
-    replace_notes(request, (new, number), notes).await
+    replace_notes(request, new, number, notes).await
 }
 
 /// Replaces all notes of a version, or of the model if the number is 0.
 async fn replace_notes(
     request: &MlflowRequest,
-    (model, number): (&RegisteredModel, u64),
+    model: &RegisteredModel,
+    number: u64,
     notes: BTreeMap<String, String>,
 ) -> Result<(), MlflowError> {
     let existing = model.all_notes(number);
@@ -136,5 +137,5 @@ async fn replace_notes(
         .into_keys()
         .filter(|name| !notes.contains_key(name))
         .collect();
-    annotate(request, (&model.model.name, number), notes, others).await
+    annotate(request, &model.model.name, number, notes, others).await
 }

@@ -44,7 +44,8 @@ pub(super) fn matches_all(item: &impl Searchable, clauses: &[Clause]) -> bool {
 /// Filters and stably sorts the items. Returns a page of at most `limit`, and the next page token.
 pub(super) fn select<F: Searchable>(
     mut items: Vec<F>,
-    (clauses, order): (&[Clause], &[Column]),
+    clauses: &[Clause],
+    order: &[Column],
     (limit, token): (usize, &str),
 ) -> Result<(Vec<F>, Option<String>), MlflowError> {
     items.retain(|item| matches_all(item, clauses));
@@ -120,7 +121,7 @@ mod tests {
             parse_clauses(filter, &MODELS).unwrap(),
             parse_columns(&order, &MODELS).unwrap(),
         );
-        let (selected, next) = select(test_items(), (&clauses, &order), page).unwrap();
+        let (selected, next) = select(test_items(), &clauses, &order, page).unwrap();
         let names: Vec<&str> = selected.iter().map(|item| item.0).collect();
         (names.join(" "), next)
     }
@@ -142,6 +143,6 @@ mod tests {
         assert_eq!(names("", &[], (2, "2.b.c")), ("d e".to_owned(), None));
         assert_eq!(names("name != 'a'", &[], (2, "2.b.c")).0, "d e");
         assert_eq!(names("", &[], (2, "9.gone")).0, "");
-        assert!(select(test_items(), (&[], &[]), (1, "x")).is_err());
+        assert!(select(test_items(), &[], &[], (1, "x")).is_err());
     }
 }

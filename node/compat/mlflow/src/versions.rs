@@ -192,7 +192,7 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
     notes.extend(status_message.map(|reason| (note::STATUS_MESSAGE.to_owned(), reason)));
     notes.extend(external_uri.map(|uri| (note::EXTERNAL_URI.to_owned(), uri)));
     let version = registry::register(context, caller, caller.next_request_id(), (&model, spec)).await?;
-    annotate(&request, (&model, version.number), notes, Vec::new()).await?;
+    annotate(&request, &model, version.number, notes, Vec::new()).await?;
     let found = RegisteredModel::by_name(&request, name).await?;
     Ok(Reply::new(
         &json!({"model_version": found.version(version.number)?.json()}),
@@ -221,7 +221,7 @@ async fn annotate_version(
             binding::check_unchanged(version, key, value)?;
         }
     }
-    annotate(request, (&found.model.name, version.version.number), set, remove).await
+    annotate(request, &found.model.name, version.version.number, set, remove).await
 }
 
 pub(super) async fn update(request: MlflowRequest) -> MlflowResult {
@@ -240,7 +240,7 @@ pub(super) async fn delete(request: MlflowRequest) -> MlflowResult {
     remove_aliases(&request, &found, |number| number == deleted).await?;
     let set = BTreeMap::from([(note::DELETED.to_owned(), "true".to_owned())]);
     mark_deleted(&request, (&found.model.name, deleted), set, Vec::new()).await?;
-    record_transition(&request, (&found.model.name, deleted)).await?;
+    record_transition(&request, &found.model.name, deleted).await?;
     Ok(Reply::empty())
 }
 
@@ -261,9 +261,9 @@ pub(super) async fn delete_tag(request: MlflowRequest) -> MlflowResult {
 }
 
 /// Records a version's stage change or deletion on the model, which advances the model's update time.
-async fn record_transition(request: &MlflowRequest, (model, number): (&str, u64)) -> Result<(), MlflowError> {
+async fn record_transition(request: &MlflowRequest, model: &str, number: u64) -> Result<(), MlflowError> {
     let set = BTreeMap::from([(note::LAST_TRANSITION.to_owned(), number.to_string())]);
-    annotate(request, (model, 0), set, Vec::new()).await
+    annotate(request, model, 0, set, Vec::new()).await
 }
 
 /// Parses a stage name, ignoring case.
@@ -290,8 +290,8 @@ pub(super) async fn transition(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let moved = found.version(number(&request.fields)?)?.version.number;
     let to = |stage: &str| BTreeMap::from([(note::STAGE.to_owned(), stage.to_owned())]);
-    annotate(&request, (&found.model.name, moved), to(stage), Vec::new()).await?;
-    record_transition(&request, (&found.model.name, moved)).await?;
+    annotate(&request, &found.model.name, moved, to(stage), Vec::new()).await?;
+    record_transition(&request, &found.model.name, moved).await?;
     let others = found
         .iter_versions()
         .filter(|other| other.version.number != moved && other.stage() == stage);
@@ -299,7 +299,8 @@ pub(super) async fn transition(request: MlflowRequest) -> MlflowResult {
         let archived = to(STAGES[3]);
         annotate(
             &request,
-            (&found.model.name, other.version.number),
+            &found.model.name,
+            other.version.number,
             archived,
             Vec::new(),
         )
@@ -339,7 +340,7 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
             Reverse(number),
         )
     });
-    let (found, next) = select(all, (&clauses, &order), page)?;
+    let (found, next) = select(all, &clauses, &order, page)?;
     Ok(Reply::page(
         "model_versions",
         found.iter().map(Version::json),

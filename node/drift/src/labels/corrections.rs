@@ -31,7 +31,7 @@ pub(super) async fn prepare(
     let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
     let records = records_in(context, caller, &batch.deployment, &ids, &vec![group; ids.len()]).await?;
     check_limits(batch, &records)?;
-    let mut missing = misplaced(context, caller, (group, &*batch), records).await?;
+    let mut missing = misplaced(context, caller, group, &*batch, records).await?;
     let (Some(first), Some(last)) = (
         missing.values().map(|range| range.0).min(),
         missing.values().map(|range| range.1).max(),
@@ -41,7 +41,7 @@ pub(super) async fn prepare(
     let from = Key::Outcome(batch.deployment.clone(), first, String::new());
     let mut pages = context
         .groups
-        .pages(caller, group, (from, same_named), Consistency::Linearizable);
+        .pages(caller, group, from, same_named, Consistency::Linearizable);
     let mut found = BTreeMap::new();
     'search: while let Some(page) = pages.next().await? {
         for (key, _) in page {
@@ -84,7 +84,8 @@ fn check_limits(batch: &LabelBatch, records: &[Option<PredictionRecord>]) -> Res
 async fn misplaced(
     context: &Context,
     caller: &Caller,
-    (group, batch): (GroupId, &LabelBatch),
+    group: GroupId,
+    batch: &LabelBatch,
     records: Vec<Option<PredictionRecord>>,
 ) -> Result<Candidates, Failure> {
     let (mut missing, mut keys) = (Candidates::new(), Vec::new());

@@ -29,14 +29,15 @@ struct Evaluator<'a> {
 pub(super) fn windows(plan: &Plan, span: &SpanRows) -> Vec<v1::Performance> {
     let measure = |((start, version), rows): (&(Timestamp, VersionId), &WindowRows)| {
         let task = span.tasks.get(version).and_then(Option::as_deref);
-        window(plan, (*start, version), rows, task)
+        window(plan, *start, version, rows, task)
     };
     span.windows.iter().map(measure).collect()
 }
 
 fn window(
     plan: &Plan,
-    (start, version): (Timestamp, &VersionId),
+    start: Timestamp,
+    version: &VersionId,
     rows: &WindowRows,
     task: Option<&ModelTask>,
 ) -> v1::Performance {
@@ -250,7 +251,8 @@ mod tests {
         };
         window(
             &plan(),
-            (Timestamp::from_micros(7), &version),
+            Timestamp::from_micros(7),
+            &version,
             &rows(outcomes),
             task,
         )

@@ -97,7 +97,8 @@ pub(super) struct SegmentColumn {
 pub(super) async fn read(
     context: &Context,
     caller: &Caller,
-    (plan, state): (&Plan, &LogState),
+    plan: &Plan,
+    state: &LogState,
     span: Span,
 ) -> Result<SpanRows, Failure> {
     let mut rows = SpanRows {
@@ -121,7 +122,7 @@ pub(super) async fn read(
         rows.add_logged(plan, &batch)?;
     }
     for group in state.groups.keys() {
-        rows.add_outcomes(context, caller, (plan, *group), span).await?;
+        rows.add_outcomes(context, caller, plan, *group, span).await?;
     }
     rows.windows.retain(|_, window| !window.labeled.is_empty());
     for (key, ids) in std::mem::take(&mut rows.ids) {
@@ -197,13 +198,14 @@ impl SpanRows {
         &mut self,
         context: &Context,
         caller: &Caller,
-        (plan, group): (&Plan, GroupId),
+        plan: &Plan,
+        group: GroupId,
         span: Span,
     ) -> Result<(), Failure> {
         let from = Key::Outcome(plan.deployment.clone(), span.start, String::new());
         let mut pages = context
             .groups
-            .pages(caller, group, (from, same_named), Consistency::Linearizable);
+            .pages(caller, group, from, same_named, Consistency::Linearizable);
         while let Some(page) = pages.next().await? {
             let (mut ids, mut outcomes, found) = (Vec::new(), Vec::new(), page.len());
             for entry in page {
@@ -222,7 +224,7 @@ impl SpanRows {
                     Some(PredictionRecord::Served(logged)) if logged.has_outcome(&outcome) => {
                         self.valid_until = self.valid_until.min(logged.until);
                     }
-                    _ => self.add_outcome(plan, (start, id), outcome)?,
+                    _ => self.add_outcome(plan, start, id, outcome)?,
                 }
             }
             if found_ids < found {
@@ -235,7 +237,8 @@ impl SpanRows {
     fn add_outcome(
         &mut self,
         plan: &Plan,
-        (start, id): (Timestamp, String),
+        start: Timestamp,
+        id: String,
         outcome: Outcome,
     ) -> Result<(), Failure> {
         let key = (start.floor_to(plan.window_micros), outcome.version);

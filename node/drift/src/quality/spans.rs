@@ -121,7 +121,8 @@ impl LogState {
             reads.push(days(
                 context,
                 caller,
-                (plan.deployment.as_str(), *group),
+                plan.deployment.as_str(),
+                *group,
                 changes.as_ref(),
             ));
         }
@@ -135,7 +136,8 @@ impl LogState {
 async fn days(
     context: &Context,
     caller: &Caller,
-    (deployment, group): (&str, GroupId),
+    deployment: &str,
+    group: GroupId,
     changes: Option<&LogChanges>,
 ) -> Result<Arc<Days>, Failure> {
     let Some(changes) = changes else {

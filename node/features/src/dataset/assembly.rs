@@ -63,10 +63,7 @@ impl Run {
         let (ranges, mut reads) = (ExampleSource::scan(build, parts, &memory).await?, Vec::new());
         for (index, (part, ranges)) in parts.iter().zip(ranges).enumerate() {
             reads.push(read_slices(
-                build,
-                (index, part, ranges),
-                (&spool, &memory),
-                slices_max,
+                build, index, part, ranges, &spool, &memory, slices_max,
             ));
         }
         let found: Vec<(ExampleSchema, Vec<Slice>)> = stream::iter(reads)
@@ -77,7 +74,7 @@ impl Run {
         let mut slices: Vec<Slice> = found.into_iter().flat_map(|(_, slices)| slices).collect();
         let layout = Layout::new(&build.inputs.plan, &schema, build.spec.sampling)?;
         if !schema.has_features {
-            join::stored_features(build, (&schema, slices.as_mut_slice()), &memory).await?;
+            join::stored_features(build, &schema, slices.as_mut_slice(), &memory).await?;
         }
         Ok(Self {
             parts: parts.to_vec(),
@@ -164,7 +161,9 @@ impl Run {
 pub(super) async fn build_part(
     ctx: &Context,
     caller: &Caller,
-    (spec, inputs, part): (&DatasetSpec, &BuildInputs, &DatasetPart),
+    spec: &DatasetSpec,
+    inputs: &BuildInputs,
+    part: &DatasetPart,
     destination: &mut impl Destination,
     progress: &(impl Fn(u64) + Sync),
 ) -> Result<BuildSummary, Failure> {
@@ -209,8 +208,11 @@ fn partitions(part: &DatasetPart, rows: u64) -> Result<Vec<u64>, Failure> {
 /// Stores the examples of the part at `index` of a run as slices.
 async fn read_slices(
     build: Build<'_>,
-    (index, part, ranges): (usize, &DatasetPart, Vec<Bucket>),
-    (spool, memory): (&Spool, &BuildMemory),
+    index: usize,
+    part: &DatasetPart,
+    ranges: Vec<Bucket>,
+    spool: &Spool,
+    memory: &BuildMemory,
     slices_max: usize,
 ) -> Result<(ExampleSchema, Vec<Slice>), Failure> {
     let mut source = ExampleSource::open(build, part, ranges).await?;

@@ -119,11 +119,7 @@ impl FileSpine {
         let (first, sampling) = (self.next_row, self.sampling);
         let read = move || -> Result<_, Failure> {
             let table = columns.next(rows.min(BATCH_ROWS_MAX), &memory)?;
-            Ok((
-                columns,
-                table.len(),
-                examples(&schema, (&table, first), sampling)?,
-            ))
+            Ok((columns, table.len(), examples(&schema, &table, first, sampling)?))
         };
         let (columns, count, batch) = ctx.compute.run(read).await?;
         self.columns = Some(columns);
@@ -135,7 +131,8 @@ impl FileSpine {
 /// The examples among rows of the file, the first of which has the number `first`. An example is identified by its row number.
 fn examples(
     schema: &ExampleSchema,
-    (table, first): (&TableRows, usize),
+    table: &TableRows,
+    first: usize,
     sampling: Option<NegativeSampling>,
 ) -> Result<RecordBatch, Failure> {
     let times = table.column(&schema.timestamp).unwrap_or_default();

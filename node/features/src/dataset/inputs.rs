@@ -122,13 +122,13 @@ impl BuildInputs {
                 .collect(),
             service_revision,
             cutoff: Cutoff::of(ctx.control.current().version()),
-            masked: masked(spec, &provenance, (&plan, &schemas), hidden)?,
+            masked: masked(spec, &provenance, &plan, &schemas, hidden)?,
             labels,
             part_rows: None,
             pinned_at: service_revision.map(|_| ctx.clock.now()),
         };
         let now = ctx.clock.now();
-        retention::set_default_start(&mut spec.spine, (&plan, &schemas), now);
+        retention::set_default_start(&mut spec.spine, &plan, &schemas, now);
         retention::check_spine(&spec.spine, (&plan, &schemas), now)?;
         Ok(Self {
             plan,
@@ -211,7 +211,8 @@ fn check_sampling(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Fai
 fn masked(
     spec: &DatasetSpec,
     provenance: &Provenance,
-    (plan, schemas): (&ServicePlan, &Schemas),
+    plan: &ServicePlan,
+    schemas: &Schemas,
     hidden: MaskPredicate<'_>,
 ) -> Result<Vec<String>, Failure> {
     for column in plan.spine_selectors(&spec.spine) {

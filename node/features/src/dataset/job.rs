@@ -46,7 +46,8 @@ pub fn is_supported(ctx: &Context) -> bool {
 pub fn submit<'a>(
     ctx: &'a Context,
     caller: &'a Caller,
-    (mut spec, part_rows): (DatasetSpec, Option<u64>),
+    mut spec: DatasetSpec,
+    part_rows: Option<u64>,
     hidden: MaskPredicate<'a>,
 ) -> BoxFuture<'a, Result<String, Failure>> {
     Box::pin(async move {
@@ -70,7 +71,7 @@ pub fn submit<'a>(
             .await?;
         let mut inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
         inputs.pinned.part_rows = part_rows;
-        let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
+        let plan = parts::plan(ctx, caller, &spec, &inputs).await?;
         let build = DatasetBuild {
             spec,
             pinned: inputs.pinned,

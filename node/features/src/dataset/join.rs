@@ -51,7 +51,8 @@ type Keys = Vec<(ArrayRef, DataType)>;
 /// Adds the values of all stored features to the slices.
 pub(super) async fn stored_features(
     build: Build<'_>,
-    (schema, slices): (&ExampleSchema, &mut [Slice]),
+    schema: &ExampleSchema,
+    slices: &mut [Slice],
     memory: &BuildMemory,
 ) -> Result<(), Failure> {
     let plan = &build.inputs.plan;
@@ -161,7 +162,7 @@ impl Stage<'_> {
         let ctx = self.build.ctx;
         let (buffer, mut shuffles) = (buffer_bytes(ctx) / self.views.len() as u64, Vec::new());
         for view in ranges.iter() {
-            shuffles.push(Shuffle::new((ctx, spool, self.memory), view.count(), buffer));
+            shuffles.push(Shuffle::new(ctx, spool, self.memory, view.count(), buffer));
         }
         for index in slices {
             let ranges = Arc::clone(ranges);
@@ -204,8 +205,10 @@ impl Stage<'_> {
             let mut keys = Vec::with_capacity(views.len());
             for view in views {
                 keys.push(key_columns(
-                    (&*plan, &plan.views[view]),
-                    (&schema, &examples),
+                    &plan,
+                    &plan.views[view],
+                    &schema,
+                    &examples,
                     &features,
                 )?);
             }
@@ -229,7 +232,7 @@ impl Stage<'_> {
         self.memory.charge(bytes)?;
         loop {
             let catalog = ctx.control.current();
-            let mut shuffle = Shuffle::new((ctx, spool, self.memory), self.slices.len(), buffer_bytes(ctx));
+            let mut shuffle = Shuffle::new(ctx, spool, self.memory, self.slices.len(), buffer_bytes(ctx));
             let read = self
                 .shuffle_values(view, keys.clone(), Arc::clone(&catalog), &mut shuffle)
                 .await;
@@ -274,7 +277,7 @@ impl Stage<'_> {
                 chunks.split_off(chunks.len().saturating_sub(concurrency)),
             );
             for chunk in wave {
-                reads.push(read_chunk(self.build, (&grouping, data_types), chunk));
+                reads.push(read_chunk(self.build, &grouping, data_types, chunk));
             }
             for ((group, rows), batch) in try_join_all(reads).await? {
                 let Some(batch) = batch else {
@@ -350,8 +353,10 @@ fn group(
 
 /// The join keys of a view with their types: columns of the examples, or unmasked features of earlier stages.
 fn key_columns(
-    (plan, view): (&ServicePlan, &ViewPlan),
-    (schema, examples): (&ExampleSchema, &RecordBatch),
+    plan: &ServicePlan,
+    view: &ViewPlan,
+    schema: &ExampleSchema,
+    examples: &RecordBatch,
     features: &[Vec<ArrayRef>],
 ) -> Result<Keys, Failure> {
     let mut keys = Vec::with_capacity(view.keys.len());
@@ -375,7 +380,8 @@ type Chunk = (GroupId, Range<usize>);
 /// The values of a chunk; `None` if it must be halved for its strings to fit into a reply.
 async fn read_chunk(
     build: Build<'_>,
-    (grouping, data_types): (&Arc<Grouping>, &[DataType]),
+    grouping: &Arc<Grouping>,
+    data_types: &[DataType],
     chunk: Chunk,
 ) -> Result<(Chunk, Option<RecordBatch>), Failure> {
     let (grouping, rows, cutoff) = (Arc::clone(grouping), chunk.1.clone(), build.inputs.pinned.cutoff);

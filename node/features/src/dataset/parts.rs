@@ -42,7 +42,8 @@ pub(super) struct DatasetPlan {
 pub(super) async fn plan(
     ctx: &Context,
     caller: &Caller,
-    (spec, inputs): (&DatasetSpec, &BuildInputs),
+    spec: &DatasetSpec,
+    inputs: &BuildInputs,
 ) -> Result<DatasetPlan, Failure> {
     let build = Build {
         ctx,

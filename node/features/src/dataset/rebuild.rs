@@ -43,8 +43,8 @@ async fn reproduces_rows(ctx: &Context, caller: &Caller, dataset: &DatasetManife
         spec.sampling = None;
     }
     let inputs = recorded_inputs(ctx, caller, dataset, dataset.pinned_service()).await?;
-    let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
-    let (output, built) = store(ctx, caller, (&spec, &inputs), &plan).await?;
+    let plan = parts::plan(ctx, caller, &spec, &inputs).await?;
+    let (output, built) = store(ctx, caller, &spec, &inputs, &plan).await?;
     let weights = usize::from(spec.sampling != dataset.spec.sampling);
     if !dataset.columns.starts_with(&built.columns) || built.columns.len() + weights != dataset.columns.len()
     {
@@ -96,8 +96,8 @@ pub async fn for_model(
     let others = groups_to_pin(&dataset.spec.spine, &dataset.log_indexes, groups);
     let others = snapshot::pin(ctx, caller, others).await?;
     inputs.pinned.log_indexes.extend(others);
-    let plan = parts::plan(ctx, caller, (&dataset.spec, &inputs)).await?;
-    let (output, built) = store(ctx, caller, (&dataset.spec, &inputs), &plan).await?;
+    let plan = parts::plan(ctx, caller, &dataset.spec, &inputs).await?;
+    let (output, built) = store(ctx, caller, &dataset.spec, &inputs, &plan).await?;
     check_retained(dataset, built.rows)?;
     Ok(DatasetManifest {
         content: output.artifact.digest,
@@ -132,17 +132,16 @@ async fn digest_with(
 ) -> Result<Digest, Failure> {
     let caller = &with_step_deadline(caller);
     let inputs = recorded_inputs(ctx, caller, dataset, service).await?;
-    let plan = parts::plan(ctx, caller, (&dataset.spec, &inputs)).await?;
+    let plan = parts::plan(ctx, caller, &dataset.spec, &inputs).await?;
     let (digest, built) = match plan.parts.as_slice() {
         [whole] => {
             let mut hasher = HashingSink::default();
-            let built =
-                build_part(ctx, caller, (&dataset.spec, &inputs, whole), &mut hasher, &|_| {}).await?;
+            let built = build_part(ctx, caller, &dataset.spec, &inputs, whole, &mut hasher, &|_| {}).await?;
             (hasher.finish(), built)
         }
         // Identical chunks are stored once, so this needs little space if the set is unchanged.
         _ => {
-            let (output, built) = store(ctx, caller, (&dataset.spec, &inputs), &plan).await?;
+            let (output, built) = store(ctx, caller, &dataset.spec, &inputs, &plan).await?;
             (output.artifact.digest, built)
         }
     };
@@ -169,7 +168,8 @@ fn check_retained(dataset: &DatasetManifest, retained: u64) -> Result<(), Failur
 async fn store(
     ctx: &Context,
     caller: &Caller,
-    (spec, inputs): (&DatasetSpec, &BuildInputs),
+    spec: &DatasetSpec,
+    inputs: &BuildInputs,
     plan: &DatasetPlan,
 ) -> Result<(Output, BuildSummary), Failure> {
     let (name, group) = (

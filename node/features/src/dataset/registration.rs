@@ -17,7 +17,8 @@ use super::assembly::BuildSummary;
 
 /// The manifest of a file, before the state machine assigns its version.
 pub(super) fn manifest(
-    (spec, pinned): (&DatasetSpec, &PinnedInputs),
+    spec: &DatasetSpec,
+    pinned: &PinnedInputs,
     artifact: Artifact,
     built: BuildSummary,
 ) -> DatasetManifest {
@@ -49,7 +50,8 @@ pub(super) fn manifest(
 pub(super) async fn propose(
     ctx: &Context,
     caller: &Caller,
-    (name, pinned): (&str, &PinnedInputs),
+    name: &str,
+    pinned: &PinnedInputs,
     command: Command,
 ) -> Result<u64, Failure> {
     check_views_exist(ctx, caller, pinned).await?;

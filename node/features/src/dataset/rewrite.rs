@@ -71,7 +71,7 @@ pub fn without_rows<'a>(
         let (group, mut next) = (ctx.groups.group_of_name(&dataset.spec.name), dataset.clone());
         next.files.exports.clear();
         if let Some(mask) = &removal.examples {
-            let (output, partitions) = copy_examples(ctx, caller, (dataset, group), mask).await?;
+            let (output, partitions) = copy_examples(ctx, caller, dataset, group, mask).await?;
             (next.rows, next.partitions) = (output.rows, partitions);
             (next.content, next.files) = (output.artifact.digest, OutputFiles::new(output.parts));
             next.artifact = output.artifact;
@@ -80,7 +80,7 @@ pub fn without_rows<'a>(
             let steps = Steps::open(ctx, caller, artifact).await?;
             let writer = DatasetWriter::with_arrow_types(steps.schema())?;
             let mut upload = Upload::for_group(ctx.artifacts.clone(), &artifact.name, group);
-            copy(ctx, (steps, u64::MAX), mask, (writer, &mut upload)).await?;
+            copy(ctx, steps, u64::MAX, mask, writer, &mut upload).await?;
             *artifact = upload.finish().await?;
         }
         next.rewritten = Some(Rewrite {
@@ -108,7 +108,8 @@ pub(super) async fn has_rows_of(
 async fn copy_examples(
     ctx: &Context,
     caller: &Caller,
-    (dataset, group): (&DatasetManifest, GroupId),
+    dataset: &DatasetManifest,
+    group: GroupId,
     mask: &RowMask,
 ) -> Result<(Output, Vec<u64>), Failure> {
     let name = dataset.artifact.name.as_str();
@@ -116,7 +117,7 @@ async fn copy_examples(
     if dataset.files.parts.is_empty() {
         let writer = DatasetWriter::new(steps.schema())?;
         let mut upload = Upload::for_group(ctx.artifacts.clone(), name, group);
-        let (_, partitions) = copy(ctx, (steps, u64::MAX), mask, (writer, &mut upload)).await?;
+        let (_, partitions) = copy(ctx, steps, u64::MAX, mask, writer, &mut upload).await?;
         let output = Output {
             artifact: upload.finish().await?,
             parts: Vec::new(),
@@ -128,7 +129,7 @@ async fn copy_examples(
     for part in &dataset.files.parts {
         let writer = DatasetWriter::for_part(steps.schema())?;
         let mut upload = Upload::for_group(ctx.artifacts.clone(), name, group);
-        let (rest, written) = copy(ctx, (steps, part.rows), mask, (writer, &mut upload)).await?;
+        let (rest, written) = copy(ctx, steps, part.rows, mask, writer, &mut upload).await?;
         steps = rest;
         if !written.is_empty() {
             files.push(upload.finish_padded().await?);
@@ -141,9 +142,11 @@ async fn copy_examples(
 /// Writes the rows that `mask` keeps among the next `rows` as one file. Returns the size of each of its row groups.
 async fn copy(
     ctx: &Context,
-    (mut steps, rows): (Steps, u64),
+    mut steps: Steps,
+    rows: u64,
     mask: &RowMask,
-    (mut writer, upload): (DatasetWriter, &mut Upload),
+    mut writer: DatasetWriter,
+    upload: &mut Upload,
 ) -> Result<(Steps, Vec<u64>), Failure> {
     let (mut read, mut sizes) = (0, Vec::new());
     while read < rows {
@@ -151,7 +154,7 @@ async fn copy(
         let step = move || {
             let copied = steps
                 .next()
-                .map(|batch| write_kept((&steps.head, &batch?), &mask, &mut writer));
+                .map(|batch| write_kept(&steps.head, &batch?, &mask, &mut writer));
             (steps, writer, copied)
         };
         let (rest, returned, copied) = ctx.compute.run(step).await;
@@ -168,7 +171,8 @@ async fn copy(
 
 /// Writes the rows that `mask` keeps as a row group. Returns the number of all rows and of the kept ones, and the new bytes.
 fn write_kept(
-    (head, batch): (&ArrowReaderMetadata, &RecordBatch),
+    head: &ArrowReaderMetadata,
+    batch: &RecordBatch,
     mask: &RowMask,
     writer: &mut DatasetWriter,
 ) -> Result<(u64, u64, Bytes), BoxError> {

@@ -28,7 +28,9 @@ pub(super) struct Shuffle<'a> {
 
 impl<'a> Shuffle<'a> {
     pub(super) fn new(
-        (ctx, spool, memory): (&'a Context, &'a Spool, &'a BuildMemory),
+        ctx: &'a Context,
+        spool: &'a Spool,
+        memory: &'a BuildMemory,
         buckets: usize,
         buffer_bytes_max: u64,
     ) -> Self {

@@ -62,7 +62,7 @@ impl Slice {
             let data_types = &plan.data_types[view.first..view.first + view.sources.len()];
             let batches = bucket.iter().map(SpooledBatch::load).collect::<Result<_, _>>()?;
             let columns = restore_order(batches, data_types, examples.num_rows())?;
-            features[*position] = clear_future(view, (&examples, pinned_at), columns)?;
+            features[*position] = clear_future(view, &examples, pinned_at, columns)?;
         }
         Ok((examples, features))
     }
@@ -71,7 +71,8 @@ impl Slice {
 /// Sets the windows that ended in the future at the start of the build to null.
 fn clear_future(
     view: &ViewPlan,
-    (examples, pinned_at): (&RecordBatch, Option<Timestamp>),
+    examples: &RecordBatch,
+    pinned_at: Option<Timestamp>,
     mut columns: Vec<ArrayRef>,
 ) -> Result<Vec<ArrayRef>, Failure> {
     let times = arrays::micros(examples.column(0));

@@ -125,7 +125,7 @@ impl ViewSpine {
             u64::MAX => 0,
             _ => (spacing + 1) * MARKS,
         };
-        let mut pages = self.count(build, (spacing, sampled_rows)).await?;
+        let mut pages = self.count(build, spacing, sampled_rows).await?;
         if let Some(value) = pages.iter().find_map(|page| page.non_binary_label.as_ref()) {
             return Err(not_binary(
                 self.schema.label.as_deref().unwrap_or_default(),
@@ -145,7 +145,7 @@ impl ViewSpine {
         }
         if census.rows > unmarked_rows_max {
             if census.rows >= sampled_rows {
-                pages = self.count(build, (census.rows / MARKS, u64::MAX)).await?;
+                pages = self.count(build, census.rows / MARKS, u64::MAX).await?;
             }
             let (sample, rows): (Vec<_>, _) = (
                 pages.into_iter().flat_map(|page| page.positions).collect(),
@@ -160,7 +160,8 @@ impl ViewSpine {
     async fn count(
         &self,
         build: Build<'_>,
-        (spacing, sampled_rows): (u64, u64),
+        spacing: u64,
+        sampled_rows: u64,
     ) -> Result<Vec<ExamplePage>, Failure> {
         let (counted, mut scans) = (AtomicU64::new(0), Vec::new());
         for pinned in &self.groups {
@@ -201,7 +202,7 @@ impl ViewSpine {
             // A group and its later children share one shuffle, so that an entity's ties keep their order across a split.
             let mut scan = GroupScan::new(build, *pinned, query.clone());
             let (ranges, buffer) = (query.splits.len() + 1, buffer_bytes(build.ctx) / COPIES);
-            let mut shuffle = Shuffle::new((build.ctx, &spool, memory), ranges, buffer);
+            let mut shuffle = Shuffle::new(build.ctx, &spool, memory, ranges, buffer);
             scans.push(async move {
                 while let Some(page) = scan.next(build, ExampleOutput::Rows).await? {
                     if let Some(rows) = page.rows {

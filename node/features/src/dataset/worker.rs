@@ -70,7 +70,8 @@ impl LoadedBuild {
     pub fn part<'a>(
         &'a self,
         ctx: &'a Context,
-        (number, run): (u64, Range<u64>),
+        number: u64,
+        run: Range<u64>,
         slots: &'a Arc<Semaphore>,
     ) -> BoxFuture<'a, Result<Artifact, Failure>> {
         Box::pin(async move {
@@ -136,7 +137,8 @@ impl LoadedBuild {
 /// the version does not use.
 pub fn register<'a>(
     ctx: &'a Context,
-    (job, build): (&'a Job, &'a DatasetBuild),
+    job: &'a Job,
+    build: &'a DatasetBuild,
     checkpoint: &'a mut BatchCheckpoint,
 ) -> BoxFuture<'a, Result<u64, Failure>> {
     Box::pin(async move {
@@ -150,7 +152,7 @@ pub fn register<'a>(
             summary(ctx, &output.artifact).await?,
             checkpoint.leftovers(&output.artifact),
         );
-        let mut manifest = registration::manifest((&build.spec, pinned), output.artifact, built);
+        let mut manifest = registration::manifest(&build.spec, pinned, output.artifact, built);
         manifest.files = OutputFiles::new(output.parts);
         let command = Command::RegisterBuild(Box::new(RegisterBuild {
             id: job.id.clone(),
@@ -159,7 +161,7 @@ pub fn register<'a>(
             checkpoint: leftovers.to_bytes(),
         }));
         let caller = coordinator().on_behalf_of(&job.submitted_by, format!("job {}", job.id));
-        let version = registration::propose(ctx, &caller, (name, pinned), command).await?;
+        let version = registration::propose(ctx, &caller, name, pinned, command).await?;
         *checkpoint = leftovers;
         Ok(version)
     })

@@ -75,13 +75,12 @@ pub async fn replay(
         superseded: 0,
     };
     for (&(source, partition), (letters, messages)) in &inputs.messages {
-        let batch =
-            sources::decode_messages(ctx, (&declared[source], &*page.view), partition, messages).await?;
+        let batch = sources::decode_messages(ctx, &declared[source], &page.view, partition, messages).await?;
         let decoded = replay.accept(batch, letters);
         replay.push(decoded).await?;
     }
     for (&source, (letters, rows)) in &inputs.file_rows {
-        let batch = sources::decode_rows((&declared[source], &*page.view), rows)?;
+        let batch = sources::decode_rows(&declared[source], &page.view, rows)?;
         let mut decoded = replay.accept(batch, letters);
         decoded.restore_reader_columns(&page);
         replay.push(decoded).await?;

@@ -81,7 +81,7 @@ async fn query_node(
     batched.resize_with(queries.len(), ReadFeaturesReply::default);
     let mut replies = Vec::with_capacity(queries.len());
     for (query, reply) in queries.into_iter().zip(batched) {
-        replies.push(complete(ctx, caller, query, (node, reply)));
+        replies.push(complete(ctx, caller, query, node, reply));
     }
     try_join_all(replies).await
 }
@@ -91,12 +91,13 @@ async fn complete(
     ctx: &Context,
     caller: &Caller,
     (group, bounds, query): &GroupQuery,
-    (node, reply): (Option<NodeId>, ReadFeaturesReply),
+    node: Option<NodeId>,
+    reply: ReadFeaturesReply,
 ) -> Result<(Reply, ReadPoint), Failure> {
     if reply.read_point.is_some() {
         decode_reply(ctx, caller, *group, &reply)
     } else {
-        Box::pin(query_remote(ctx, caller, (*group, *bounds, &**query), node)).await
+        Box::pin(query_remote(ctx, caller, *group, *bounds, query, node)).await
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) async fn read(
                 .map(|hosted| hosted.execute(&hosted.view.session(), &reserve, &usage)),
         );
     } else {
-        replies.extend(Box::pin(read_parallel(ctx, caller, (cold, rows), &usage)).await);
+        replies.extend(Box::pin(read_parallel(ctx, caller, cold, rows, &usage)).await);
     }
     replies
 }
@@ -74,7 +74,8 @@ pub(super) async fn read(
 async fn read_parallel(
     ctx: &Context,
     caller: &Caller,
-    (queries, rows): (Vec<LocalQuery>, &[Option<usize>]),
+    queries: Vec<LocalQuery>,
+    rows: &[Option<usize>],
     usage: &UsageRecorder,
 ) -> Vec<Result<Reply, Failure>> {
     let mut queries: Vec<Option<LocalQuery>> = queries.into_iter().map(Some).collect();

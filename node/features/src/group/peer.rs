@@ -64,7 +64,7 @@ pub(super) async fn serve_with_schemas(
     };
     let query: Query = group_client::decode(&request.reads)?;
     caller.reserve(&ctx.memory.requests, READING, query.reply_bytes())?;
-    let (reply, point) = query_local(ctx, caller, group, bounds, (query, schemas)).await?;
+    let (reply, point) = query_local(ctx, caller, group, bounds, query, schemas).await?;
     let positions = vec![v1::LogPosition {
         cluster: 0,
         group: group.get(),
@@ -92,7 +92,8 @@ async fn query_local(
     caller: &Caller,
     group: GroupId,
     bounds: Bounds,
-    (mut query, schemas): (Query, PeerSchemas),
+    mut query: Query,
+    schemas: PeerSchemas,
 ) -> Result<(Reply, ReadPoint), Failure> {
     if let Query::FilteredNearest(search) = &query {
         let groups = [(group, bounds)];
@@ -131,7 +132,9 @@ async fn query_local(
 pub(super) async fn query_remote(
     ctx: &Context,
     caller: &Caller,
-    (group, bounds, query): (GroupId, Bounds, &Query),
+    group: GroupId,
+    bounds: Bounds,
+    query: &Query,
     failed: Option<NodeId>,
 ) -> Result<(Reply, ReadPoint), Failure> {
     let request = ReadFeaturesRequest {

@@ -106,7 +106,7 @@ async fn query_replicas(
             Ok(reply) => (reply, *point),
             Err(Failure::Storage(error)) => {
                 ctx.groups.on_local_read_error(caller, *group, &error);
-                Box::pin(query_remote(ctx, caller, (*group, *bounds, &**query), None)).await?
+                Box::pin(query_remote(ctx, caller, *group, *bounds, query, None)).await?
             }
             Err(failure) => return Err(failure),
         });

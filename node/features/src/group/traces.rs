@@ -156,13 +156,13 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
     match search {
         Search::Rows { view, entity } => count_rows(group, *view, entity).map(TraceMatches::Rows),
         Search::DeadLetters { view, keys } => {
-            dead_letters(group, (*view, limit), |letter| is_letter_of(letter, keys))
+            dead_letters(group, *view, limit, |letter| is_letter_of(letter, keys))
         }
-        Search::RawEvents { view, names, keys } => dead_letters(group, (*view, limit), |letter| {
+        Search::RawEvents { view, names, keys } => dead_letters(group, *view, limit, |letter| {
             raw_keys::event_has(letter, names, keys)
         }),
         Search::Predictions { names, keys, after } => {
-            predictions(group, after, |rows| matching_ids(rows, (names, keys)))
+            predictions(group, after, |rows| matching_ids(rows, names, keys))
         }
         Search::LoggedValues {
             features,
@@ -170,14 +170,14 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
             after,
         } => predictions(group, after, |rows| ids_with_values(rows, features, values)),
         Search::Outcomes { deployment, ids } => {
-            outcomes(group, (deployment, limit), ids).map(TraceMatches::Outcomes)
+            outcomes(group, deployment, limit, ids).map(TraceMatches::Outcomes)
         }
         Search::Receipts { digests, from } => receipts(group, digests, from),
         Search::UnmatchedLetters { view, keys } => {
             let is_unmatched = |letter: &DeadLetter| {
                 letter.row.key.iter().any(Value::is_null) && !is_letter_of(letter, keys)
             };
-            dead_letters(group, (*view, usize::MAX), is_unmatched).map(into_count)
+            dead_letters(group, *view, usize::MAX, is_unmatched).map(into_count)
         }
         Search::Suppressed(scan) => Ok(TraceMatches::Suppressed(Box::new(scan.run(group)?))),
         Search::Count(search) => find_up_to(group, search, usize::MAX).map(into_count),
@@ -222,7 +222,8 @@ fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Resu
 
 fn dead_letters(
     group: &dyn StateReader,
-    (view, limit): (ViewId, usize),
+    view: ViewId,
+    limit: usize,
     is_match: impl Fn(&DeadLetter) -> bool,
 ) -> Result<TraceMatches, Fault> {
     let mut found = BTreeSet::new();
@@ -277,7 +278,7 @@ fn predictions(
 }
 
 /// The ids of the predictions for these entities. Empty if the deployment's requests lack one of the join keys.
-fn matching_ids(rows: &ServedRows, (names, keys): (&[String], &KeyStrings)) -> BTreeSet<String> {
+fn matching_ids(rows: &ServedRows, names: &[String], keys: &KeyStrings) -> BTreeSet<String> {
     let column = |name: &String| {
         let mut columns = rows.keys.iter().chain(&rows.features);
         columns.find(|column| column.name == *name)
@@ -345,7 +346,8 @@ fn receipts(
 
 fn outcomes(
     group: &dyn StateReader,
-    (deployment, limit): (&str, usize),
+    deployment: &str,
+    limit: usize,
     ids: &BTreeSet<String>,
 ) -> Result<BTreeSet<(Timestamp, String)>, Fault> {
     let mut found = BTreeSet::new();

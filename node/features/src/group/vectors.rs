@@ -165,9 +165,9 @@ impl<'a> Reader<'a> {
             .flat_map(|indexes| self.runs(indexes, plan.lookback_micros()));
         for indexes in runs.flat_map(|indexes| indexes.chunks(SWEEP_TIMESTAMPS_MAX)) {
             if indexes.len() < SWEEP_TIMESTAMPS_MIN
-                || !self.sweep(group, (&plan, &mut kept), indexes, builder)?
+                || !self.sweep(group, &plan, &mut kept, indexes, builder)?
             {
-                self.read_tiles(group, (&plan, &mut cover, &mut kept), indexes, builder)?;
+                self.read_tiles(group, &plan, &mut cover, &mut kept, indexes, builder)?;
             }
         }
         Ok(())
@@ -187,7 +187,8 @@ impl<'a> Reader<'a> {
     fn sweep(
         &self,
         group: &dyn StateReader,
-        (plan, kept): (&WindowPlan<'_>, &mut KeptValues<'_>),
+        plan: &WindowPlan<'_>,
+        kept: &mut KeptValues<'_>,
         indexes: &[usize],
         builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<bool, Fault> {
@@ -197,7 +198,7 @@ impl<'a> Reader<'a> {
             return Ok(false);
         }
         let entity = self.request.entity(indexes[0]);
-        let Some(sweep) = Sweep::read(group, (entity, plan), &read_times, self.through)? else {
+        let Some(sweep) = Sweep::read(group, entity, plan, &read_times, self.through)? else {
             return Ok(false);
         };
         sweep.visit(&mut |read_time, newest, aggregates| {
@@ -215,7 +216,9 @@ impl<'a> Reader<'a> {
     fn read_tiles(
         &self,
         group: &dyn StateReader,
-        (plan, cover, kept): (&WindowPlan<'_>, &mut Cover, &mut KeptValues<'_>),
+        plan: &WindowPlan<'_>,
+        cover: &mut Cover,
+        kept: &mut KeptValues<'_>,
         indexes: &[usize],
         builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<(), Fault> {

@@ -65,7 +65,7 @@ pub async fn prediction_records(
         if rows.is_empty() {
             return Ok(found);
         }
-        read_groups(ctx, caller, (deployment, ids), &rows, &mut found).await?;
+        read_groups(ctx, caller, deployment, ids, &rows, &mut found).await?;
         round += 1;
     }
 }
@@ -83,7 +83,7 @@ pub async fn records_in(
         rows.entry(*group).or_default().push(row);
     }
     let mut found: Vec<Option<PredictionRecord>> = vec![None; ids.len()];
-    read_groups(ctx, caller, (deployment, ids), &rows, &mut found).await?;
+    read_groups(ctx, caller, deployment, ids, &rows, &mut found).await?;
     Ok(found)
 }
 
@@ -91,13 +91,14 @@ pub async fn records_in(
 async fn read_groups(
     ctx: &Context,
     caller: &Caller,
-    (deployment, ids): (&str, &[String]),
+    deployment: &str,
+    ids: &[String],
     rows: &BTreeMap<GroupId, Vec<usize>>,
     found: &mut [Option<PredictionRecord>],
 ) -> Result<(), Failure> {
     let mut reads = Vec::new();
     for (group, rows) in rows {
-        reads.push(read_group(ctx, caller, (deployment, *group), ids, rows));
+        reads.push(read_group(ctx, caller, deployment, *group, ids, rows));
     }
     let records = try_join_all(reads).await?;
     for (row, record) in rows.values().flatten().zip(records.into_iter().flatten()) {
@@ -110,7 +111,8 @@ async fn read_groups(
 async fn read_group(
     ctx: &Context,
     caller: &Caller,
-    (deployment, group): (&str, GroupId),
+    deployment: &str,
+    group: GroupId,
     ids: &[String],
     rows: &[usize],
 ) -> Result<Vec<Option<PredictionRecord>>, Failure> {

@@ -82,9 +82,9 @@ pub(super) fn split_into_parts(
 ) -> Result<(Vec<Part>, RowMetadata), Failure> {
     if push.skipped.is_none() {
         mapping::reject_unknown_columns(view, push.rows)?;
-        return split((version, now), view, push, trace);
+        return split(version, now, view, push, trace);
     }
-    let (mut parts, metadata) = split((version, now), view, push, trace)?;
+    let (mut parts, metadata) = split(version, now, view, push, trace)?;
     parts.retain(|part| {
         !part.origins.is_empty()
             || matches!(&part.provenance, Some(Provenance::Source(source)) if !source.keyless.is_empty())
@@ -96,7 +96,8 @@ pub(super) fn split_into_parts(
 }
 
 fn split(
-    (version, now): (ClusterVersion, Timestamp),
+    version: ClusterVersion,
+    now: Timestamp,
     view: &InstalledView,
     push: ViewRows<'_>,
     trace: Option<Trace<'_>>,
@@ -128,7 +129,7 @@ fn split(
         }
     }
     let mut mapped = mapping::incoming_rows(view, table)?;
-    let inspect = |trace: &Trace<'_>| trace.inspect((view, now), &mut mapped, &mut sizes);
+    let inspect = |trace: &Trace<'_>| trace.inspect(view, now, &mut mapped, &mut sizes);
     let mut raw = trace.as_ref().map(inspect).unwrap_or_default();
     let MappedRows {
         rows,
@@ -159,7 +160,8 @@ fn split(
             view.id,
             &mut parts,
             raw,
-            (&keyless_rows, view.span.roots().collect()),
+            &keyless_rows,
+            view.span.roots().collect(),
         );
     }
     (metadata.faults, metadata.deleted) = (faults, deleted);
@@ -176,7 +178,7 @@ fn omitted_columns(version: ClusterVersion, view: &InstalledView, table: &TableR
 }
 
 /// The command for a part, whose rows it takes.
-pub(super) fn command((view, metadata): (&InstalledView, &RowMetadata), part: &mut Part) -> Command {
+pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut Part) -> Command {
     let fault = |(ordinal, origin)| Some((ordinal, metadata.faults.get(origin)?.clone()));
     let is_deleted = |(ordinal, origin)| metadata.deleted.contains(origin).then_some(ordinal);
     let copy = |origin: &usize| metadata.copies.get(*origin).copied();

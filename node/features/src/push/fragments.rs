@@ -31,7 +31,7 @@ pub(super) async fn write(
 ) -> Result<(), Failure> {
     let is_whole = ctx.control.current().slots.cuts_of(part.group).is_empty() && !has_notes(&part);
     if is_whole {
-        let whole = command((view, metadata), &mut part);
+        let whole = command(view, metadata, &mut part);
         let mut request = ctx.groups.request(caller, id.clone(), whole);
         match ctx.groups.submit(caller, part.group, &mut request).await {
             Ok(applied) if !matches!(applied.response, CommandOutput::Fragment(..)) => {
@@ -48,21 +48,16 @@ pub(super) async fn write(
         let unpacked = packed.unpack();
         (part.rows, _) = unpacked.map_err(|error| Failure::internal("pushing rows", error.to_string()))?;
     }
-    Box::pin(write_fragments(
-        ctx,
-        caller,
-        (view, metadata),
-        (&id, &part),
-        summary,
-    ))
-    .await
+    Box::pin(write_fragments(ctx, caller, view, metadata, &id, &part, summary)).await
 }
 
 async fn write_fragments(
     ctx: &Context,
     caller: &Caller,
-    (view, metadata): (&InstalledView, &RowMetadata),
-    (id, part): (&RequestId, &Part),
+    view: &InstalledView,
+    metadata: &RowMetadata,
+    id: &RequestId,
+    part: &Part,
     summary: &mut PushSummary,
 ) -> Result<(), Failure> {
     let slots = slots_of(view, part);
@@ -71,11 +66,11 @@ async fn write_fragments(
         let catalog = ctx.control.current();
         let mut sent = fragments.remaining(&catalog.slots);
         if has_notes(part) {
-            add_note_recipients(&mut sent, (&catalog.slots, part.group), &responded);
+            add_note_recipients(&mut sent, &catalog.slots, part.group, &responded);
         }
         let mut proposals = Vec::with_capacity(sent.len());
         for fragment in &sent {
-            let selected = command((view, metadata), &mut select(part, fragment, metadata.keyless));
+            let selected = command(view, metadata, &mut select(part, fragment, metadata.keyless));
             proposals.push(ctx.groups.propose(caller, fragment.group, id.clone(), selected));
         }
         let results = join_all(proposals).await;
@@ -123,7 +118,8 @@ fn has_notes(part: &Part) -> bool {
 /// Adds an empty fragment for each group of a family that has neither responded nor a fragment.
 fn add_note_recipients(
     sent: &mut Vec<Fragment>,
-    (table, root): (&SlotTable, GroupId),
+    table: &SlotTable,
+    root: GroupId,
     responded: &BTreeSet<GroupId>,
 ) {
     for group in table.family(root) {

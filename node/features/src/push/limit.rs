@@ -41,14 +41,14 @@ pub(crate) async fn admit(
 ) -> Result<(), Failure> {
     let catalog = ctx.control.current();
     if caller.stored_rows_max().is_some() {
-        Box::pin(admit_within(ctx, caller, (&*catalog, None), (id, writes))).await?;
+        Box::pin(admit_within(ctx, caller, (&*catalog, None), id, writes)).await?;
     }
     // All views of a stream are in one project.
     let project = writes
         .first()
         .and_then(|write| catalog.qualifier(&write.view.definition.name));
     if project.is_some_and(|project| project.quota.limits.stored_rows.is_some()) {
-        Box::pin(admit_within(ctx, caller, (&*catalog, project), (id, writes))).await?;
+        Box::pin(admit_within(ctx, caller, (&*catalog, project), id, writes)).await?;
     }
     Ok(())
 }
@@ -58,13 +58,14 @@ async fn admit_within(
     ctx: &Context,
     caller: &Caller,
     quota: (&ControlState, Option<&Project>),
-    (id, writes): (&PushId, &[ViewWrite]),
+    id: &PushId,
+    writes: &[ViewWrite],
 ) -> Result<(), Failure> {
     let (mut all, now) = (Charge::default(), ctx.clock.now());
     for write in writes {
         write.parts.iter().for_each(|part| all.add(write, part));
     }
-    match charge(ctx, caller, quota, (all, now)).await {
+    match charge(ctx, caller, quota, all, now).await {
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
@@ -82,23 +83,24 @@ async fn admit_within(
             }
         }
     }
-    charge(ctx, caller, quota, (new, now)).await
+    charge(ctx, caller, quota, new, now).await
 }
 
 async fn charge(
     ctx: &Context,
     caller: &Caller,
     (catalog, project): (&ControlState, Option<&Project>),
-    (rows, now): (Charge, Timestamp),
+    rows: Charge,
+    now: Timestamp,
 ) -> Result<(), Failure> {
     let (accounts, groups) = (&ctx.stored_rows, &ctx.groups);
     match project {
         Some(project) => {
             accounts
-                .admit_to_project(groups, (catalog, project), caller, (rows.added, now))
+                .admit_to_project(groups, catalog, project, caller, rows.added, now)
                 .await
         }
-        None => accounts.admit(groups, catalog, caller, (rows.sent, now)).await,
+        None => accounts.admit(groups, catalog, caller, rows.sent, now).await,
     }
 }
 

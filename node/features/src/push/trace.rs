@@ -42,7 +42,8 @@ impl Trace<'_> {
     /// Returns the input of the rows that are expected to be rejected, sets their reasons, and adds the input to the row sizes.
     pub(super) fn inspect(
         &self,
-        (view, now): (&InstalledView, Timestamp),
+        view: &InstalledView,
+        now: Timestamp,
         mapped: &mut MappedRows,
         sizes: &mut [usize],
     ) -> BTreeMap<usize, Raw> {
@@ -75,7 +76,8 @@ impl Trace<'_> {
         view: ViewId,
         parts: &mut Vec<Part>,
         mut raw: BTreeMap<usize, Raw>,
-        (keyless, others): (&[usize], Vec<GroupId>),
+        keyless: &[usize],
+        others: Vec<GroupId>,
     ) {
         let trace = match self {
             Self::Source(trace) => trace,

@@ -63,7 +63,8 @@ impl ViewWrite {
     pub(super) fn for_push(
         ctx: &Context,
         view: Arc<InstalledView>,
-        (push, input): (&Push, ViewRows<'_>),
+        push: &Push,
+        input: ViewRows<'_>,
         trace: Option<Trace<'_>>,
     ) -> Result<Self, Failure> {
         if !push.partial {
@@ -129,7 +130,7 @@ impl ViewWrite {
                 bulk: push.bulk,
                 skipped: Some(&skipped),
             };
-            writes.push(Self::for_push(ctx, view, (push, input), None)?);
+            writes.push(Self::for_push(ctx, view, push, input, None)?);
         }
         Ok(writes)
     }
@@ -203,7 +204,7 @@ impl ViewWrite {
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
         let mut results = pin!(
             stream::iter(routing::sequences(self.parts, self.is_ordered))
-                .map(|parts| propose_in_order(ctx, caller, (view, metadata), (id, parts)))
+                .map(|parts| propose_in_order(ctx, caller, (view, metadata), id, parts))
                 .buffer_unordered(PARTS_IN_FLIGHT_MAX)
         );
         let mut summary = PushSummary {
@@ -249,7 +250,8 @@ async fn propose_in_order(
     ctx: &Context,
     caller: &Caller,
     target: (&InstalledView, &RowMetadata),
-    (id, parts): (&PushId, Vec<Part>),
+    id: &PushId,
+    parts: Vec<Part>,
 ) -> (PushSummary, Option<Failure>) {
     let mut summary = PushSummary::default();
     for part in parts {

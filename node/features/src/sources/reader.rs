@@ -113,7 +113,7 @@ fn assignments(
     let assignment = |home: GroupId, record: &SourceRecord| {
         let groups: Vec<GroupId> = context.groups.home(&record.source.name).roots().collect();
         let lanes = lane_count(&record.source, version, groups.len());
-        let share = Share::new(lanes, (&groups, home), |group| context.groups.leads(group))?;
+        let share = Share::new(lanes, &groups, home, |group| context.groups.leads(group))?;
         super::check_owner(context, record).ok()?;
         let (source, id, owner) = (record.source.clone(), record.id, record.owner.clone());
         Some((
@@ -145,7 +145,7 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
     };
     loop {
         let started = Instant::now();
-        let polled = match IngestSession::open(&context, (&source.name, id), share.clone()).await {
+        let polled = match IngestSession::open(&context, &source.name, id, share.clone()).await {
             Ok(session) if session.record.source != source => return,
             Ok(session) => poll(&session, &mut state, started + period.min(TOPIC_POLL_MAX)).await,
             Err(failure) => {

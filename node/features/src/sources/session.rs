@@ -75,11 +75,7 @@ struct ReportState {
 
 impl IngestSession {
     /// Opens the source with this name and id. No checkpoint is read yet.
-    pub(super) async fn open(
-        context: &Context,
-        (name, id): (&str, u64),
-        share: Share,
-    ) -> Result<Self, Failure> {
+    pub(super) async fn open(context: &Context, name: &str, id: u64, share: Share) -> Result<Self, Failure> {
         let (caller, catalog) = (Caller::internal(READER), context.control.current());
         let record = super::find(context, &caller, name).await?;
         let record = record.filter(|record| record.id == id);

@@ -28,7 +28,8 @@ impl Share {
     /// The share of the node that `leads` some of the data `groups`; `None` if it reads nothing. `home` owns the source.
     pub(super) fn new(
         count: u32,
-        (groups, home): (&[GroupId], GroupId),
+        groups: &[GroupId],
+        home: GroupId,
         leads: impl Fn(GroupId) -> bool,
     ) -> Option<Self> {
         let first = groups.iter().position(|group| *group == home)?;
@@ -61,8 +62,7 @@ mod tests {
     #[test]
     fn every_partition_has_one_reader_and_the_home_leader_has_the_first() {
         let groups = [1, 2, 3, 4].map(GroupId::new);
-        let share =
-            |count, node: u64| Share::new(count, (&groups, groups[2]), |group| group.get() % 3 == node);
+        let share = |count, node: u64| Share::new(count, &groups, groups[2], |group| group.get() % 3 == node);
         let shares = [0, 1, 2].map(|node| share(4, node).unwrap());
         let partitions = |share: &Share| -> Vec<i32> { (0..8).filter(|it| share.owns(*it)).collect() };
         let expected = [vec![0, 4], vec![1, 2, 5, 6], vec![3, 7]];

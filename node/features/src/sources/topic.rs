@@ -94,7 +94,8 @@ pub(super) async fn read(
 /// Decodes dead-lettered messages again. Each change gets its own time as its created time, so later changes still win.
 pub(super) async fn decode(
     context: &Context,
-    (source, view): (&Source, &InstalledView),
+    source: &Source,
+    view: &InstalledView,
     partition: i32,
     messages: &[RawMessage],
 ) -> Result<Batch, IngestError> {
@@ -124,7 +125,7 @@ pub(super) async fn decode(
         prepared.draft(0..messages.len()).await?,
         context.memory.requests.caller_limit() / 4,
     );
-    let finished = decoding::finish((context, view), draft, state, limit as usize).await?;
+    let finished = decoding::finish(context, view, draft, state, limit as usize).await?;
     let oversized = |Oversized { messages }| {
         let message = format!("the previous values of only {messages} of these changes fit in memory");
         FileReadError::new(message, "replay fewer dead letters at a time")
@@ -159,7 +160,7 @@ impl ReaderState {
         let memory = Arc::clone(&self.memory);
         let subscription = match self.subscription.take() {
             Some(subscription) => subscription,
-            None => Subscription::open(session, name, (&memory, INITIAL_CAPACITY)).await?,
+            None => Subscription::open(session, name, &memory, INITIAL_CAPACITY).await?,
         };
         let metadata = self.subscription.insert(subscription).status().metadata;
         let mut marks = session.all_marks().await?;
@@ -171,7 +172,7 @@ impl ReaderState {
             let capacity = former.capacity.max(own.len().next_power_of_two());
             self.stop_writers();
             drop((former, self.fetching.take()));
-            self.subscription = Some(Subscription::open(session, name, (&memory, capacity)).await?);
+            self.subscription = Some(Subscription::open(session, name, &memory, capacity).await?);
         }
         let fingerprint = session.fingerprint();
         self.fetching.take_if(|(former, _)| *former != fingerprint);

@@ -125,7 +125,8 @@ impl Graph {
     pub(super) fn search_filtered(
         &self,
         vector: &Vector,
-        (count, tests_max): (usize, usize),
+        count: usize,
+        tests_max: usize,
         passes: impl Fn(usize) -> bool,
     ) -> Option<Vec<Candidate>> {
         let tests = Cell::new(0_usize);

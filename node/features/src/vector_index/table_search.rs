@@ -120,7 +120,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let exists = |slot: usize| slot < self.table.entries().len();
         let passes = |slot: usize| exists(slot) && self.passes(slot);
         let found = if self.is_restricted() {
-            graph.search_filtered(&nearest.vector, (kept, tests_max), passes)?
+            graph.search_filtered(&nearest.vector, kept, tests_max, passes)?
         } else {
             graph.search(&nearest.vector, kept)?
         };

@@ -18,7 +18,8 @@ use super::outcomes::status_code;
 /// The credentials of a request whose sender is not identified, if it has been rejected or is public. A public call can be a login.
 pub(super) fn presented(
     authorizer: &Authorizer,
-    (call, caller): (&Call, &Caller),
+    call: &Call,
+    caller: &Caller,
     request: &Request,
     is_rejected: bool,
 ) -> Option<Box<Presented>> {
@@ -30,12 +31,13 @@ pub(super) fn presented(
 /// Audits a request by its response. The status of a response stream is audited when it is sent.
 pub(super) fn observe(
     authorizer: &Authorizer,
-    (call, caller): (&Call, &Caller),
+    call: &Call,
+    caller: &Caller,
     presented: Option<&Presented>,
     response: Response,
 ) -> Response {
     if let Some(code) = status_code(&response).filter(|code| *code != Code::Ok) {
-        rejected(authorizer, (call.label(), caller), presented, code);
+        rejected(authorizer, call.label(), caller, presented, code);
         return response;
     }
     if call.is_http || caller.sender().is_none() {
@@ -56,7 +58,7 @@ pub(super) fn observe(
                 .and_then(|trailers| trailers.get("grpc-status"))
             {
                 let code = Code::from_bytes(status.as_bytes());
-                rejected(&authorizer, (&*label, &caller), None, code);
+                rejected(&authorizer, &label, &caller, None, code);
             }
             frame
         }))
@@ -66,7 +68,8 @@ pub(super) fn observe(
 /// Audits a request to a call if it has ended in a denial or a failed login.
 pub(super) fn rejected(
     authorizer: &Authorizer,
-    (call, caller): (&str, &Caller),
+    call: &str,
+    caller: &Caller,
     presented: Option<&Presented>,
     code: Code,
 ) {

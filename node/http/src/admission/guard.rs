@@ -63,7 +63,8 @@ impl Guard {
     /// Authenticates the request, records the name and project in `caller` and authorizes the path. Messages are authorized as
     /// they arrive. Returns `None` if the call needs no authorization.
     pub(super) async fn for_request(
-        (authorizer, port): (&Authorizer, PortKind),
+        authorizer: &Authorizer,
+        port: PortKind,
         call: &Call,
         request: &mut Request,
         caller: &mut Caller,
@@ -208,7 +209,7 @@ impl Guard {
         if let Some(charge) = &self.charge {
             for (_, object) in enforced.iter() {
                 self.authorizer
-                    .charge_owner(charge, (&self.requester, self.scope()), object)?;
+                    .charge_owner(charge, &self.requester, self.scope(), object)?;
             }
         }
         Ok(())

@@ -28,7 +28,7 @@ impl Default for Outcomes {
 
 impl Outcomes {
     /// Records a completed request.
-    pub(super) fn count(&self, metrics: &Metrics, (call, code): (&Call, &str), seconds: f64) {
+    pub(super) fn count(&self, metrics: &Metrics, call: &Call, code: &str, seconds: f64) {
         let find = || {
             let labels = [call.label(), code];
             let requests = metrics.requests.with_label_values(&labels);

@@ -135,14 +135,14 @@ impl Session {
         if let Err(status) = &result {
             // The stream's credentials may have become invalid since it was opened.
             let sender = if caller.sender().is_some() { &caller } else { stream };
-            super::audit::rejected(&control.authorizer, (call.label(), sender), None, status.code());
+            super::audit::rejected(&control.authorizer, call.label(), sender, None, status.code());
         }
         let error_code = result.as_ref().err().map(|status| format!("{:?}", status.code()));
         let code = error_code.as_deref().unwrap_or(SUCCESS);
         let seconds = started.elapsed().as_secs_f64();
         control
             .outcomes
-            .count(&control.context.metrics, (call, code), seconds);
+            .count(&control.context.metrics, call, code, seconds);
         if let Some(hop) = hop {
             let status = result.as_ref().err().cloned().unwrap_or_else(|| Status::ok(""));
             hop.end(code, &status.into_http::<Body>());

@@ -125,7 +125,8 @@ impl RequestSlot {
     pub(super) fn send(
         self,
         response: Response,
-        (caller, delivery): (Caller, Option<Delivery>),
+        caller: Caller,
+        delivery: Option<Delivery>,
         streams: Streams,
     ) -> Response {
         response.map(|body| {

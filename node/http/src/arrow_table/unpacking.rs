@@ -286,8 +286,7 @@ impl TableDecoder {
         for (index, (field, target)) in columns.filter(|_| self.inference != Inference::Survey) {
             let (mut values, known) = (Vec::new(), bad_cells.len());
             for batch in batches {
-                let read =
-                    converter.append((field, *target), batch.column(index), &mut values, &mut bad_cells);
+                let read = converter.append(field, *target, batch.column(index), &mut values, &mut bad_cells);
                 read.map_err(|error| unreadable(field.name(), error))?;
             }
             if bad_cells.len() > known {

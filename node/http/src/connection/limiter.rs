@@ -66,7 +66,7 @@ impl ConnectionLimiter {
         let own = counts.by_address.get(&from).copied().unwrap_or(0);
         // An address without a connection may take the last slot.
         if free == 0 || own >= (FREE_SLOT_MULTIPLIER * (free - 1)).max(1) {
-            counts.record_rejection((&from, own));
+            counts.record_rejection(&from, own);
             return None;
         }
         counts.total += 1;
@@ -83,7 +83,7 @@ impl ConnectionLimiter {
 }
 
 impl ConnectionCounts {
-    fn record_rejection(&mut self, (from, own): (&str, usize)) {
+    fn record_rejection(&mut self, from: &str, own: usize) {
         self.rejected += 1;
         if self
             .warned_at

@@ -93,7 +93,7 @@ impl Shapes {
             methods: HashMap::new(),
             messages: messages
                 .values()
-                .map(|message| Shape::from_descriptor(message, (&messages, &positions)))
+                .map(|message| Shape::from_descriptor(message, &messages, &positions))
                 .collect(),
         };
         for file in &descriptors.file {
@@ -142,7 +142,8 @@ type Messages<'a> = BTreeMap<String, &'a DescriptorProto>;
 impl Shape {
     fn from_descriptor(
         message: &DescriptorProto,
-        (messages, positions): (&Messages<'_>, &HashMap<&str, usize>),
+        messages: &Messages<'_>,
+        positions: &HashMap<&str, usize>,
     ) -> Self {
         let is_entry = |name: &str| {
             let options = messages.get(name).and_then(|message| message.options.as_ref());

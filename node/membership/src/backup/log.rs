@@ -137,7 +137,7 @@ pub async fn fence(context: &Context, caller: &Caller, request: v1::SetFenceRequ
     while !next.is_empty() {
         let mut fences = Vec::new();
         for group in next {
-            fences.push(fence_group(context, caller, group, (request.fenced, can_split)));
+            fences.push(fence_group(context, caller, group, request.fenced, can_split));
         }
         next = try_join_all(fences).await?.concat();
         next.retain(|child| known.insert(*child));
@@ -151,7 +151,8 @@ async fn fence_group(
     context: &Context,
     caller: &Caller,
     group: GroupId,
-    (is_fenced, can_split): (bool, bool),
+    is_fenced: bool,
+    can_split: bool,
 ) -> Result<Vec<GroupId>, Failure> {
     wait_until_placed(context, caller, group).await?;
     let (groups, command) = (&context.groups, Command::Fence(is_fenced));

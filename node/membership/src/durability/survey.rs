@@ -107,7 +107,7 @@ impl<'a> Survey<'a> {
             }
             for start in scan_starts(self.context.control.current().version()) {
                 let caller = Caller::internal(CALLER);
-                let mut pages = groups.pages(&caller, self.group, (start, same_kind), self.consistency);
+                let mut pages = groups.pages(&caller, self.group, start, same_kind, self.consistency);
                 // Copying the files of one page can outlast any deadline, so each page gets its own.
                 while let Some(page) = pages.next_as(&Caller::internal(CALLER)).await? {
                     self.page(page).await?;

@@ -93,7 +93,7 @@ impl Survey {
             };
             for (group, (replica, clock)) in replicas.into_iter().flatten() {
                 if let Some((group_survey, complete_until)) = found.get_mut(&group) {
-                    *complete_until = (*complete_until).max(confirmed_at(&replica, (clock, started)));
+                    *complete_until = (*complete_until).max(confirmed_at(&replica, clock, started));
                     group_survey.0.insert(node, replica);
                 }
             }
@@ -123,7 +123,7 @@ impl Survey {
 }
 
 /// The time before which a replica has every acknowledged write. A better replica has all that this one has applied.
-fn confirmed_at(replica: &ReplicaSurvey, (clock, surveyed_at): (Timestamp, Timestamp)) -> Timestamp {
+fn confirmed_at(replica: &ReplicaSurvey, clock: Timestamp, surveyed_at: Timestamp) -> Timestamp {
     if !replica.is_intact {
         return Timestamp::MIN;
     }

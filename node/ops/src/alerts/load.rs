@@ -132,17 +132,17 @@ fn cumulative_counts(node: &NodeActivity) -> CountsBySubject {
     let mut counts = CountsBySubject::new();
     for call in &node.calls {
         let to = counts.entry(format!("call/{}", call.call)).or_default();
-        add(to, (call.requests, call.failed), call.durations.as_ref());
+        add(to, call.requests, call.failed, call.durations.as_ref());
     }
     for each in &node.deployments {
         let subject = format!("deployment/{}", each.deployment);
         let (to, lost) = (counts.entry(subject).or_default(), each.refused + each.failed);
-        add(to, (each.requests + lost, lost), each.durations.as_ref());
+        add(to, each.requests + lost, lost, each.durations.as_ref());
     }
     counts
 }
 
-fn add(to: &mut RequestCounts, (all, failed): (u64, u64), durations: Option<&Durations>) {
+fn add(to: &mut RequestCounts, all: u64, failed: u64, durations: Option<&Durations>) {
     to.total += all;
     to.failed += failed;
     for range in durations.into_iter().flat_map(|durations| &durations.ranges) {

@@ -173,7 +173,7 @@ mod tests {
     use crate::alerts::evaluator::tests::rule_with_alerts;
 
     /// The number of alerts that n2 raises after `seconds`, if n1 knows the receiver `of_n1` and n3 is unreachable.
-    fn raised(of_n1: &str, (watch, of): (AlertSignal, &str), seconds: i64) -> usize {
+    fn raised(of_n1: &str, watch: AlertSignal, of: &str, seconds: i64) -> usize {
         let known = |node, name: &str| (NodeId::new(node), BTreeSet::from([name.to_owned()]));
         let survivors = Survivors {
             local: NodeId::new(2),
@@ -189,14 +189,14 @@ mod tests {
 
     #[test]
     fn only_the_first_survivor_that_knows_the_receiver_sends() {
-        assert_eq!(raised("oncall", (AlertSignal::Replicas, ""), 10), 0);
-        assert_eq!(raised("other", (AlertSignal::Replicas, ""), 10), 1);
+        assert_eq!(raised("oncall", AlertSignal::Replicas, "", 10), 0);
+        assert_eq!(raised("other", AlertSignal::Replicas, "", 10), 1);
     }
 
     #[test]
     fn duration_and_scope_of_the_rule_apply() {
-        assert_eq!(raised("other", (AlertSignal::Node, "n3"), 9), 0);
-        assert_eq!(raised("other", (AlertSignal::Node, "n3"), 10), 1);
-        assert_eq!(raised("other", (AlertSignal::Node, "n1"), 10), 0);
+        assert_eq!(raised("other", AlertSignal::Node, "n3", 9), 0);
+        assert_eq!(raised("other", AlertSignal::Node, "n3", 10), 1);
+        assert_eq!(raised("other", AlertSignal::Node, "n1", 10), 0);
     }
 }

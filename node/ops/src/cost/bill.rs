@@ -102,10 +102,10 @@ impl Bill<'_> {
         let total = if self.reports().all(|node| node.is_flushed) {
             stored
         } else {
-            fieldwise(stored, live, (f64::max, u64::max))
+            fieldwise(stored, live, f64::max, u64::max)
         };
         // The nodes' own counters may include a deleted object of this name.
-        cost.counted = Some(fieldwise(total, live, (f64::min, u64::min)));
+        cost.counted = Some(fieldwise(total, live, f64::min, u64::min));
         cost.total = Some(total);
         if total == stored {
             let micros = usage.map_or(0, |it| self.now.micros().saturating_sub(it.since.micros()));
@@ -251,7 +251,8 @@ fn totals(objects: &[v1::Cost], line_of: impl Fn(&v1::Cost) -> v1::Cost) -> Vec<
 fn fieldwise(
     one: v1::Spent,
     other: v1::Spent,
-    (of_seconds, of_counts): (impl Fn(f64, f64) -> f64, impl Fn(u64, u64) -> u64),
+    of_seconds: impl Fn(f64, f64) -> f64,
+    of_counts: impl Fn(u64, u64) -> u64,
 ) -> v1::Spent {
     v1::Spent {
         processor_seconds: of_seconds(one.processor_seconds, other.processor_seconds),

@@ -58,11 +58,11 @@ pub(super) async fn erase(
             affected.extend(is_reached.then(|| job.id.clone()));
             continue;
         }
-        let reason = match search(run, (&job, batch), set, &mut lookups).await {
+        let reason = match search(run, &job, batch, set, &mut lookups).await {
             Ok(Outcome::Absent) => continue,
             Ok(Outcome::Present) if job.state.is_final() => {
                 let (group, id) = (run.ctx.groups.group_of_name(&job.id), job.id.clone());
-                report.propose(run, (group, subject), Erasure::Job { id }).await?;
+                report.propose(run, group, subject, Erasure::Job { id }).await?;
                 report.record(run, "batch prediction", subject, batch.rows);
                 affected.insert(job.id.clone());
                 continue;
@@ -84,7 +84,8 @@ pub(super) async fn erase(
 /// Searches the input by the lineage of the job, and by that of its training set, whose finding is `set`.
 async fn search(
     run: &Run<'_>,
-    (job, batch): (&Job, &BatchPrediction),
+    job: &Job,
+    batch: &BatchPrediction,
     set: Option<Finding>,
     lookups: &mut Lookups,
 ) -> Result<Outcome, Failure> {
@@ -115,7 +116,7 @@ async fn search(
     for names in &columns.identifying(run.target, project) {
         filters.extend(RowFilter::entities(run.target, &columns, names));
     }
-    if file.has_row(run, &filters).await? || has_lookup(run, (job, batch), &file, lookups).await? {
+    if file.has_row(run, &filters).await? || has_lookup(run, job, batch, &file, lookups).await? {
         return Ok(Outcome::Present);
     }
     for names in &columns.related {
@@ -130,7 +131,7 @@ async fn search(
     }
     let doubt = match set {
         Some(Finding::Possible) => Some("its training set may hold them"),
-        _ => find_doubt(run, (job, batch), (&file, &columns), set),
+        _ => find_doubt(run, job, batch, &file, &columns, set),
     };
     Ok(doubt.map_or(Outcome::Absent, |doubt| Outcome::Possible(doubt.to_owned())))
 }
@@ -138,7 +139,8 @@ async fn search(
 /// Whether a chained lookup leads from a row of the input to the entities.
 async fn has_lookup(
     run: &Run<'_>,
-    (job, batch): (&Job, &BatchPrediction),
+    job: &Job,
+    batch: &BatchPrediction,
     file: &KeyFile,
     lookups: &mut Lookups,
 ) -> Result<bool, Failure> {
@@ -164,8 +166,10 @@ async fn has_lookup(
 /// Why a file without the entities' keys may have predictions or features of them.
 fn find_doubt(
     run: &Run<'_>,
-    (job, batch): (&Job, &BatchPrediction),
-    (file, columns): (&KeyFile, &KeyColumns),
+    job: &Job,
+    batch: &BatchPrediction,
+    file: &KeyFile,
+    columns: &KeyColumns,
     set: Option<Finding>,
 ) -> Option<&'static str> {
     let missing: Vec<&Vec<String>> = columns.bound.iter().filter(|names| !file.has(names)).collect();

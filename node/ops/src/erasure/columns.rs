@@ -81,7 +81,8 @@ impl RowFilter {
     /// Sets the marks of the selected rows. `names` are those of the batch's columns.
     fn mark(
         &self,
-        (batch, names): (&RecordBatch, &[String]),
+        batch: &RecordBatch,
+        names: &[String],
         converter: &mut Converter,
         marks: &mut [bool],
     ) -> Result<(), BoxError> {
@@ -91,7 +92,8 @@ impl RowFilter {
         let mut columns: Vec<Vec<Cell>> = Vec::new();
         for (position, (name, data_type)) in positions.into_iter().zip(&self.columns) {
             columns.push(converter.cells(
-                (name, batch.schema_ref().field(position)),
+                name,
+                batch.schema_ref().field(position),
                 batch.column(position),
                 *data_type,
             )?);
@@ -201,7 +203,7 @@ fn marks(
     let names: Vec<String> = fields.map(|field| field.name().clone()).collect();
     let mut marks = vec![false; batch.num_rows()];
     for filter in filters {
-        filter.mark((batch, &names), converter, &mut marks)?;
+        filter.mark(batch, &names, converter, &mut marks)?;
     }
     Ok(marks)
 }

@@ -76,14 +76,14 @@ pub(super) async fn search(run: &Run<'_>, manifest: &DatasetManifest) -> Result<
             contents.examples.filters.extend_from_slice(&filters);
             contents.spine.filters.extend(filters);
         } else if columns.bound.contains(names) {
-            search_without_keys(run, manifest, (&columns, names), &mut contents).await?;
+            search_without_keys(run, manifest, &columns, names, &mut contents).await?;
         }
     }
     let enough = if run.options.rewrite_datasets { u64::MAX } else { 1 };
     contents.examples.count = count_examples(run, manifest, &contents.examples.filters, enough).await?;
     contents.spine.count = count_in_spine(run, manifest, &contents.spine.filters, enough).await?;
     if contents.finding() == Finding::Absent {
-        contents.doubt = find_doubt(run, manifest, (&columns, &identifying)).await?;
+        contents.doubt = find_doubt(run, manifest, &columns, &identifying).await?;
     }
     Ok(contents)
 }
@@ -133,7 +133,8 @@ fn has_values(manifest: &DatasetManifest, names: &[String]) -> bool {
 async fn search_without_keys(
     run: &Run<'_>,
     manifest: &DatasetManifest,
-    (columns, names): (&KeyColumns, &[String]),
+    columns: &KeyColumns,
+    names: &[String],
     contents: &mut Contents,
 ) -> Result<(), Failure> {
     let is_masked = names.iter().all(|name| manifest.columns.contains(name));
@@ -159,7 +160,8 @@ async fn search_without_keys(
 async fn find_doubt(
     run: &Run<'_>,
     manifest: &DatasetManifest,
-    (columns, identifying): (&KeyColumns, &Aliases),
+    columns: &KeyColumns,
+    identifying: &Aliases,
 ) -> Result<Option<String>, Failure> {
     let mut others = columns.related.clone();
     others.extend(identifying.iter().cloned());

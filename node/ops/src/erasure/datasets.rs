@@ -58,7 +58,7 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<DatasetF
                 .range((name.clone(), 0)..=(name.clone(), u64::MAX))
                 .next_back();
             let newest = newest.map_or(0, |((_, version), _)| *version);
-            rewrite::replace(run, (&name, newest), versions, report).await?;
+            rewrite::replace(run, &name, newest, versions, report).await?;
         }
     }
     Err(Failure::unavailable(
@@ -117,8 +117,8 @@ async fn erase_version(
     };
     let group = run.ctx.groups.group_of_name(name);
     report
-        .propose(run, (group, (ObjectKind::Dataset, name)), erasure)
+        .propose(run, group, (ObjectKind::Dataset, name), erasure)
         .await?;
-    report.record_version(run, "training set", (name, version), manifest.rows);
+    report.record_version(run, "training set", name, version, manifest.rows);
     Ok((finding, None))
 }

@@ -94,7 +94,7 @@ pub(super) async fn search(
     };
     let (positions, names) = identifying_columns(manifest, view, timestamp);
     let groups = snapshot::in_namespace(&catalog.slots, view.span, &manifest.log_indexes);
-    let found = scan(run, (groups, page), &sources, &positions).await?;
+    let found = scan(run, groups, page, &sources, &positions).await?;
     let is_inseparable = found.len() > EXAMPLES_MAX || names.is_empty() && !found.is_empty();
     Ok(Examples {
         filter: (!is_inseparable && !found.is_empty()).then(|| RowFilter::with_values(&names, found)),
@@ -109,7 +109,8 @@ pub(super) async fn search(
 /// The [`identity`] of each example of the entities. The scan ends once there are more than [`EXAMPLES_MAX`].
 async fn scan(
     run: &Run<'_>,
-    (groups, first): (Vec<(GroupId, u64)>, SpinePage),
+    groups: Vec<(GroupId, u64)>,
+    first: SpinePage,
     sources: &[Source],
     positions: &[usize],
 ) -> Result<KeyStrings, Failure> {

@@ -14,7 +14,8 @@ use super::{Finding, Report, Run};
 /// Reports the exports of the affected training sets and jobs. Call this after erasing them, when no export of them can start.
 pub(super) async fn report(
     run: &Run<'_>,
-    (sets, jobs): (&DatasetFindings, &BTreeSet<String>),
+    sets: &DatasetFindings,
+    jobs: &BTreeSet<String>,
     report: &mut Report,
 ) -> Result<(), Failure> {
     for manifest in dataset::list(run.ctx, run.caller, "").await? {

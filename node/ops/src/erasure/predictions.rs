@@ -230,11 +230,11 @@ async fn erase_in_group(
             deployment: name.clone(),
             outcomes: BTreeSet::new(),
         };
-        purge_ancestors(run, (group, (ObjectKind::Deployment, name)), nothing, report).await?;
+        purge_ancestors(run, group, (ObjectKind::Deployment, name), nothing, report).await?;
     }
     let mut pairs = Vec::new();
     for (name, ids) in &by_deployment {
-        erase_outcomes(run, (group, name, ids), report).await?;
+        erase_outcomes(run, group, name, ids, report).await?;
         pairs.push(count_pairs(run, name, ids).await?);
     }
     for (place, ids) in found {
@@ -246,16 +246,16 @@ async fn erase_in_group(
         // The home group has the score pairs.
         let home = run.ctx.groups.group_of_name(&name);
         if home != group {
-            report.propose(run, (home, subject), erasure.clone()).await?;
+            report.propose(run, home, subject, erasure.clone()).await?;
         }
-        let count = report.propose(run, (group, subject), erasure).await?;
+        let count = report.propose(run, group, subject, erasure).await?;
         report.record(run, "predictions", subject, count);
     }
     for ((name, ids), pairs) in by_deployment.iter().zip(pairs) {
         report.record(run, "score pairs", (ObjectKind::Deployment, name), pairs);
         if !run.options.dry_run {
             // A label may have arrived meanwhile.
-            erase_outcomes(run, (group, name, ids), report).await?;
+            erase_outcomes(run, group, name, ids, report).await?;
         }
     }
     Ok(())
@@ -287,7 +287,9 @@ async fn count_pairs(run: &Run<'_>, deployment: &str, ids: &BTreeSet<String>) ->
 /// Erases the predictions' labels and the scores stored with them.
 async fn erase_outcomes(
     run: &Run<'_>,
-    (group, deployment, ids): (GroupId, &str, &BTreeSet<String>),
+    group: GroupId,
+    deployment: &str,
+    ids: &BTreeSet<String>,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let subject = (ObjectKind::Deployment, deployment);
@@ -310,7 +312,7 @@ async fn erase_outcomes(
                 deployment: deployment.to_owned(),
                 outcomes,
             };
-            let count = report.propose(run, (group, subject), erasure).await?;
+            let count = report.propose(run, group, subject, erasure).await?;
             report.record(run, "labels", subject, count);
         }
         if is_last_page {

@@ -26,14 +26,14 @@ pub(super) async fn erase_rows(run: &Run<'_>, report: &mut Report) -> Result<(),
         let ids: Vec<ViewId> = view.ids().collect();
         for id in ids {
             for entity in keys {
-                let rows = erase_entity(run, (view, id), entity, report).await?;
+                let rows = erase_entity(run, view, id, entity, report).await?;
                 report.record(run, "rows", (ObjectKind::View, &view.definition.name), rows);
             }
             let search = Search::DeadLetters {
                 view: id,
                 keys: strings.clone(),
             };
-            erase_dead_letters(run, (view, id, &search), report).await?;
+            erase_dead_letters(run, view, id, &search, report).await?;
         }
         report_unmatched_letters(run, view, strings, report).await?;
     }
@@ -44,7 +44,8 @@ pub(super) async fn erase_rows(run: &Run<'_>, report: &mut Report) -> Result<(),
 /// logs and files may still hold the rows.
 async fn erase_entity(
     run: &Run<'_>,
-    (view, id): (&InstalledView, ViewId),
+    view: &InstalledView,
+    id: ViewId,
     entity: &EntityKey,
     report: &mut Report,
 ) -> Result<u64, Failure> {
@@ -68,7 +69,7 @@ async fn erase_entity(
             },
         };
         let subject = (ObjectKind::View, view.definition.name.as_str());
-        let deleted = match report.propose(run, (group, subject), erasure).await {
+        let deleted = match report.propose(run, group, subject, erasure).await {
             // A load may have ended before the group learned of it.
             Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => 0,
             result => result?,
@@ -98,7 +99,7 @@ async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
                 names: target.names.clone(),
                 keys: target.keys.as_ref().clone(),
             };
-            erase_dead_letters(run, (view, view.id, &search), report).await?;
+            erase_dead_letters(run, view, view.id, &search, report).await?;
         }
     }
     Ok(())
@@ -107,7 +108,9 @@ async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
 /// Erases the dead letters that a search finds under one of a view's ids. A row without a usable key may be in any group.
 async fn erase_dead_letters(
     run: &Run<'_>,
-    (view, id, search): (&InstalledView, ViewId, &Search),
+    view: &InstalledView,
+    id: ViewId,
+    search: &Search,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let subject = (ObjectKind::View, view.definition.name.as_str());
@@ -127,12 +130,12 @@ async fn erase_dead_letters(
                 view: id,
                 letters: BTreeSet::new(),
             };
-            purge_ancestors(run, (group, subject), nothing, report).await?;
+            purge_ancestors(run, group, subject, nothing, report).await?;
         }
         while !letters.is_empty() {
             let is_last_page = letters.len() < ERASURE_BATCH_MAX;
             let erasure = Erasure::DeadLetters { view: id, letters };
-            let count = report.propose(run, (group, subject), erasure).await?;
+            let count = report.propose(run, group, subject, erasure).await?;
             report.record(run, "dead letters", subject, count);
             letters = if is_last_page {
                 BTreeSet::new()
@@ -196,7 +199,7 @@ pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result
         let (mut walk, mut counted) = (GroupWalk::new(root), BTreeSet::new());
         while let Some(group) = walk.current() {
             if !run.caller.skips(group) {
-                erase_group_receipts(run, (group, &digests), &mut counted, report).await?;
+                erase_group_receipts(run, group, &digests, &mut counted, report).await?;
             }
             walk.advance(&run.ctx.groups, run.caller).await?;
         }
@@ -207,7 +210,8 @@ pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result
 /// Erases the entities' receipts in one group. Those in `counted` were found in another group, and are not reported again.
 async fn erase_group_receipts(
     run: &Run<'_>,
-    (group, digests): (GroupId, &BTreeSet<u64>),
+    group: GroupId,
+    digests: &BTreeSet<u64>,
     counted: &mut BTreeSet<(Timestamp, u128)>,
     report: &mut Report,
 ) -> Result<(), Failure> {
@@ -225,7 +229,7 @@ async fn erase_group_receipts(
             counted.extend(receipts.iter().copied());
             let subject = (ObjectKind::Deployment, name.as_str());
             let count = report
-                .propose(run, (group, subject), Erasure::Receipts { receipts })
+                .propose(run, group, subject, Erasure::Receipts { receipts })
                 .await?;
             report.record(run, "receipts", subject, count.min(uncounted));
         }
@@ -238,13 +242,14 @@ async fn erase_group_receipts(
 /// them is in an entry that it rejected. Call it before the records are erased, because a repeated search does not find them.
 pub(super) async fn purge_ancestors(
     run: &Run<'_>,
-    (group, subject): (GroupId, Subject<'_>),
+    group: GroupId,
+    subject: Subject<'_>,
     nothing: Erasure,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let groups = ancestors(&run.ctx.control.current().slots, group);
     for ancestor in groups {
-        report.propose(run, (ancestor, subject), nothing.clone()).await?;
+        report.propose(run, ancestor, subject, nothing.clone()).await?;
     }
     Ok(())
 }

@@ -89,7 +89,8 @@ impl Report {
     pub(super) async fn propose(
         &mut self,
         run: &Run<'_>,
-        (group, (kind, name)): (GroupId, Subject<'_>),
+        group: GroupId,
+        (kind, name): Subject<'_>,
         erasure: Erasure,
     ) -> Result<u64, Failure> {
         if run.caller.skips(group) {
@@ -128,7 +129,8 @@ impl Report {
         &mut self,
         run: &Run<'_>,
         what: &'static str,
-        (name, version): (&str, u64),
+        name: &str,
+        version: u64,
         count: u64,
     ) {
         let shown = run.show(ObjectKind::Dataset, name);

@@ -27,7 +27,8 @@ struct Successor {
 /// Replaces versions of the training set `name`, which are in ascending order. `newest` is the number of its newest version.
 pub(super) async fn replace(
     run: &Run<'_>,
-    (name, newest): (&str, u64),
+    name: &str,
+    newest: u64,
     mut versions: Vec<(DatasetManifest, Contents)>,
     report: &mut Report,
 ) -> Result<(), Failure> {
@@ -51,7 +52,7 @@ pub(super) async fn replace(
         let is_due = versions.is_empty() || batch.len() == REWRITES_MAX || chunks >= CHUNKS_PER_COMMAND;
         if is_due && !batch.is_empty() {
             batch.reverse();
-            register(run, (name, newest), std::mem::take(&mut batch), report).await?;
+            register(run, name, newest, std::mem::take(&mut batch), report).await?;
             chunks = 0;
         }
     }
@@ -85,7 +86,8 @@ async fn write(run: &Run<'_>, original: &DatasetManifest, contents: Contents) ->
 /// Registers new versions, which are in ascending order of their originals, and erases those.
 async fn register(
     run: &Run<'_>,
-    (name, newest): (&str, u64),
+    name: &str,
+    newest: u64,
     successors: Vec<Successor>,
     report: &mut Report,
 ) -> Result<(), Failure> {
@@ -100,17 +102,12 @@ async fn register(
     };
     let group = run.ctx.groups.group_of_name(name);
     report
-        .propose(run, (group, (ObjectKind::Dataset, name)), erasure)
+        .propose(run, group, (ObjectKind::Dataset, name), erasure)
         .await?;
     let mut added = Vec::new();
     for (rewrite, spine_rows) in changes {
-        report.record_version(
-            run,
-            "training set rows",
-            (name, rewrite.from),
-            rewrite.removed_rows,
-        );
-        report.record_version(run, "uploaded spine rows", (name, rewrite.from), spine_rows);
+        report.record_version(run, "training set rows", name, rewrite.from, rewrite.removed_rows);
+        report.record_version(run, "uploaded spine rows", name, rewrite.from, spine_rows);
         added.push((rewrite.from, rewrite.removed_rows));
     }
     // Otherwise the next pass over the training sets reports the new versions, with their numbers.

@@ -152,7 +152,7 @@ pub async fn remove(
         .filter_map(|name| catalog.access.rules.project(name))
     {
         if !project.origins.is_empty() {
-            let inherited = inherited(ctx, caller, &stored, project, (entities.names(), &keys)).await?;
+            let inherited = inherited(ctx, caller, &stored, project, entities.names(), &keys).await?;
             if !inherited.is_empty() {
                 removed += propose(ctx, caller, SuppressionCommand::Override(inherited)).await?;
                 update_groups(ctx, caller, &hashes).await?;
@@ -168,7 +168,8 @@ async fn inherited(
     caller: &Caller,
     list: &SuppressionList,
     project: &Project,
-    (names, entities): (&[String], &[Vec<Value>]),
+    names: &[String],
+    entities: &[Vec<Value>],
 ) -> Result<BTreeSet<Digest>, Failure> {
     let fresh = ctx
         .groups

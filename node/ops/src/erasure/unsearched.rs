@@ -135,7 +135,7 @@ async fn experiments_with_files(run: &Run<'_>) -> Result<BTreeSet<u64>, Failure>
     let (groups, fresh, mut found) = (&run.ctx.groups, Consistency::Linearizable, BTreeSet::new());
     for group in groups.data_groups().filter(|group| !run.caller.skips(*group)) {
         let first = Key::RunFile(String::new(), String::new());
-        let mut pages = groups.pages(run.caller, group, (first, same_kind), fresh);
+        let mut pages = groups.pages(run.caller, group, first, same_kind, fresh);
         while let Some(page) = pages.next().await? {
             let mut heads = Vec::new();
             for (key, _) in page {

@@ -85,7 +85,7 @@ fn select(
     visibility: &Visibility,
     request: &v1::TransferOwnerRequest,
 ) -> Result<Vec<Work>, Failure> {
-    let filter = OwnerFilter::new(("from_owner", &request.from_owner), request.ownerless)?;
+    let filter = OwnerFilter::new("from_owner", &request.from_owner, request.ownerless)?;
     if (filter == OwnerFilter::Any) == request.objects.is_empty() {
         return Err(Failure::invalid(
             "objects",

@@ -34,10 +34,10 @@ pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readi
                 None
             };
             let is_hidden = |column: &str| policy.hides_input(in_model.as_ref(), column);
-            add_samples(&mut readings, (&name, start, &version), &report);
+            add_samples(&mut readings, &name, start, &version, &report);
             readings
                 .observations
-                .push(observe(is_hidden, (&name, start, &version), &report));
+                .push(observe(is_hidden, &name, start, &version, &report));
             break;
         }
     }
@@ -46,7 +46,9 @@ pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readi
 
 fn add_samples(
     readings: &mut Readings,
-    (name, start, version): (&str, Timestamp, &VersionId),
+    name: &str,
+    start: Timestamp,
+    version: &VersionId,
     report: &DriftReport,
 ) {
     let number = version.number.to_string();
@@ -79,7 +81,9 @@ fn add_samples(
 
 fn observe(
     is_hidden: impl Fn(&str) -> bool,
-    (name, start, version): (&str, Timestamp, &VersionId),
+    name: &str,
+    start: Timestamp,
+    version: &VersionId,
     report: &DriftReport,
 ) -> Observation {
     let drifted = if report.details.is_some() {
@@ -163,7 +167,9 @@ mod tests {
         let mut readings = Readings::default();
         add_samples(
             &mut readings,
-            ("live", Timestamp::default(), &version()),
+            "live",
+            Timestamp::default(),
+            &version(),
             &report(500),
         );
         readings
@@ -187,7 +193,7 @@ mod tests {
             details: Some(Box::new(details)),
             ..report(0)
         };
-        let found = observe(|_| false, ("live", Timestamp::from_micros(7), &version()), &whole);
+        let found = observe(|_| false, "live", Timestamp::from_micros(7), &version(), &whole);
         let names = [
             "deployment",
             "version",
@@ -220,7 +226,7 @@ mod tests {
             details: Some(Box::new(details)),
             ..report(0)
         };
-        let found = observe(|_| true, ("live", Timestamp::default(), &version()), &whole);
+        let found = observe(|_| true, "live", Timestamp::default(), &version(), &whole);
         let expected = "its data has drifted: f2, f1 for one or more values of country (";
         assert!(found.description.starts_with(expected), "{found:?}");
         assert!(!found.details.contains_key("segment"));

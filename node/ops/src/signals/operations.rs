@@ -62,7 +62,8 @@ pub(super) async fn failed_jobs(context: &Context, scope: Scope<'_>) -> Result<R
         let mut pages = context.groups.pages(
             &caller,
             group,
-            (Key::Job(String::new()), same_kind),
+            Key::Job(String::new()),
+            same_kind,
             Consistency::Local,
         );
         while let Some(page) = pages.next().await? {
@@ -107,7 +108,7 @@ pub(super) async fn pipelines(context: &Context, scope: Scope<'_>) -> Result<Rea
         let first = Key::PipelineRun(name.clone(), 0);
         let mut pages = context
             .groups
-            .pages(&caller, group, (first, same_named), Consistency::Local);
+            .pages(&caller, group, first, same_named, Consistency::Local);
         let mut failed_run = None;
         while let Some(page) = pages.next().await? {
             for (_, record) in page {
@@ -139,7 +140,7 @@ pub(super) fn backup(catalog: &ControlState, now: Timestamp) -> Readings {
         readings.sample(SignalGauge::BackupAge, &[], age(as_of, now));
     }
     super::backups::measure(&mut readings, catalog, now);
-    let observation = recovery_point("backup", (cluster.backup_as_of, cluster.created_at), now);
+    let observation = recovery_point("backup", cluster.backup_as_of, cluster.created_at, now);
     readings.observations.push(observation);
     readings
 }
@@ -156,14 +157,15 @@ pub(super) fn mirror(catalog: &ControlState, now: Timestamp) -> Readings {
     {
         readings.sample(SignalGauge::MirrorLag, &[], age(as_of, now));
     }
-    let observation = recovery_point("mirror", (cluster.mirror_as_of, cluster.created_at), now);
+    let observation = recovery_point("mirror", cluster.mirror_as_of, cluster.created_at, now);
     readings.observations.push(observation);
     readings
 }
 
 fn recovery_point(
     copy: &str,
-    (as_of, created_at): (Option<Timestamp>, Timestamp),
+    as_of: Option<Timestamp>,
+    created_at: Timestamp,
     now: Timestamp,
 ) -> Observation {
     let description = match as_of {

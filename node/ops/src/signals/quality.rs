@@ -51,7 +51,7 @@ pub(crate) async fn violations(
             .get(&subject)
             .is_some_and(|alert| alert.ended.is_none());
         let checked = match &rule.quality {
-            Some(condition) => check_metric(&windows, (condition, rule.limit), is_firing),
+            Some(condition) => check_metric(&windows, condition, rule.limit, is_firing),
             None => check_auc(&windows, rule.limit),
         };
         match checked {
@@ -215,7 +215,8 @@ fn check_auc(windows: &[v1::Performance], auc_min: f64) -> Check<'_> {
 /// the estimate is within it, so that noise neither raises it nor makes it flap.
 fn check_metric<'a>(
     windows: &'a [v1::Performance],
-    (condition, limit): (&QualityCondition, f64),
+    condition: &QualityCondition,
+    limit: f64,
     is_firing: bool,
 ) -> Check<'a> {
     let judged = latest(windows, |window| estimate(window).is_some());
@@ -296,7 +297,7 @@ mod tests {
         ] {
             let metric = "rmse".to_owned();
             let windows = [window(1, 500, 9.0), window(2, 500, value), window(2, 500, 2.0)];
-            let check = check_metric(&windows, (&QualityCondition { metric, is_above }, 2.0), is_firing);
+            let check = check_metric(&windows, &QualityCondition { metric, is_above }, 2.0, is_firing);
             assert_eq!(
                 matches!(check, Check::Violated(..)),
                 expected,

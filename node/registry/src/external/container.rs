@@ -39,7 +39,7 @@ impl Container {
     /// The container of a plan that names this image. It listens on this port, or else on a Unix socket.
     pub(super) fn new(plan: &Plan, image: &str, port: Option<u16>) -> Result<Self, Failure> {
         let (engine, name) = register(plan.workdir.home(), &plan.name)?;
-        let command = command((engine, &name), plan, (image, port));
+        let command = command((engine, &name), plan, image, port);
         Ok(Self { name, command })
     }
 }
@@ -124,7 +124,7 @@ pub(super) fn sandbox_command((engine, name): (&str, &str), memory: u64, workdir
     command
 }
 
-fn command(named: (&str, &str), plan: &Plan, (image, port): (&str, Option<u16>)) -> Vec<String> {
+fn command(named: (&str, &str), plan: &Plan, image: &str, port: Option<u16>) -> Vec<String> {
     let mut command = sandbox_command(named, plan.description.memory().0, FILES);
     let network = match port {
         Some(port) => ["--publish".to_owned(), format!("127.0.0.1:{port}:{port}")],
@@ -173,7 +173,7 @@ mod tests {
             description,
             workdir: WorkDir::new(parent.path()).await.unwrap(),
         };
-        command(("docker", "covey-1"), &plan, ("scores:1", port))
+        command(("docker", "covey-1"), &plan, "scores:1", port)
     }
 
     fn has(command: &[String], parts: &[&str]) -> bool {

@@ -140,7 +140,8 @@ fn command(
         command.args(["--container", &name, "--"]);
         command.args(container_command(
             (engine, &name),
-            (program, image),
+            program,
+            image,
             files,
             &inherited,
         ));
@@ -169,7 +170,8 @@ fn command(
 /// The command that runs a container. The values of `inherited` come from the environment of that command.
 fn container_command(
     named: (&str, &str),
-    (program, image): (&Program, &str),
+    program: &Program,
+    image: &str,
     (workdir, files): (&WorkDir, &[&str]),
     inherited: &Variables,
 ) -> Vec<String> {
@@ -259,8 +261,7 @@ mod tests {
         let inherited = connection.variables(Path::new(CONTAINER_WORKDIR));
         assert_eq!(inherited["COVEY_PROJECT"], "risk");
         let files = (&workdir, &["train.py"][..]);
-        let line =
-            container_command(("docker", "covey-1"), (&program, "train:1"), files, &inherited).join(" ");
+        let line = container_command(("docker", "covey-1"), &program, "train:1", files, &inherited).join(" ");
         for part in [
             "--network none --cpus 1",
             "--memory 2147483648",

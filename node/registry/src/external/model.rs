@@ -80,7 +80,8 @@ impl ExternalModel {
     /// Starts the process. `name` identifies the version in messages, and `model` is its registry name.
     pub(crate) async fn start(
         self,
-        (name, model): (String, &str),
+        name: String,
+        model: &str,
         invocation: Invocation,
         workdir: WorkDir,
     ) -> Result<Self, Failure> {

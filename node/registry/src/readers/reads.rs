@@ -88,7 +88,7 @@ impl Reader {
     /// Its reads if its features come from `service`, except for those that the named `steps` compute.
     pub fn reads(&self, catalog: &ControlState, service: Option<ServiceRef<'_>>, steps: &[&str]) -> Reads {
         let features = self.features.iter().map(String::as_str).collect();
-        trace(catalog, service, (features, steps), Some(&self.id))
+        trace(catalog, service, features, steps, Some(&self.id))
     }
 
     pub(super) fn service(&self) -> Option<ServiceRef<'_>> {
@@ -107,7 +107,7 @@ pub fn ensemble_reads<'a>(
     let steps = step_names(ensemble);
     let mut reads = match &ensemble.choice {
         EnsembleStrategy::Switch { feature, .. } => {
-            trace(catalog, service, (vec![feature.as_str()], steps.as_slice()), None)
+            trace(catalog, service, vec![feature.as_str()], steps.as_slice(), None)
         }
         EnsembleStrategy::Own | EnsembleStrategy::Average { .. } => Reads::new(),
     };
@@ -128,7 +128,7 @@ pub fn selector_reads(
     retrieval: &Retrieval,
     steps: &[&str],
 ) -> Reads {
-    let mut reads = trace(catalog, service, (retrieval.selectors().collect(), steps), None);
+    let mut reads = trace(catalog, service, retrieval.selectors().collect(), steps, None);
     for search in retrieval.searches() {
         let view = catalog
             .views
@@ -215,7 +215,8 @@ fn step_names(ensemble: &Ensemble) -> Vec<&str> {
 fn trace(
     catalog: &ControlState,
     service: Option<ServiceRef<'_>>,
-    (features, steps): (Vec<&str>, &[&str]),
+    features: Vec<&str>,
+    steps: &[&str],
     version: Option<&VersionId>,
 ) -> Reads {
     let Some(definitions) = service.and_then(|it| catalog.definitions(it).ok()) else {

@@ -31,7 +31,7 @@ pub(super) async fn files(
         context.artifacts.check_uploaded("artifacts", artifact).await?;
     }
     let name = format!("model file {}", model.digest);
-    let scorer = super::load::read_unmasked(context, (&name, model_name), spec).await?;
+    let scorer = super::load::read_unmasked(context, &name, model_name, spec).await?;
     if !matches!(scorer, Scorer::Native(_)) {
         check_cluster(context)?;
     }
@@ -42,12 +42,13 @@ pub(super) async fn files(
     if let Some(expected) = ExpectedOutputs::of(spec)? {
         let scorer = external::start(
             context,
-            (name.clone(), model_name),
+            name.clone(),
+            model_name,
             scorer,
             &external::process_files(spec),
         )
         .await?;
-        let (_, verification) = expected.verify(context, (&name, spec), scorer).await?;
+        let (_, verification) = expected.verify(context, &name, spec, scorer).await?;
         spec.verification = Some(Box::new(verification?));
     }
     Ok(())

@@ -76,7 +76,8 @@ pub fn process_files(spec: &VersionSpec) -> Vec<&Artifact> {
 /// version in messages.
 pub async fn start(
     context: &Context,
-    (name, model): (String, &str),
+    name: String,
+    model: &str,
     scorer: Scorer,
     files: &[&Artifact],
 ) -> Result<Scorer, Failure> {
@@ -90,7 +91,7 @@ pub async fn start(
         external.description().invocation()
     };
     let started = external
-        .start((name, model), invocation, workdir(context, model, files).await?)
+        .start(name, model, invocation, workdir(context, model, files).await?)
         .await?;
     Ok(Scorer::External(Box::new(started), masked))
 }

@@ -25,10 +25,11 @@ pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a
             &version.spec,
             format!("version {} of model `{}`", version.number, version.model),
         );
-        let scorer = read_unmasked(context, (&name, &version.model), spec).await?;
+        let scorer = read_unmasked(context, &name, &version.model, spec).await?;
         let scorer = start(
             context,
-            (name.clone(), &version.model),
+            name.clone(),
+            &version.model,
             scorer,
             &process_files(spec),
         )
@@ -36,7 +37,7 @@ pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a
         // The expected outputs are those of the original model, which reads every input.
         let (scorer, verified) = match ExpectedOutputs::of(spec)? {
             Some(expected) => {
-                let (scorer, verified) = expected.verify(context, (&name, spec), scorer).await?;
+                let (scorer, verified) = expected.verify(context, &name, spec, scorer).await?;
                 (scorer, verified.map(drop))
             }
             None => (scorer, Ok(())),
@@ -65,19 +66,16 @@ pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a
 }
 
 /// Reads a version's model without starting a process. It ignores the inputs that were masked in its training set. `name` identifies the version of `model` in messages.
-pub async fn read(
-    context: &Context,
-    (name, model): (&str, &str),
-    spec: &VersionSpec,
-) -> Result<Scorer, Failure> {
-    let scorer = read_unmasked(context, (name, model), spec).await?;
+pub async fn read(context: &Context, name: &str, model: &str, spec: &VersionSpec) -> Result<Scorer, Failure> {
+    let scorer = read_unmasked(context, name, model, spec).await?;
     mask(context, spec, scorer).await
 }
 
 /// Like [`read`], but the model reads every input, as verification requires.
 pub(super) async fn read_unmasked(
     context: &Context,
-    (name, model): (&str, &str),
+    name: &str,
+    model: &str,
     spec: &VersionSpec,
 ) -> Result<Scorer, Failure> {
     let file = spec

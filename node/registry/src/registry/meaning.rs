@@ -23,14 +23,15 @@ pub async fn check_alias_meaning(
         return Ok(());
     };
     let next = version(context, caller, model, number).await?;
-    check_takeover(context, caller, (model, name), &next.spec).await
+    check_takeover(context, caller, model, name, &next.spec).await
 }
 
 /// Like [`check_alias_meaning`], for a version that may not be registered yet.
 pub(crate) async fn check_takeover(
     context: &Context,
     caller: &Caller,
-    (model, name): (&str, &str),
+    model: &str,
+    name: &str,
     next: &VersionSpec,
 ) -> Result<(), Failure> {
     if next.typed.is_none() {
@@ -82,7 +83,7 @@ async fn change(
         return Ok(own.score.change_to(&typed.score));
     }
     let name = format!("version {} of model `{}`", current.number, current.model);
-    match load::read_unmasked(context, (&name, &current.model), &current.spec).await {
+    match load::read_unmasked(context, &name, &current.model, &current.spec).await {
         Ok(scorer) => Ok(scorer.score().change_to(&typed.score)),
         // A version that cannot be served has no callers.
         Err(Failure::Invalid { .. }) => Ok(None),

@@ -78,7 +78,9 @@ pub async fn complete(
     let state = (survey, profile, spec.clone());
     let (survey, mut profile, _) = read(
         context,
-        (dataset, vectors, usize::MAX),
+        dataset,
+        vectors,
+        usize::MAX,
         state,
         |state, part, span| {
             let (survey, profile, spec) = state;
@@ -140,7 +142,9 @@ pub async fn segments(
     let state = (counts, Arc::clone(profile), model);
     let (counts, ..) = read(
         context,
-        (&dataset, vectors(profile), SEGMENT_ROWS_MAX),
+        &dataset,
+        vectors(profile),
+        SEGMENT_ROWS_MAX,
         state,
         count_segments,
     )
@@ -154,7 +158,7 @@ pub async fn in_process_model(context: &Context, version: &ModelVersion) -> Resu
         "version {} of model `{}` for drift monitoring",
         version.number, version.model
     );
-    let model = super::load::read(context, (&name, &version.model), &version.spec).await?;
+    let model = super::load::read(context, &name, &version.model, &version.spec).await?;
     Ok(Some(model).filter(|model| !matches!(model, Scorer::External(..))))
 }
 
@@ -182,7 +186,9 @@ fn count_segments(
 /// because it usually has the held-out rows.
 async fn read<T: Send + 'static>(
     context: &Context,
-    (dataset, vectors, rows_max): (&DatasetManifest, BTreeMap<String, u16>, usize),
+    dataset: &DatasetManifest,
+    vectors: BTreeMap<String, u16>,
+    rows_max: usize,
     mut state: T,
     visit: fn(&mut T, &Frame, &PartitionSpan) -> Result<(), Failure>,
 ) -> Result<T, Failure> {

@@ -33,11 +33,11 @@ impl ExpectedRows {
         check_size(file.memory_bytes())?;
         if spec.typed.is_some() {
             let batch = read_batch(bytes).map_err(invalid)?;
-            check_shape((batch.num_rows(), batch.num_columns()), spec)?;
+            check_shape(batch.num_rows(), batch.num_columns(), spec)?;
             return Self::convert(&batch, spec);
         }
         let frame = file.read_all().map_err(unreadable)?;
-        check_shape((frame.rows(), frame.columns().len()), spec)?;
+        check_shape(frame.rows(), frame.columns().len(), spec)?;
         let mut columns = Vec::from(frame);
         let outputs = Frame::new(columns.split_off(spec.signature.len())).map_err(invalid)?;
         Ok(Self {
@@ -90,7 +90,7 @@ fn read_batch(bytes: Bytes) -> Result<RecordBatch, BoxError> {
         .ok_or("there are no rows")??)
 }
 
-fn check_shape((rows, width): (usize, usize), spec: &VersionSpec) -> Result<(), Failure> {
+fn check_shape(rows: usize, width: usize, spec: &VersionSpec) -> Result<(), Failure> {
     let inputs = spec.signature.len();
     if rows == 0 || width <= inputs + spec.columns().len() {
         Err(invalid(format!(

@@ -73,7 +73,7 @@ impl Artifacts {
         let copy = |digest| async move {
             let _permit = this.transfers.acquire().await;
             let data = this.chunk(digest).await?;
-            this.write_to(node, (digest, data), WriteKind::Upload).await
+            this.write_to(node, digest, data, WriteKind::Upload).await
         };
         let copies = stream::iter(missing).map(copy);
         copies.buffer_unordered(CHUNK_CONCURRENCY).try_collect().await
@@ -94,7 +94,7 @@ impl Artifacts {
                     read = self.fetch(*source, digest).await;
                 }
             }
-            self.write_to(target, (digest, read?), WriteKind::Repair).await
+            self.write_to(target, digest, read?, WriteKind::Repair).await
         })
     }
 
@@ -188,7 +188,8 @@ impl Artifacts {
     pub(super) async fn write_to(
         &self,
         node: NodeId,
-        (digest, data): (Digest, Bytes),
+        digest: Digest,
+        data: Bytes,
         kind: WriteKind,
     ) -> Result<(), Failure> {
         if node == self.node {

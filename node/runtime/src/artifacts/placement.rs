@@ -95,7 +95,7 @@ impl Artifacts {
     }
 
     async fn send(self, node: NodeId, data: Bytes, digest: Digest) -> bool {
-        let sent = self.write_to(node, (digest, data), WriteKind::Upload).await;
+        let sent = self.write_to(node, digest, data, WriteKind::Upload).await;
         if let Err(error) = &sent {
             tracing::warn!(%node, %digest, %error, "artifact chunk not stored by peer");
         }

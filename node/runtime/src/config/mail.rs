@@ -32,7 +32,8 @@ pub struct Mail {
 impl Mail {
     /// Validates the settings. Errors omit the server address and the password.
     pub(super) fn new(
-        (url, ca): (&str, Option<PathBuf>),
+        url: &str,
+        ca: Option<PathBuf>,
         login: (Option<String>, Option<String>),
         (from, to): (Option<String>, Vec<String>),
     ) -> Result<Self, String> {
@@ -154,7 +155,7 @@ mod tests {
             Some("covey@example.org".to_owned()),
             vec!["oncall@example.org".to_owned()],
         );
-        let mail = Mail::new((&url, None), (None, None), mailboxes).unwrap();
+        let mail = Mail::new(&url, None, (None, None), mailboxes).unwrap();
         let email = (
             "full\r\nBcc: other@example.org".to_owned(),
             "A disk is full.".to_owned(),

@@ -116,11 +116,7 @@ impl ReceiverConfig {
                     "`password` or `token` with `format: email`, whose password is `secret`".to_owned(),
                 );
             }
-            let mail = Mail::new(
-                (&self.url, self.ca),
-                (self.user, self.secret),
-                (self.from, self.to),
-            )?;
+            let mail = Mail::new(&self.url, self.ca, (self.user, self.secret), (self.from, self.to))?;
             let (transport, secret) = (AlertTransport::Mail(Box::new(mail)), None);
             return Ok(Receiver {
                 transport,

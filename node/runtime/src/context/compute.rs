@@ -114,7 +114,8 @@ impl ComputePool {
     /// starts. Unfinished work cannot be stopped, but its slot is released.
     pub async fn run_until<T, F>(
         &self,
-        (deadline, cancelled): (Instant, impl Future<Output = ()>),
+        deadline: Instant,
+        cancelled: impl Future<Output = ()>,
         work: F,
     ) -> Result<T, Overdue>
     where
@@ -183,7 +184,7 @@ mod tests {
         let (release, released) = mpsc::channel::<()>();
         let soon = Instant::now() + Duration::from_millis(20);
         let overdue = pool
-            .run_until((soon, pending()), move || released.recv())
+            .run_until(soon, pending(), move || released.recv())
             .await
             .unwrap_err();
         assert!(!overdue.is_finished());
@@ -206,7 +207,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let soon = Instant::now() + Duration::from_secs(60);
-        assert_eq!(pool.run_until((soon, pending()), || 1).await.unwrap(), 1);
+        assert_eq!(pool.run_until(soon, pending(), || 1).await.unwrap(), 1);
         release.send(()).unwrap();
         busy.await.unwrap().unwrap();
     }
@@ -232,9 +233,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let soon = Instant::now() + Duration::from_millis(20);
-        let late = pool
-            .run_until((soon, pending()), || panic!("it is too late"))
-            .await;
+        let late = pool.run_until(soon, pending(), || panic!("it is too late")).await;
         assert!(late.unwrap_err().is_finished());
         release.send(()).unwrap();
         busy.await.unwrap().unwrap();

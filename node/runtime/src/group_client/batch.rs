@@ -67,7 +67,8 @@ impl GroupClient {
         &'a self,
         caller: &'a Caller,
         groups: &'a [GroupId],
-        (from, in_range): (&'a Key, RangePredicate),
+        from: &'a Key,
+        in_range: RangePredicate,
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Vec<(Key, Record)>, Failure>> {
         Box::pin(async move {

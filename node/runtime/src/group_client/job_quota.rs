@@ -21,7 +21,7 @@ impl GroupClient {
             let groups: Vec<GroupId> = self.home(&prefix).roots().collect();
             let (from, fresh) = (Key::OpenJob(prefix), Consistency::Linearizable);
             let open = self
-                .scan_groups(caller, &groups, (&from, same_project), fresh)
+                .scan_groups(caller, &groups, &from, same_project, fresh)
                 .await?;
             Ok(open.len() as u64)
         })

@@ -44,7 +44,7 @@ impl GroupClient {
             .map(|node| {
                 let peer = catalog.nodes.get(&node);
                 let round_trip = self.parts.peers.round_trip(node);
-                (Rank::new(local, peer, (leader == Some(node), round_trip)), node)
+                (Rank::new(local, peer, leader == Some(node), round_trip), node)
             })
             .collect();
         ranked.sort();
@@ -64,7 +64,7 @@ struct Rank {
 
 impl Rank {
     /// The rank of a node from the point of view of `local`, given whether it leads the group, and its response time.
-    fn new(local: Option<&Node>, node: Option<&Node>, (leads, round_trip): (bool, Duration)) -> Self {
+    fn new(local: Option<&Node>, node: Option<&Node>, leads: bool, round_trip: Duration) -> Self {
         let same = |part: fn(&Node) -> &str| {
             local
                 .zip(node)
@@ -111,7 +111,8 @@ mod tests {
             Rank::new(
                 Some(&local),
                 Some(&node(region, zone)),
-                (false, Duration::from_millis(millis)),
+                false,
+                Duration::from_millis(millis),
             )
         };
         let ordered = [
@@ -124,7 +125,8 @@ mod tests {
         let leader = Rank::new(
             Some(&local),
             Some(&node("ap", "a")),
-            (true, Duration::from_millis(120)),
+            true,
+            Duration::from_millis(120),
         );
         assert!(leader < ordered[0]);
     }

@@ -91,10 +91,6 @@ impl GroupClient {
     }
 
     /// At most `limit` records of one group, in key order, beginning at `from` and ending when `in_range` is false.
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "a range has a start, an end and a limit"
-    )]
     pub fn scan<'a>(
         &'a self,
         caller: &'a Caller,
@@ -155,7 +151,6 @@ impl GroupClient {
 
     /// All records of one group, in key order, beginning at `from` and ending when `in_range` is false. They are read page by page,
     /// and each page has at least the given consistency. More than `LIST_RECORDS_MAX` records are rejected.
-    #[allow(clippy::too_many_arguments, reason = "a range has a start and an end")]
     pub fn scan_all<'a>(
         &'a self,
         caller: &'a Caller,
@@ -166,7 +161,7 @@ impl GroupClient {
     ) -> BoxFuture<'a, Result<Vec<(Key, Record)>, Failure>> {
         Box::pin(async move {
             let mut records: Vec<(Key, Record)> = Vec::new();
-            let mut pages = self.pages(caller, group, (from, in_range), consistency);
+            let mut pages = self.pages(caller, group, from, in_range, consistency);
             while let Some(page) = pages.next().await? {
                 records.extend(page);
                 if records.len() > LIST_RECORDS_MAX {
@@ -182,7 +177,8 @@ impl GroupClient {
         &'a self,
         caller: &'a Caller,
         group: GroupId,
-        (from, in_range): (Key, RangePredicate),
+        from: Key,
+        in_range: RangePredicate,
         consistency: Consistency,
     ) -> Pages<'a> {
         Pages {
@@ -210,7 +206,7 @@ impl GroupClient {
                 return self.scan_all(caller, group, from, same_named, fresh).await;
             }
             let groups = self.listed_groups(caller);
-            self.scan_groups(caller, &groups, (&from, same_kind), fresh).await
+            self.scan_groups(caller, &groups, &from, same_kind, fresh).await
         })
     }
 }

@@ -113,7 +113,7 @@ impl Budget {
             bytes: AtomicU64::new(0),
         };
         // If the reservation fails, the lease holds nothing; it is dropped after the lock has been released.
-        let added = self.add(&mut reservations, &lease, (purpose, bytes));
+        let added = self.add(&mut reservations, &lease, purpose, bytes);
         drop(reservations);
         added.map(|()| lease)
     }
@@ -144,7 +144,8 @@ impl Budget {
         &self,
         reservations: &mut Reservations,
         lease: &Lease,
-        (purpose, additional): (Purpose, u64),
+        purpose: Purpose,
+        additional: u64,
     ) -> Result<(), Failure> {
         if additional == 0 {
             return Ok(());
@@ -221,7 +222,7 @@ impl Lease {
     /// Reserves more bytes. On failure the lease is unchanged.
     pub fn grow(&self, purpose: Purpose, additional: u64) -> Result<(), Failure> {
         let mut reservations = self.budget.lock_reservations();
-        self.budget.add(&mut reservations, self, (purpose, additional))
+        self.budget.add(&mut reservations, self, purpose, additional)
     }
 
     /// Changes the lease to exactly `bytes`. On failure it is unchanged.

@@ -58,7 +58,7 @@ impl ModelMetrics {
     }
 
     /// Counts faults of a version.
-    pub fn record_faults(&self, model: &str, version: u64, (fault, count): (ModelFault, u64)) {
+    pub fn record_faults(&self, model: &str, version: u64, fault: ModelFault, count: u64) {
         let fault = match fault {
             ModelFault::Panicked => "panic",
             ModelFault::Overdue => "overdue",

@@ -54,7 +54,9 @@ fn load_without_warm_up(file: &[u8]) -> LoadedVersion {
     let resources = (ComputePool::new(2), Arc::new(Metrics::new().unwrap()));
     LoadedVersion::new(
         version,
-        (model, None, covey_registry::readers::Reader::default()),
+        model,
+        None,
+        covey_registry::readers::Reader::default(),
         resources,
     )
 }

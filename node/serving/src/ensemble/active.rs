@@ -188,7 +188,8 @@ fn desired_ensemble(spec: &Deployment) -> Option<&Ensemble> {
 pub(crate) fn update_routing(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
-    (local, record): (&ServedDeployment, &DeploymentRecord),
+    local: &ServedDeployment,
+    record: &DeploymentRecord,
 ) {
     let (spec, primary) = (&record.spec, local.served());
     let is_unbound = crate::default_service::of(catalog, record).is_some()
@@ -209,7 +210,7 @@ pub(crate) fn update_routing(
         }
         (Some(ensemble), _) => {
             let current = local.routing.ensemble();
-            assemble(catalog, replica_table, (spec, ensemble), current).map(ServingMode::Ensemble)
+            assemble(catalog, replica_table, spec, ensemble, current).map(ServingMode::Ensemble)
         }
     };
     match mode {
@@ -230,7 +231,8 @@ fn is_target(version: &ModelVersion, member: &Member) -> bool {
 fn assemble(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
-    (spec, ensemble): (&Deployment, &Ensemble),
+    spec: &Deployment,
+    ensemble: &Ensemble,
     current: Option<Arc<LoadedEnsemble>>,
 ) -> Result<Arc<LoadedEnsemble>, String> {
     let primary = spec.primary();
@@ -283,7 +285,7 @@ pub(super) fn combined_version(
 ) -> Result<ModelVersion, Failure> {
     let service = signature::service(spec, versions);
     let pinned = service
-        .map(|name| super::revision::shared_revision(catalog, (spec, name), versions))
+        .map(|name| super::revision::shared_revision(catalog, spec, name, versions))
         .transpose()?;
     let plan = pinned
         .map(|service| ServicePlan::from_catalog(catalog, service))

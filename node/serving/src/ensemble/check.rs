@@ -38,7 +38,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
         .into_iter()
         .map(|(field, member)| (format!("{field}.member"), member));
     for (field, member) in named.chain(members) {
-        let (version, schema) = inspect_member(context, caller, (&field, member)).await?;
+        let (version, schema) = inspect_member(context, caller, &field, member).await?;
         versions.push(version);
         schemas.push(schema);
     }
@@ -51,7 +51,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
             Some(&service),
             versions.swap_remove(0),
         )?;
-        return check_fallback(context, caller, (ensemble, Some(&service)), (&bound, &schemas[0])).await;
+        return check_fallback(context, caller, ensemble, Some(&service), &bound, &schemas[0]).await;
     }
     if let Some(service) = ensemble
         .service
@@ -63,7 +63,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
     let catalog = context.control.current();
     let combined = combined_version(&catalog, spec, &versions.iter().collect::<Vec<_>>());
     let combined = combined.map_err(|failure| context.control.adjust_not_found(failure))?;
-    check_fallback(context, caller, (ensemble, None), (&combined, &schemas[0])).await
+    check_fallback(context, caller, ensemble, None, &combined, &schemas[0]).await
 }
 
 /// Validates the default service of a declaration, if it has one, and returns the revision that will be pinned.
@@ -108,7 +108,8 @@ async fn check_default_service(
 pub(super) async fn inspect_member(
     context: &Context,
     caller: &Caller,
-    (field, member): (&str, &Member),
+    field: &str,
+    member: &Member,
 ) -> Result<(ModelVersion, OutputSchema), Failure> {
     let map_error = |failure: Failure| match failure {
         Failure::NotFound { kind, name } => {
@@ -127,8 +128,10 @@ pub(super) async fn inspect_member(
 async fn check_fallback(
     context: &Context,
     caller: &Caller,
-    (ensemble, service): (&Ensemble, Option<&DefaultService>),
-    (combined, primary): (&ModelVersion, &OutputSchema),
+    ensemble: &Ensemble,
+    service: Option<&DefaultService>,
+    combined: &ModelVersion,
+    primary: &OutputSchema,
 ) -> Result<(), Failure> {
     let member = match &ensemble.fallback {
         None => return Ok(()),
@@ -136,7 +139,7 @@ async fn check_fallback(
         Some(Fallback::Model(member)) => member,
     };
     let field = "ensemble.fallback.member";
-    let (version, schema) = inspect_member(context, caller, (field, member)).await?;
+    let (version, schema) = inspect_member(context, caller, field, member).await?;
     let version = default_service::bind(&context.control.current(), service, version)?;
     if schema != *primary {
         let reason = format!(

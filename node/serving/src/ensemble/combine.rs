@@ -29,7 +29,8 @@ pub(super) fn assign_rows(values: &[Value], cases: &[Case], primary: &Member) ->
 
 /// Merges per-model scores into all `rows` rows. A multi-output model has `width` outputs per row.
 pub(crate) fn gather_scores<'a>(
-    (rows, width): (usize, usize),
+    rows: usize,
+    width: usize,
     results: impl Iterator<Item = (&'a [usize], &'a ModelScores)>,
 ) -> ModelScores {
     let mut outputs = ModelScores::nan(rows, width);
@@ -39,7 +40,7 @@ pub(crate) fn gather_scores<'a>(
 
 /// The weighted mean of several models' scores for the same rows. With more than two classes, the prediction is the index of the
 /// class with the highest mean probability.
-pub(super) fn mean(parts: &[(f64, &ModelScores)], (width, classes): (usize, bool)) -> ModelScores {
+pub(super) fn mean(parts: &[(f64, &ModelScores)], width: usize, classes: bool) -> ModelScores {
     let total: f64 = parts.iter().map(|(weight, _)| weight).sum();
     let mean = |numbers: fn(&ModelScores) -> &Vec<f64>| {
         let count = parts.first().map_or(0, |(_, scores)| numbers(scores).len());
@@ -121,7 +122,7 @@ mod tests {
             make_scores(&[0.1, 0.2], &[1.0, 2.0, 3.0, 4.0]),
             make_scores(&[0.3], &[5.0, 6.0]),
         );
-        let outputs = gather_scores((3, 2), [(&[2, 0][..], &one), (&[1][..], &two)].into_iter());
+        let outputs = gather_scores(3, 2, [(&[2, 0][..], &one), (&[1][..], &two)].into_iter());
         assert_eq!(
             outputs,
             make_scores(&[0.2, 0.3, 0.1], &[3.0, 4.0, 5.0, 6.0, 1.0, 2.0])
@@ -131,20 +132,20 @@ mod tests {
     #[test]
     fn a_mean_is_weighted_and_its_class_is_the_most_probable_one() {
         let (one, two) = (make_scores(&[0.2], &[]), make_scores(&[0.8], &[]));
-        let mixed = mean(&[(3.0, &one), (1.0, &two)], (0, false));
+        let mixed = mean(&[(3.0, &one), (1.0, &two)], 0, false);
         assert!((mixed.predictions[0] - 0.35).abs() < 1e-12, "{mixed:?}");
         let (one, two) = (
             make_scores(&[0.0], &[0.5, 0.4, 0.1]),
             make_scores(&[2.0], &[0.1, 0.4, 0.5]),
         );
-        let mixed = mean(&[(1.0, &one), (1.0, &two)], (3, true));
+        let mixed = mean(&[(1.0, &one), (1.0, &two)], 3, true);
         assert_eq!(
             mixed.predictions,
             [1.0],
             "neither model predicts this class alone"
         );
         let missing = make_scores(&[f64::NAN], &[f64::NAN; 3]);
-        let mixed = mean(&[(1.0, &one), (1.0, &missing)], (3, true));
+        let mixed = mean(&[(1.0, &one), (1.0, &missing)], 3, true);
         assert!(mixed.predictions[0].is_nan(), "NaN yields no class");
     }
 }

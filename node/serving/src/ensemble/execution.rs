@@ -67,7 +67,8 @@ pub(crate) async fn execute(
     replica_table: &ReplicaTable,
     caller: &Caller,
     query: &PredictQuery,
-    (local, models): (&ServedDeployment, &LoadedEnsemble),
+    local: &ServedDeployment,
+    models: &LoadedEnsemble,
 ) -> Result<Prediction, Failure> {
     if query.explains() {
         let reason = "explanations are not supported for an ensemble; use a deployment with a single model";
@@ -164,7 +165,8 @@ impl EnsembleRequest<'_> {
         if let Some(outputs) = &request.models.outputs {
             let features = (read.plan.as_deref(), &features);
             outputs.apply(
-                (context, &request.caller),
+                context,
+                &request.caller,
                 (request.query, now),
                 features,
                 &mut prediction,
@@ -178,8 +180,8 @@ impl EnsembleRequest<'_> {
         if Instant::now() < caller.deadline {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);
             slot.predictions.fetch_add(rows, Ordering::Relaxed);
-            request.count(now, (&steps, &finals), &prediction.reasons);
-            request.log(now, &finals, (read.plan.as_deref(), &features), &mut prediction);
+            request.count(now, &steps, &finals, &prediction.reasons);
+            request.log(now, &finals, read.plan.as_deref(), &features, &mut prediction);
         }
         if request.query.return_features || prediction.output_values.is_some() {
             caller.adopt(&request.caller);
@@ -235,8 +237,8 @@ impl EnsembleRequest<'_> {
             }
         };
         let scored = assigned.into_iter().map(|(model, rows)| match model {
-            0 => self.score(0, primary_slot.take(), (features, Some(rows))),
-            model => self.score(steps + model, None, (features, Some(rows))),
+            0 => self.score(0, primary_slot.take(), features, Some(rows)),
+            model => self.score(steps + model, None, features, Some(rows)),
         });
         try_join_all(scored.collect::<Vec<_>>()).await
     }
@@ -246,7 +248,8 @@ impl EnsembleRequest<'_> {
         &self,
         member: usize,
         queue_slot: Option<QueueSlot<'_>>,
-        (features, rows): (&TableRows, Option<Vec<usize>>),
+        features: &TableRows,
+        rows: Option<Vec<usize>>,
     ) -> Result<MemberResult, Failure> {
         let LoadedMember { entry, loaded, meter } = &self.models.members[member];
         let local;
@@ -316,7 +319,7 @@ impl EnsembleRequest<'_> {
                 .zip(finals.iter().map(|answered| &answered.scores))
                 .collect();
             return Prediction {
-                scores: mean(&parts, (width, prediction.classes)),
+                scores: mean(&parts, width, prediction.classes),
                 served_by: versions,
                 ..prediction
             };
@@ -324,7 +327,7 @@ impl EnsembleRequest<'_> {
         let parts = finals
             .iter()
             .map(|answered| (answered.rows.as_slice(), &answered.scores));
-        let scores = gather_scores((rows, width), parts);
+        let scores = gather_scores(rows, width, parts);
         if let [only] = versions.as_slice() {
             return Prediction {
                 scores,

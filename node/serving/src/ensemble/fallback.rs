@@ -32,13 +32,13 @@ pub(crate) async fn predict(
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
     let Some((fallback, entry)) = fallback_of(context, query) else {
-        return route::predict(context, replica_table, caller, (query, REPLICA_WAIT_TIMEOUT)).await;
+        return route::predict(context, replica_table, caller, query, REPLICA_WAIT_TIMEOUT).await;
     };
     let until = primary_deadline(Instant::now(), caller.deadline);
     let retry_deadline = caller.deadline.min(Instant::now() + REPLICA_WAIT_TIMEOUT);
     loop {
         let first = caller.clone().with_deadline(until);
-        let attempt = route::predict(context, replica_table, &first, (query, Duration::ZERO));
+        let attempt = route::predict(context, replica_table, &first, query, Duration::ZERO);
         let failure = match timeout_at(until, attempt).await {
             Ok(Err(failure)) if triggers_fallback(&failure) => failure,
             Ok(result) => return result,
@@ -54,7 +54,7 @@ pub(crate) async fn predict(
             ),
             (Fallback::Model(_), entry) => {
                 let query = query.to_entry(entry);
-                route::predict(context, replica_table, caller, (&query, Duration::ZERO)).await
+                route::predict(context, replica_table, caller, &query, Duration::ZERO).await
             }
         };
         match fallback_result {

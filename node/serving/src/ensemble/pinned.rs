@@ -274,7 +274,8 @@ impl PinnedEnsemble {
             let model = &self.members[index + 1];
             let scored = score(model, &features, is_awaited).await?;
             let values = step_values(
-                (model.as_ref(), step.input.as_str()),
+                model.as_ref(),
+                step.input.as_str(),
                 &features,
                 scored,
                 &mut reasons,
@@ -308,7 +309,7 @@ impl PinnedEnsemble {
         }
         if let Some(outputs) = &self.outputs {
             let (request, read) = ((query, context.clock.now()), (read.plan.as_deref(), &features));
-            outputs.apply((context, caller), request, read, &mut prediction)?;
+            outputs.apply(context, caller, request, read, &mut prediction)?;
         }
         Ok(prediction)
     }
@@ -347,13 +348,14 @@ impl PinnedEnsemble {
         let width = shape.outputs.len();
         let EnsembleStrategy::Average { weight, others } = &self.ensemble.choice else {
             return gather_scores(
-                (rows, width),
+                rows,
+                width,
                 finals.iter().map(|(rows, scores)| (rows.as_slice(), scores)),
             );
         };
         let weights = std::iter::once(*weight).chain(others.iter().map(|other| other.weight));
         let parts: Vec<(f64, &ModelScores)> = weights.zip(finals.iter().map(|(_, scores)| scores)).collect();
-        mean(&parts, (width, shape.classes))
+        mean(&parts, width, shape.classes)
     }
 }
 
@@ -371,7 +373,8 @@ async fn score(
 
 /// The column that a step adds. As online, a missing number is a missing input, and a missing vector fails a row that has inputs.
 fn step_values(
-    (model, name): (&LoadedVersion, &str),
+    model: &LoadedVersion,
+    name: &str,
     features: &TableRows,
     (scores, failed): (ModelScores, Vec<String>),
     reasons: &mut [String],

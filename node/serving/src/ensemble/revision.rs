@@ -9,7 +9,8 @@ use covey_state::serving::deployment::Deployment;
 /// A revision that defines the inputs of each model as that model pinned them.
 pub(super) fn shared_revision<'a>(
     catalog: &ControlState,
-    (spec, name): (&Deployment, &'a str),
+    spec: &Deployment,
+    name: &'a str,
     versions: &[&ModelVersion],
 ) -> Result<ServiceRef<'a>, Failure> {
     let (mut candidates, mut required) = (Vec::new(), Vec::new());

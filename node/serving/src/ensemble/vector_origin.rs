@@ -37,7 +37,7 @@ pub(super) async fn check(
                 }
                 // Another model may have written other columns of the view.
                 let is_encoder = writer.model == step.member.model
-                    || inspect_member(context, caller, (&field, &writer))
+                    || inspect_member(context, caller, &field, &writer)
                         .await
                         .is_ok_and(|(_, schema)| embedding::dimension(&schema.outputs) == Some(dimension));
                 if is_encoder {

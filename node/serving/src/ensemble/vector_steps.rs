@@ -25,7 +25,7 @@ pub(super) fn check(
         }
         let dimension = embedding::dimension(&schemas[index + 1].outputs);
         let mut readers = versions[..1].iter().chain(&versions[index + 2..]);
-        if let Some(reason) = readers.find_map(|reader| mismatch(step, (version, dimension), reader)) {
+        if let Some(reason) = readers.find_map(|reader| mismatch(step, version, dimension, reader)) {
             return Err(reject(reason));
         }
         if dimension.is_none() {
@@ -48,7 +48,8 @@ pub(super) fn check(
 /// Why a later model cannot read the output of a step, which is a vector if it has a `dimension`.
 fn mismatch(
     step: &Step,
-    (version, dimension): (&ModelVersion, Option<u16>),
+    version: &ModelVersion,
+    dimension: Option<u16>,
     reader: &ModelVersion,
 ) -> Option<String> {
     let (input, signature) = (&step.input, &reader.spec.signature);

@@ -27,7 +27,8 @@ impl OutputCache {
     pub(crate) fn get(
         context: &Context,
         local: &ServedDeployment,
-        (name, loaded): (&str, &LoadedVersion),
+        name: &str,
+        loaded: &LoadedVersion,
     ) -> Result<Option<Arc<OutputPlan>>, Failure> {
         let catalog = context.control.current();
         let record = catalog.deployments.get(deployment_of(name));

@@ -31,7 +31,8 @@ pub(crate) fn model_columns(fields: &[OutputField]) -> Vec<OutputColumn> {
 impl OutputValues {
     /// A model's typed columns, followed by the outputs of its deployment.
     pub(crate) fn with_model_columns(
-        (fields, values): (&[OutputField], Vec<Vec<Value>>),
+        fields: &[OutputField],
+        values: Vec<Vec<Value>>,
         outputs: Option<Self>,
     ) -> Self {
         let mut all = Self {

@@ -80,7 +80,7 @@ impl<'a> Candidates<'a> {
                 CandidateSource::List(name) => self.add(name, items_of(features.shared(name)))?,
                 CandidateSource::Nearest(source) => {
                     let count = source.count as usize;
-                    self.add_neighbors(features, (source, count), excluded.clone())
+                    self.add_neighbors(features, source, count, excluded.clone())
                         .await?;
                 }
             }
@@ -97,7 +97,7 @@ impl<'a> Candidates<'a> {
                 0 => self.open.push(source),
                 count => {
                     let excluded = self.known_entities();
-                    self.add_neighbors(features, (source, count), excluded).await?;
+                    self.add_neighbors(features, source, count, excluded).await?;
                 }
             }
         }
@@ -125,7 +125,8 @@ impl<'a> Candidates<'a> {
     async fn add_neighbors(
         &mut self,
         features: &mut Features,
-        (source, count): (&'a NearestSource, usize),
+        source: &'a NearestSource,
+        count: usize,
         excluded: Vec<EntityKey>,
     ) -> Result<(), Failure> {
         let RankRequest {

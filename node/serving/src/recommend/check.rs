@@ -48,7 +48,7 @@ pub(crate) async fn check_declaration(
         .and_then(DeploymentRecord::pinned_service)
         .or(name.map(ServiceRef::current));
     let service = choose_service(spec, declared, &version)?;
-    check_service(&catalog, (retrieval, &step_names(spec)), service)
+    check_service(&catalog, retrieval, &step_names(spec), service)
 }
 
 /// Rejects a new version of a deployment's model whose service lacks features that retrieval needs. `entry` is its entry's name.
@@ -63,7 +63,7 @@ pub(crate) fn check_takeover(
         return Ok(());
     };
     let service = service_of(record, version);
-    let checked = service.and_then(|it| check_service(catalog, (retrieval, &step_names(&record.spec)), it));
+    let checked = service.and_then(|it| check_service(catalog, retrieval, &step_names(&record.spec), it));
     checked.map_err(|failure| {
         Failure::Rejected(Rejection::WrongState {
             kind: "model version".to_owned(),
@@ -134,7 +134,8 @@ pub fn required_inputs(spec: &Deployment, signature: &[SignatureField]) -> Vec<S
 
 fn check_service(
     catalog: &ControlState,
-    (retrieval, steps): (&Retrieval, &[&str]),
+    retrieval: &Retrieval,
+    steps: &[&str],
     service: ServiceRef<'_>,
 ) -> Result<(), Failure> {
     let plan = RetrievalPlan::new(&ServicePlan::from_catalog(catalog, service)?, retrieval, steps)?;

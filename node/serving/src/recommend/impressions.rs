@@ -63,7 +63,8 @@ fn request_rows(query: &PredictQuery, item: &str, items: &[Value]) -> Result<Tab
 /// Counts the returned items, and logs them if the deployment logs predictions.
 pub(super) fn record(
     request: RankRequest<'_>,
-    (local, loaded): (&ServedDeployment, &LoadedVersion),
+    local: &ServedDeployment,
+    loaded: &LoadedVersion,
     ranked: &Ranked,
     now: Timestamp,
 ) -> Result<(), Failure> {

@@ -62,7 +62,8 @@ pub(crate) fn serve<'a>(
     context: &'a Context,
     caller: &'a Caller,
     query: &'a PredictQuery,
-    (local, slot): (&'a ServedDeployment, QueueSlot<'a>),
+    local: &'a ServedDeployment,
+    slot: QueueSlot<'a>,
 ) -> BoxFuture<'a, Result<Prediction, Failure>> {
     Box::pin(async move {
         let (catalog, now, attempt) = (context.control.current(), context.clock.now(), caller.attempt());
@@ -81,7 +82,7 @@ pub(crate) fn serve<'a>(
         let ranked = request.rank(slot).await?;
         // A caller that no longer waits has retried on another replica.
         if Instant::now() < caller.deadline && !ranked.items.is_empty() {
-            impressions::record(request, (local, &loaded), &ranked, now)?;
+            impressions::record(request, local, &loaded, &ranked, now)?;
             replica
                 .predictions
                 .fetch_add(ranked.items.len() as u64, Ordering::Relaxed);
@@ -205,7 +206,7 @@ impl RankRequest<'_> {
         // A model cannot tell incomplete history from a null.
         let times = online::resolve_read_times(context, query.as_of.clone(), 1)?;
         retention::check(&plan, &times, 0..1, context.clock.now())?;
-        covey_features::future::check((&plan, &inputs), &times, 0..1, context.clock.now())?;
+        covey_features::future::check(&plan, &inputs, &times, 0..1, context.clock.now())?;
         Ok(plan)
     }
 

@@ -167,7 +167,7 @@ impl ShadowComparison {
             self.split.entry_for(side, local).1.loaded(),
         );
         let features = features.filter(|_| served.is_some_and(|it| it.version.spec.pinned_service() == own));
-        let second = score_shadow(context, &caller, (&query, features), slot).await;
+        let second = score_shadow(context, &caller, &query, features, slot).await;
         let second = Outcome {
             predictions: second.ok().map(|response| response.scores.predictions),
             elapsed: started.elapsed(),
@@ -195,7 +195,8 @@ impl Drop for ShadowComparison {
 async fn score_shadow(
     context: &Context,
     caller: &Caller,
-    (query, features): (&PredictQuery, Option<TableRows>),
+    query: &PredictQuery,
+    features: Option<TableRows>,
     slot: QueueSlot<'_>,
 ) -> Result<ScoreResponse, Failure> {
     if query.ranking().is_some() {

@@ -125,7 +125,7 @@ async fn next_change(
             return Ok(None);
         }
     }
-    let Some((change, reason)) = decide((progress.number, current), evidence, version, now) else {
+    let Some((change, reason)) = decide(progress.number, current, evidence, version, now) else {
         return Ok(None);
     };
     let (version, step) = (current.version, current.step);
@@ -151,7 +151,8 @@ fn depends_on_labels(current: &ActiveRollout, evidence: &Evidence, now: Timestam
 
 /// The change that carries out the verdict, with its reason. Every cluster version gets the same verdict.
 fn decide(
-    (number, current): (u64, &ActiveRollout),
+    number: u64,
+    current: &ActiveRollout,
     evidence: Evidence,
     version: ClusterVersion,
     now: Timestamp,
@@ -228,7 +229,7 @@ mod tests {
             }],
             ..Evidence::default()
         };
-        decide((1, &current), evidence, ClusterVersion::V2, now).map(|(change, _)| change)
+        decide(1, &current, evidence, ClusterVersion::V2, now).map(|(change, _)| change)
     }
 
     #[test]

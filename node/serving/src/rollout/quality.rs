@@ -101,7 +101,7 @@ fn compare(
     if rows < labels_min {
         return Comparison {
             rows_needed: Some(labels_min - rows),
-            ..Comparison::unavailable(name, rows, &missing_labels(&metric, (rows, labels_min), labeled))
+            ..Comparison::unavailable(name, rows, &missing_labels(&metric, rows, labels_min, labeled))
         };
     }
     let criterion = Criterion {
@@ -136,7 +136,7 @@ fn sample<'a>(scored: &'a Scored, (output, classes): (Output, &'a [String])) -> 
     }
 }
 
-fn missing_labels(metric: &Metric, (rows, labels_min): (u64, u64), labeled: &Labeled) -> String {
+fn missing_labels(metric: &Metric, rows: u64, labels_min: u64, labeled: &Labeled) -> String {
     match (labeled.is_paired, labeled.read) {
         (false, _) => format!(
             "{rows} of {labels_min} labels have arrived for each version; below cluster version 3, only predictions that a \

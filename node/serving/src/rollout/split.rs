@@ -63,7 +63,8 @@ impl fmt::Debug for TrafficSplit {
 pub(crate) fn update_split(
     context: &Context,
     replica_table: &ReplicaTable,
-    (local, record): (&ServedDeployment, &DeploymentRecord),
+    local: &ServedDeployment,
+    record: &DeploymentRecord,
 ) {
     let existing = local.routing.split();
     let progress = record.progress.as_ref();
@@ -77,8 +78,10 @@ pub(crate) fn update_split(
         TrafficSplit::for_step(
             &catalog,
             replica_table,
-            (record, &primary),
-            (current, existing.as_ref()),
+            record,
+            &primary,
+            current,
+            existing.as_ref(),
         )
     });
     let stable = progress.map(|progress| progress.stable);
@@ -102,8 +105,10 @@ impl TrafficSplit {
     fn for_step(
         catalog: &ControlState,
         replica_table: &ReplicaTable,
-        (record, primary): (&DeploymentRecord, &LoadedVersion),
-        ((number, current), existing): ((u64, &ActiveRollout), Option<&Arc<Self>>),
+        record: &DeploymentRecord,
+        primary: &LoadedVersion,
+        (number, current): (u64, &ActiveRollout),
+        existing: Option<&Arc<Self>>,
     ) -> Option<Arc<Self>> {
         let member = record.candidate()?;
         let entry = member_entry(&record.spec.name, &member);

@@ -23,7 +23,8 @@ use crate::run::node::NodeStores;
 pub(super) async fn group(
     source: &Client,
     stores: &NodeStores,
-    (group, staging): (GroupId, &Path),
+    group: GroupId,
+    staging: &Path,
 ) -> anyhow::Result<()> {
     if staging.exists() {
         fs::remove_dir_all(staging)?;
@@ -78,7 +79,7 @@ async fn missing_children(
     for child in children.iter().copied().map(GroupId::new) {
         if stores.statedb.group(child).applied()?.is_none() {
             let staging = staging.join(child.to_string());
-            Box::pin(group(source, stores, (child, &staging))).await?;
+            Box::pin(group(source, stores, child, &staging)).await?;
         }
     }
     Ok(())

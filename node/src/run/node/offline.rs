@@ -30,14 +30,9 @@ pub(in crate::run) async fn run<T>(
     // There are no other clocks to compare with.
     clock.mark_compared();
     let machine = Arc::new(TimedMachine::new(covey_plan::plan, clock.clone()));
-    let host = start_host((&config, &metrics), identity, &stores, machine).await?;
+    let host = start_host(&config, &metrics, identity, &stores, machine).await?;
     let (catalog_tx, catalog) = ControlWatch::channel();
-    let context = build_context(
-        (config, metrics),
-        identity,
-        (host.clone(), stores, catalog),
-        clock,
-    )?;
+    let context = build_context(config, metrics, identity, (host.clone(), stores, catalog), clock)?;
     let root = RootSupervisor::start(identity.node_id).await?;
     spawn_catalog_watch(&context, &root, catalog_tx);
     let caught_up = confirm_caught_up(host.clone(), context.control.clone());

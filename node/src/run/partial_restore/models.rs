@@ -56,7 +56,7 @@ pub(super) async fn copy(
             target.interrupt.check()?;
             let version = ModelVersion::try_from(record.clone())?;
             let old = version.number;
-            match copy_version(origin, target, (&name, version)).await? {
+            match copy_version(origin, target, &name, version).await? {
                 Ok(new) => {
                     report
                         .notices
@@ -69,7 +69,7 @@ pub(super) async fn copy(
             }
         }
         let own = aliases.iter().filter(|(key, _)| key.name() == Some(&model.name));
-        copy_aliases(origin, target, (&name, &numbers), own, report).await?;
+        copy_aliases(origin, target, &name, &numbers, own, report).await?;
         report.left_out.extend(
             model
                 .protected
@@ -85,7 +85,8 @@ pub(super) async fn copy(
 async fn copy_aliases(
     origin: &Origin<'_>,
     target: &Target<'_>,
-    (model, numbers): (&str, &BTreeMap<u64, u64>),
+    model: &str,
+    numbers: &BTreeMap<u64, u64>,
     aliases: impl Iterator<Item = &(Key, Record)>,
     report: &mut Report,
 ) -> anyhow::Result<()> {
@@ -114,7 +115,8 @@ async fn copy_aliases(
 async fn copy_version(
     origin: &Origin<'_>,
     target: &Target<'_>,
-    (model, version): (&str, ModelVersion),
+    model: &str,
+    version: ModelVersion,
 ) -> anyhow::Result<Result<u64, String>> {
     let mut spec = v1::VersionSpec::from(version.spec);
     (spec.service, spec.service_revision) = (origin.local(&spec.service), 0);

@@ -31,7 +31,8 @@ const PUSH_BYTES: usize = 2 << 20;
 pub(super) async fn copy(
     client: &Client,
     group: &GroupView,
-    (view, name): (&InstalledView, &str),
+    view: &InstalledView,
+    name: &str,
     at: Timestamp,
 ) -> anyhow::Result<u64> {
     let mut pusher = Pusher {
@@ -62,7 +63,7 @@ pub(super) async fn copy(
                 }
                 Key::Event(entity, id, event) if id == view.id => {
                     pusher
-                        .add_event(group, (&entity, &event), &record.try_into()?, oldest)
+                        .add_event(group, &entity, &event, &record.try_into()?, oldest)
                         .await?;
                 }
                 _ => {}
@@ -163,7 +164,8 @@ impl Pusher<'_> {
     async fn add_event(
         &mut self,
         group: &GroupView,
-        (entity, key): (&EntityKey, &EntityKey),
+        entity: &EntityKey,
+        key: &EntityKey,
         event: &Event,
         oldest: Timestamp,
     ) -> anyhow::Result<()> {

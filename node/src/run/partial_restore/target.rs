@@ -43,7 +43,8 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub(super) async fn open(
-        (cluster, client): (&'a Client, &'a Client),
+        cluster: &'a Client,
+        client: &'a Client,
         regions: RegionCheck,
         interrupt: &'a Interrupt,
     ) -> anyhow::Result<Self> {

@@ -54,7 +54,7 @@ impl Survivors {
                 .chain(stores.raftdb.groups()?)
             {
                 let last =
-                    salvage::inspect((&stores.raftdb, &stores.statedb), group)?.map(|it| (it.term, it.last));
+                    salvage::inspect(&stores.raftdb, &stores.statedb, group)?.map(|it| (it.term, it.last));
                 let known = newest.entry(group).or_insert((last, position));
                 if last > known.0 {
                     *known = (last, position);
@@ -96,7 +96,7 @@ impl Survivors {
             return Ok(());
         }
         let (from, (_, to)) = (&self.best(group).statedb, self.own());
-        covey_cluster::restore::erase((&to.raftdb, &to.statedb), group)?;
+        covey_cluster::restore::erase(&to.raftdb, &to.statedb, group)?;
         let exported = staging.with_extension("exported");
         for leftover in [staging, &exported].into_iter().filter(|it| it.exists()) {
             fs::remove_dir_all(leftover)?;

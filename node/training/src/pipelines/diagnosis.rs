@@ -66,9 +66,7 @@ pub fn predictable_failures(
                 );
                 found.push(Failure::invalid("gate.metric", reason));
             }
-            found.extend(
-                dataset.and_then(|dataset| check_columns(catalog, (&job, &algorithm), dataset).err()),
-            );
+            found.extend(dataset.and_then(|dataset| check_columns(catalog, &job, &algorithm, dataset).err()));
         }
     }
     found
@@ -104,7 +102,8 @@ pub fn ignored_parameters(job: &JobSpec, version: ClusterVersion) -> Vec<(&'stat
 /// Validates the job's columns against the dataset as a run would rebuild it, with the current feature service.
 fn check_columns(
     catalog: &ControlState,
-    (job, algorithm): (&JobSpec, &Algorithm),
+    job: &JobSpec,
+    algorithm: &Algorithm,
     newest: &DatasetManifest,
 ) -> Result<(), Failure> {
     let service = &newest.spec.service;

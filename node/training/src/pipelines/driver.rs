@@ -120,7 +120,7 @@ impl State {
         let Some(due) = due.filter(|due| self.last_handled.get(name) != Some(due)) else {
             return;
         };
-        match super::start_scheduled(&self.context, (pipeline, schedule), due).await {
+        match super::start_scheduled(&self.context, pipeline, schedule, due).await {
             Ok(true) => {
                 self.last_handled.insert(name.clone(), due);
             }

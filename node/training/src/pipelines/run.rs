@@ -172,7 +172,7 @@ impl RunnerState {
         if spec.is_training() {
             crate::submit(&self.context, &caller, &job, spec).await?;
         } else {
-            custom_jobs::submit_admitted(&self.context, &caller, (&job, spec), true).await?;
+            custom_jobs::submit_admitted(&self.context, &caller, &job, spec, true).await?;
         };
         Ok(Step::Enter(Stage::Training {
             dataset_version: dataset.version,
@@ -253,9 +253,7 @@ impl RunnerState {
         };
         if rows.is_empty() {
             return Ok(failed_step(&no_unseen_rows_reason(
-                pipeline,
-                (candidate, champion),
-                &holdout,
+                pipeline, candidate, champion, &holdout,
             )));
         }
         let score = async |version: &ModelVersion| {
@@ -273,7 +271,7 @@ impl RunnerState {
         let declared = pipeline.clone();
         let decide = move || gate::decide(&declared, &new, old.as_ref());
         match self.context.compute.run(decide).await {
-            Ok(decision) => self.conclude(run, &caller, (candidate, champion), decision).await,
+            Ok(decision) => self.conclude(run, &caller, candidate, champion, decision).await,
             Err(reason) => Ok(failed_step(&reason)),
         }
     }
@@ -283,7 +281,8 @@ impl RunnerState {
         &self,
         run: &PipelineRun,
         caller: &Caller,
-        (candidate, champion): (u64, Option<u64>),
+        candidate: u64,
+        champion: Option<u64>,
         decision: gate::Decision,
     ) -> Result<Step, Failure> {
         let (pipeline, promotes, evidence) = (&run.pipeline, decision.promotes(), decision.evidence);
@@ -442,7 +441,8 @@ fn failed_step(reason: &str) -> Step {
 
 fn no_unseen_rows_reason(
     pipeline: &Pipeline,
-    (candidate, champion): (u64, Option<u64>),
+    candidate: u64,
+    champion: Option<u64>,
     holdout: &DatasetManifest,
 ) -> String {
     let champion = champion.unwrap_or(0);

@@ -62,7 +62,7 @@ impl Tensor {
                 actual: values.len(),
             });
         }
-        Ok(transpose(values, (rows, width)))
+        Ok(transpose(values, rows, width))
     }
 }
 
@@ -76,7 +76,7 @@ fn dimensions(shape: &[i64]) -> Option<(usize, usize)> {
 }
 
 /// Transposes row-major values into columns.
-fn transpose(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Value>> {
+fn transpose(values: Vec<Value>, rows: usize, width: usize) -> Vec<Vec<Value>> {
     if width == 1 {
         return vec![values];
     }

@@ -64,13 +64,14 @@ impl Webhook {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<(), DeliveryError> {
-        self.send_with(Client::builder(), (headers, body), timeout).await
+        self.send_with(Client::builder(), headers, body, timeout).await
     }
 
     async fn send_with(
         &self,
         builder: ClientBuilder,
-        (headers, body): (HeaderMap, Vec<u8>),
+        headers: HeaderMap,
+        body: Vec<u8>,
         timeout: Duration,
     ) -> Result<(), DeliveryError> {
         let (error, retry_after) =
@@ -166,7 +167,7 @@ mod tests {
     async fn send_with_proxy(webhook: Webhook, proxy: &str) -> Result<(), DeliveryError> {
         let builder = Client::builder().proxy(reqwest::Proxy::all(proxy).unwrap());
         webhook
-            .send_with(builder, (HeaderMap::new(), b"{}".to_vec()), TIMEOUT)
+            .send_with(builder, HeaderMap::new(), b"{}".to_vec(), TIMEOUT)
             .await
     }
 

@@ -15,7 +15,7 @@ use crate::draft::{Draft, PlanResult};
 /// Handles a change of ownership.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &OwnerCommand) -> PlanResult {
     match command {
-        OwnerCommand::Transfer { kind, name, from, to } => transfer(draft, (*kind, name), from.as_ref(), to),
+        OwnerCommand::Transfer { kind, name, from, to } => transfer(draft, *kind, name, from.as_ref(), to),
         OwnerCommand::TransferTokens(job, to) => {
             for mut token in access::tokens(draft)? {
                 if token.spec.job.as_ref() == Some(job) && token.ended(draft.now).is_none() {
@@ -30,7 +30,8 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &OwnerCommand) -> PlanResul
 
 fn transfer(
     draft: &mut Draft<'_>,
-    (kind, name): (WorkKind, &str),
+    kind: WorkKind,
+    name: &str,
     from: Option<&WorkOwner>,
     to: &WorkOwner,
 ) -> PlanResult {

@@ -21,7 +21,7 @@ pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &Featu
     // `evolve` rejects columns that cannot be matched.
     let positions = previous.and_then(|view| {
         let cleared = view.storage.as_ref().map(|it| it.cleared_columns.clone());
-        match_columns((view.stored(), &cleared.unwrap_or_default()), declared).ok()
+        match_columns(view.stored(), &cleared.unwrap_or_default(), declared).ok()
     });
     let holds_float32 = |index: usize| {
         let stored = previous.zip(positions.as_ref().and_then(|positions| positions[index]));
@@ -140,7 +140,7 @@ fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<
         ..column.clone()
     };
     let mut columns: Vec<Column> = before.columns.iter().enumerate().map(dropped).collect();
-    let positions = match_columns((before, &storage.cleared_columns), next)?;
+    let positions = match_columns(before, &storage.cleared_columns, next)?;
     for (index, (column, position)) in next.columns.iter().zip(positions).enumerate() {
         let Some(position) = position else {
             columns.push(column.clone());
@@ -168,7 +168,8 @@ fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<
 
 /// The stored position of each declared column; `None` for a new one. A cleared column never returns.
 fn match_columns(
-    (before, cleared): (&FeatureView, &BTreeSet<usize>),
+    before: &FeatureView,
+    cleared: &BTreeSet<usize>,
     next: &FeatureView,
 ) -> Result<Vec<Option<usize>>, Rejection> {
     let mut positions = vec![None; next.columns.len()];

@@ -16,7 +16,7 @@ use crate::draft::{Draft, PlanError};
 pub(crate) fn keep_marks(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), PlanError> {
     let marked = service.request.iter().filter(|feature| feature.pii);
     let names = marked.map(|feature| feature.name.as_str());
-    extend(draft, (History::PiiRequests, &service.name), names)
+    extend(draft, History::PiiRequests, &service.name, names)
 }
 
 /// Records the models and the service of a declaration that is being replaced or removed.
@@ -26,9 +26,9 @@ pub(crate) fn keep_deployment(draft: &mut Draft<'_>, former: &DeploymentRecord) 
     if !spec.log_predictions && spec.ensemble.is_none() {
         return Ok(());
     }
-    extend(draft, (History::Models, &spec.name), spec.model_names())?;
+    extend(draft, History::Models, &spec.name, spec.model_names())?;
     let service = former.pinned_service().map(|service| service.name);
-    extend(draft, (History::Services, &spec.name), service)
+    extend(draft, History::Services, &spec.name, service)
 }
 
 /// Adds the provenance of versions that are being deleted to that of the model's earlier deletions.
@@ -51,7 +51,8 @@ pub(crate) fn keep_versions(
 
 fn extend<'a>(
     draft: &mut Draft<'_>,
-    (history, object): (History, &str),
+    history: History,
+    object: &str,
     names: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), PlanError> {
     if draft.version.lacks(ClusterFeature::Lineage) {

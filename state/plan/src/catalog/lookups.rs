@@ -84,7 +84,7 @@ fn find_problem(
                 None => {
                     format!("`{name}` is not a feature of the service; add it to the `features` of its view")
                 }
-                Some((supplier, _)) if depends_on(&service.views, &features, (supplier, position)) => {
+                Some((supplier, _)) if depends_on(&service.views, &features, supplier, position) => {
                     format!(
                         "the lookup is cyclic: `{name}` itself depends on this read of view `{}`",
                         selection.view
@@ -116,7 +116,7 @@ fn find_problem(
 }
 
 /// Whether the selection `from` is `target`, or needs one of its features through any number of lookups.
-fn depends_on(selections: &[ViewSelection], features: &Features, (from, target): (usize, usize)) -> bool {
+fn depends_on(selections: &[ViewSelection], features: &Features, from: usize, target: usize) -> bool {
     let (mut pending, mut seen) = (vec![from], BTreeSet::new());
     while let Some(position) = pending.pop() {
         if seen.insert(position) {

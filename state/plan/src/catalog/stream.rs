@@ -13,7 +13,8 @@ use crate::draft::{Draft, PlanError};
 /// Checks the declaration of a view with these join keys. `previous` is its current declaration.
 pub(super) fn check(
     draft: &Draft<'_>,
-    (keys, view): (&[JoinKey], &FeatureView),
+    keys: &[JoinKey],
+    view: &FeatureView,
     previous: Option<&FeatureView>,
 ) -> Result<(), PlanError> {
     if draft.version.lacks(ClusterFeature::Streams) || view.stream.is_none() && previous.is_some() {
@@ -39,14 +40,14 @@ pub(super) fn check(
     check_limit(count, STREAM_VIEWS_MAX, "views of a stream")?;
     let previous = previous.filter(|previous| previous.stream == view.stream);
     for other in members(&others, stream) {
-        check_fields((keys, view), other)?;
+        check_fields(keys, view, other)?;
         check_pii(view, previous, &other.definition)?;
     }
     Ok(())
 }
 
 /// An event is decoded once, and a correction or deletion must mean the same to every view.
-fn check_fields((keys, view): (&[JoinKey], &FeatureView), other: &InstalledView) -> Result<(), Rejection> {
+fn check_fields(keys: &[JoinKey], view: &FeatureView, other: &InstalledView) -> Result<(), Rejection> {
     let (name, theirs) = (&other.definition.name, &other.definition.event_key);
     ensure(view.event_key == *theirs, "event_key", || {
         format!(

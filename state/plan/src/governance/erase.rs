@@ -64,7 +64,7 @@ fn receipts(draft: &mut Draft<'_>, receipts: &BTreeSet<(Timestamp, u128)>) -> Re
 fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize, PlanError> {
     let version = draft.require::<u64>(&Key::SchemaHead(view), "view", &view.to_string())?;
     if let Some(head) = crate::catalog::newest_schema(draft, view, Some(version))? {
-        crate::rows::stored_rows::release(draft, (entity, &head), Timestamp::MAX)?;
+        crate::rows::stored_rows::release(draft, entity, &head, Timestamp::MAX)?;
     }
     let current = Key::Latest(entity.clone(), view);
     let existed = draft.view().get(&current)?.is_some();

@@ -32,10 +32,10 @@ pub(crate) fn rows(
     let Some(head) = newest_schema(draft, view, Some(version))? else {
         return Ok(0);
     };
-    crate::rows::stored_rows::release(draft, (entity, &head), until)?;
+    crate::rows::stored_rows::release(draft, entity, &head, until)?;
     let sealer = Sealer::new(&head, draft.now);
-    let stored_events = events_of(draft, (entity, view))?;
-    let refilled = refill(draft, (entity, view), &stored_events, until, sealer.oldest)?;
+    let stored_events = events_of(draft, entity, view)?;
+    let refilled = refill(draft, entity, view, &stored_events, until, sealer.oldest)?;
     // A changed row may be anywhere in history, and in any tile.
     let rewritten_until = if refilled.is_empty() { until } else { Timestamp::MAX };
     let (newest, mut kept, mut erased) = (RowVersion::newest_at(rewritten_until), Vec::new(), 0);
@@ -84,13 +84,13 @@ pub(crate) fn rows(
         draft.delete_range(tile(Timestamp::MIN), tile(rewritten_until.plus_micros(1)));
     }
     kept.sort_by_key(Row::version);
-    sealer.put(draft, (entity, None), kept, BTreeSet::new())?;
-    events(draft, (entity, view), stored_events, until, sealer.oldest);
+    sealer.put(draft, entity, None, kept, BTreeSet::new())?;
+    events(draft, entity, view, stored_events, until, sealer.oldest);
     Ok(erased)
 }
 
 /// The entity's events, with their keys.
-fn events_of(draft: &Draft<'_>, (entity, view): (&EntityKey, ViewId)) -> Result<Vec<(Key, Event)>, Fault> {
+fn events_of(draft: &Draft<'_>, entity: &EntityKey, view: ViewId) -> Result<Vec<(Key, Event)>, Fault> {
     let mut stored = Vec::new();
     let first = Key::Event(entity.clone(), view, EntityKey(Vec::new()));
     draft.scan(&first, &mut |key, record| {
@@ -110,7 +110,8 @@ fn events_of(draft: &Draft<'_>, (entity, view): (&EntityKey, ViewId)) -> Result<
 /// versions, and returns the changed current ones.
 fn refill(
     draft: &mut Draft<'_>,
-    (entity, view): (&EntityKey, ViewId),
+    entity: &EntityKey,
+    view: ViewId,
     events: &[(Key, Event)],
     until: Timestamp,
     oldest: Timestamp,
@@ -152,7 +153,8 @@ fn refill(
 /// Removes the erased versions from the entity's events. An event whose current version is erased loses all of them.
 fn events(
     draft: &mut Draft<'_>,
-    (entity, view): (&EntityKey, ViewId),
+    entity: &EntityKey,
+    view: ViewId,
     stored: Vec<(Key, Event)>,
     until: Timestamp,
     oldest: Timestamp,

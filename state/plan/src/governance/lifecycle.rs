@@ -25,7 +25,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &LifecycleCommand) -> PlanR
             schema_version,
             rows,
             groups,
-        } => backfill::report(draft, (view, *schema_version), *rows, *groups),
+        } => backfill::report(draft, view, *schema_version, *rows, *groups),
         LifecycleCommand::Delete(object) => deletion::delete(draft, object),
         LifecycleCommand::RecordExport(output, location) => {
             crate::jobs::export::record(draft, output, location)

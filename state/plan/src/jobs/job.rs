@@ -98,9 +98,11 @@ pub(crate) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> PlanResult
 /// Commits one step. The checkpoint is truncated to `prefix_len` bytes, and the new bytes are appended.
 pub(crate) fn advance(
     draft: &mut Draft<'_>,
-    (id, epoch): (&str, u64),
+    id: &str,
+    epoch: u64,
     step: u64,
-    (prefix_len, checkpoint): (u64, &[u8]),
+    prefix_len: u64,
+    checkpoint: &[u8],
     loss: f64,
 ) -> PlanResult {
     let mut job = require_epoch(draft, id, epoch)?;
@@ -148,9 +150,11 @@ pub(crate) fn advance(
 /// Ends a job that has produced a version or, as a batch prediction, files.
 pub(crate) fn finish(
     draft: &mut Draft<'_>,
-    (id, epoch): (&str, u64),
+    id: &str,
+    epoch: u64,
     version: u64,
-    (metrics, output): (&BTreeMap<String, f64>, &[Artifact]),
+    metrics: &BTreeMap<String, f64>,
+    output: &[Artifact],
 ) -> PlanResult {
     let mut job = require_epoch(draft, id, epoch)?;
     ensure(version > 0 || job.spec.run.is_some(), "version", || {
@@ -192,7 +196,7 @@ pub(crate) fn finish_prediction(draft: &mut Draft<'_>, command: &FinishPredictio
 }
 
 /// Ends a job that cannot continue.
-pub(crate) fn fail(draft: &mut Draft<'_>, (id, epoch): (&str, u64), reason: &str) -> PlanResult {
+pub(crate) fn fail(draft: &mut Draft<'_>, id: &str, epoch: u64, reason: &str) -> PlanResult {
     let mut job = require_epoch(draft, id, epoch)?;
     check_text("reason", reason)?;
     job.state = JobState::Failed {

@@ -117,7 +117,7 @@ pub(crate) fn start(
 
 /// Advances a run, if it is still at the expected stage.
 pub(crate) fn advance(draft: &mut Draft<'_>, run: (&str, u64), from: u8, stage: &Stage) -> PlanResult {
-    enter(draft, run, from, (stage, None))
+    enter(draft, run, from, stage, None)
 }
 
 /// Ends a run with the result of its gate.
@@ -136,14 +136,15 @@ pub(crate) fn finish_gate(draft: &mut Draft<'_>, command: &FinishGate) -> PlanRe
         )
     })?;
     let run = (command.name.as_str(), command.number);
-    enter(draft, run, GATE_RANK, (stage, Some(&command.result)))
+    enter(draft, run, GATE_RANK, stage, Some(&command.result))
 }
 
 fn enter(
     draft: &mut Draft<'_>,
     (name, number): (&str, u64),
     from: u8,
-    (stage, gate): (&Stage, Option<&GateResult>),
+    stage: &Stage,
+    gate: Option<&GateResult>,
 ) -> PlanResult {
     let key = Key::PipelineRun(name.to_owned(), number);
     let full_name = format!("{name}/{number}");

@@ -43,7 +43,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> PlanResul
             subject,
             what: finding,
             details,
-        } => raise(draft, rule, (subject, finding), details)?,
+        } => raise(draft, rule, subject, finding, details)?,
         AlertCommand::End(rule, subject) => update_alert(draft, rule, subject, |raised| {
             let ended = raised.ended.or(Some(now));
             Some(AlertInstance { ended, ..raised })
@@ -148,7 +148,8 @@ fn check_labels(rule: &AlertRule) -> Result<(), Rejection> {
 fn raise(
     draft: &mut Draft<'_>,
     rule: &str,
-    (subject, finding): (&String, &String),
+    subject: &String,
+    finding: &str,
     details: &BTreeMap<String, String>,
 ) -> Result<(), PlanError> {
     check_text("subject", subject)?;
@@ -166,7 +167,7 @@ fn raise(
     }
     let raised = AlertInstance {
         since: existing.map_or(draft.now, |existing| existing.since),
-        what: finding.clone(),
+        what: finding.to_owned(),
         ended: None,
         details: details.clone(),
     };

@@ -78,9 +78,11 @@ pub(crate) fn remove_monitor(draft: &mut Draft<'_>, name: &str) -> PlanResult {
 pub(crate) fn flush(
     draft: &mut Draft<'_>,
     deployment: &str,
-    (source, sequence): (FlushSource, u64),
+    source: FlushSource,
+    sequence: u64,
     deltas: Deltas<'_>,
-    (predictions, served): (&[LoggedPrediction], Option<&ServedBatch>),
+    predictions: &[LoggedPrediction],
+    served: Option<&ServedBatch>,
 ) -> PlanResult {
     check_object_name(draft.version, "deployment", deployment)?;
     check_deltas(deltas)?;
@@ -130,7 +132,7 @@ fn put_windows(
     for (position, (version, start, delta)) in deltas.iter().enumerate() {
         let details = details.get(position);
         let length = details.map(|details| details.window_micros);
-        let (start, existing) = find_window(draft, (deployment, *start, version), length, &windows)?;
+        let (start, existing) = find_window(draft, deployment, *start, version, length, &windows)?;
         summary.windows += u64::from(existing.is_none());
         summary.newest = summary.newest.max(start);
         let mut window = existing.unwrap_or_default();
@@ -145,7 +147,7 @@ fn put_windows(
     }
     evict_windows(draft, deployment, summary, &windows)?;
     for ((start, version), window) in windows {
-        put_window(draft, (deployment, start, version), window);
+        put_window(draft, deployment, start, version, window);
     }
     Ok(())
 }
@@ -154,7 +156,9 @@ fn put_windows(
 /// length can have the same start. The next microsecond is used then, so that their rows never mix.
 fn find_window<'a>(
     draft: &Draft<'_>,
-    (deployment, mut start, version): (&str, Timestamp, &'a VersionId),
+    deployment: &str,
+    mut start: Timestamp,
+    version: &'a VersionId,
     length: Option<i64>,
     touched: &Touched<'a>,
 ) -> Result<(Timestamp, Option<DriftWindow>), PlanError> {
@@ -178,7 +182,9 @@ fn find_window<'a>(
 /// Stores a window, and marks it as open if it has unscored rows.
 fn put_window(
     draft: &mut Draft<'_>,
-    (deployment, start, version): (&str, Timestamp, &VersionId),
+    deployment: &str,
+    start: Timestamp,
+    version: &VersionId,
     window: DriftWindow,
 ) {
     let open = Key::DriftOpen(deployment.to_owned(), start, version.clone());
@@ -219,7 +225,7 @@ fn evict_windows(
     }
     summary.windows -= oldest.len() as u64;
     for (start, version) in oldest {
-        delete_segment_reports(draft, (deployment, start, &version), &[])?;
+        delete_segment_reports(draft, deployment, start, &version, &[])?;
         let deployment = || deployment.to_owned();
         draft.delete(Key::DriftWindow(deployment(), start, version.clone()));
         draft.delete(Key::DriftOpen(deployment(), start, version.clone()));
@@ -232,7 +238,9 @@ fn evict_windows(
 /// Deletes the reports of the segments in a window's stored report, except those that are also in `kept`.
 fn delete_segment_reports(
     draft: &mut Draft<'_>,
-    (deployment, start, version): (&str, Timestamp, &VersionId),
+    deployment: &str,
+    start: Timestamp,
+    version: &VersionId,
     kept: &[(String, DriftReport)],
 ) -> Result<(), PlanError> {
     let key = Key::DriftReport(deployment.to_owned(), start, version.clone());
@@ -249,10 +257,12 @@ fn delete_segment_reports(
 /// Stores a report. The scores of its segments are stored separately, so that listing reports does not read them.
 fn put_report(
     draft: &mut Draft<'_>,
-    (deployment, start, version): (&str, Timestamp, &VersionId),
+    deployment: &str,
+    start: Timestamp,
+    version: &VersionId,
     mut report: DriftReport,
 ) -> Result<(), PlanError> {
-    delete_segment_reports(draft, (deployment, start, version), report.segments())?;
+    delete_segment_reports(draft, deployment, start, version, report.segments())?;
     report.scored_at = draft.now;
     for (segment, part) in report
         .details
@@ -276,7 +286,8 @@ fn put_report(
 pub(crate) fn report(
     draft: &mut Draft<'_>,
     deployment: &str,
-    (start, version): (Timestamp, &VersionId),
+    start: Timestamp,
+    version: &VersionId,
     report: &DriftReport,
     alert: Option<&Alert>,
 ) -> PlanResult {
@@ -301,16 +312,18 @@ pub(crate) fn report(
     }
     if !report.is_preliminary() {
         window.scored_rows = report.rows;
-        put_window(draft, (deployment, start, version), window);
+        put_window(draft, deployment, start, version, window);
     }
-    put_report(draft, (deployment, start, version), report.clone())?;
-    put_alert(draft, (deployment, start, version), report, alert)?;
+    put_report(draft, deployment, start, version, report.clone())?;
+    put_alert(draft, deployment, start, version, report, alert)?;
     Ok(CommandOutput::Done)
 }
 
 fn put_alert(
     draft: &mut Draft<'_>,
-    (deployment, start, version): (&str, Timestamp, &VersionId),
+    deployment: &str,
+    start: Timestamp,
+    version: &VersionId,
     report: &DriftReport,
     alert: Option<&Alert>,
 ) -> Result<(), PlanError> {

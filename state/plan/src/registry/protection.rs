@@ -55,7 +55,8 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Plan
 /// Consumes the approval for an alias move, and returns the approver; `None` if the alias is not protected.
 pub(crate) fn consume_approval(
     draft: &mut Draft<'_>,
-    (mut model, alias): (Model, &str),
+    mut model: Model,
+    alias: &str,
     version: Option<u64>,
 ) -> Result<Option<String>, PlanError> {
     let Some(Protection { approval }) = model.protected.get_mut(alias) else {

@@ -80,12 +80,7 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
 }
 
 /// Records a view's progress in the control group. A report about an earlier schema version is ignored.
-pub(crate) fn report(
-    draft: &mut Draft<'_>,
-    (name, version): (&str, u32),
-    rows: u64,
-    groups: u64,
-) -> PlanResult {
+pub(crate) fn report(draft: &mut Draft<'_>, name: &str, version: u32, rows: u64, groups: u64) -> PlanResult {
     let key = Key::View(name.to_owned());
     let mut view: InstalledView = draft.require(&key, "feature view", name)?;
     if view.schema_version == version
@@ -124,10 +119,10 @@ impl Step<'_> {
                 let (rows, times) = self.next_rows(draft, &entity, newest)?;
                 self.sealer.reseal(draft, &entity, &times, &self.cleared)?;
                 if !self.cleared.is_empty() {
-                    self.cleared.clear_copies(draft, (&entity, self.id), &times)?;
+                    self.cleared.clear_copies(draft, &entity, self.id, &times)?;
                 }
                 if !self.builder.layout.is_empty() {
-                    self.replace_tiles(draft, &entity, (&rows, &times))?;
+                    self.replace_tiles(draft, &entity, &rows, &times)?;
                 }
                 if times.start > self.sealer.oldest {
                     return Ok(Some((entity, times.start.plus_micros(-1))));
@@ -201,7 +196,8 @@ impl Step<'_> {
         &self,
         draft: &mut Draft<'_>,
         entity: &EntityKey,
-        (rows, times): (&[Row], &Range<Timestamp>),
+        rows: &[Row],
+        times: &Range<Timestamp>,
     ) -> Result<(), Fault> {
         let layout = &self.builder.layout;
         for hop in Hop::WIDEST_FIRST {

@@ -91,7 +91,8 @@ impl ClearedColumns {
     pub(crate) fn clear_copies(
         &self,
         draft: &mut Draft<'_>,
-        (entity, view): (&EntityKey, ViewId),
+        entity: &EntityKey,
+        view: ViewId,
         times: &Range<Timestamp>,
     ) -> Result<(), Fault> {
         let mut rows = Vec::new();

@@ -49,7 +49,8 @@ struct Simultaneous {
 pub(super) fn remove_duplicates(
     draft: &mut Draft<'_>,
     (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
-    (batch, changes): (&mut Batch, &mut EventChanges),
+    batch: &mut Batch,
+    changes: &mut EventChanges,
     (current, copies): (&[Option<Row>], &[u32]),
 ) -> Result<(), Fault> {
     if copies.is_empty() || !schema.definition.event_key.is_empty() {
@@ -86,7 +87,7 @@ pub(super) fn remove_duplicates(
             fills: BTreeMap::new(),
             new: Vec::new(),
         };
-        rows.classify(identity, (pushed, copies), changes);
+        rows.classify(identity, pushed, copies, changes);
         if let Some(first) = rows.fills.keys().next().copied() {
             changes
                 .removed
@@ -117,7 +118,8 @@ impl Simultaneous {
     fn classify(
         &mut self,
         identity: &RowIdentity,
-        (pushed, copies): (Vec<Row>, &[u32]),
+        pushed: Vec<Row>,
+        copies: &[u32],
         changes: &mut EventChanges,
     ) {
         let copy =

@@ -64,7 +64,7 @@ pub(super) fn put(
     }
     let mut tiles = Vec::with_capacity(keys.len());
     for (key, stored) in keys.iter().zip(draft.get_many::<Tile>(&keys)?) {
-        let mut tile = complete_tile(draft, (head, key), stored, &layout)?;
+        let mut tile = complete_tile(draft, head, key, stored, &layout)?;
         tile.known = match draft.version {
             ClusterVersion::V1 => None,
             // Tiles from cluster version 1 do not record when their rows became known; all are known by now.
@@ -121,7 +121,8 @@ fn rebuild_without(
 /// history.
 fn complete_tile(
     draft: &Draft<'_>,
-    (head, key): (&InstalledView, &Key),
+    head: &InstalledView,
+    key: &Key,
     stored: Option<Tile>,
     layout: &Layout<'_>,
 ) -> Result<Tile, PlanError> {

@@ -105,7 +105,8 @@ struct EventUpdate {
 pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
     (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
-    (batch, current): (&mut Batch, &[Option<Row>]),
+    batch: &mut Batch,
+    current: &[Option<Row>],
     (incoming, is_ordered): (&PushInput<'_>, bool),
 ) -> Result<EventChanges, PlanError> {
     let positions = schema.stored().event_positions();
@@ -113,7 +114,7 @@ pub(super) fn resolve_versions(
         return Ok(EventChanges::default());
     }
     let mut changes = EventChanges::default();
-    let mut pending = load_events(draft, head, (batch, current), &positions, is_ordered)?;
+    let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, &positions).unwrap_or(EntityKey(Vec::new()));
         let pending = pending
@@ -143,7 +144,7 @@ pub(super) fn resolve_versions(
     for mut pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
         let entity = pending.entity;
         pending.add_refilled(draft.position.index, &mut unused_ordinal);
-        if let Some(replacement) = pending.write(draft, (schema.id, batch), &mut changes) {
+        if let Some(replacement) = pending.write(draft, schema.id, batch, &mut changes) {
             let last = replacements.entry(entity).or_insert(replacement);
             *last = last.fieldwise_max(replacement);
         }
@@ -165,7 +166,8 @@ type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
 fn load_events(
     draft: &Draft<'_>,
     head: &InstalledView,
-    (batch, current): (&Batch, &[Option<Row>]),
+    batch: &Batch,
+    current: &[Option<Row>],
     positions: &[usize],
     is_ordered: bool,
 ) -> Result<Events, PlanError> {
@@ -190,7 +192,7 @@ fn load_events(
         let pending = EventUpdate {
             entity,
             key,
-            stored: stored_rows(draft, (&batch.entities[entity], view), &stored)?,
+            stored: stored_rows(draft, &batch.entities[entity], view, &stored)?,
             previous_current: stored.current().map(|version| version.row),
             event: stored,
             new: Vec::new(),
@@ -208,7 +210,8 @@ fn load_events(
 /// An event's stored rows, oldest first.
 fn stored_rows(
     draft: &Draft<'_>,
-    (entity, view): (&EntityKey, ViewId),
+    entity: &EntityKey,
+    view: ViewId,
     event: &Event,
 ) -> Result<Vec<Row>, Fault> {
     let Some((current, replaced)) = event.versions().split_last() else {
@@ -315,7 +318,8 @@ impl EventUpdate {
     fn write(
         self,
         draft: &mut Draft<'_>,
-        (view, batch): (ViewId, &mut Batch),
+        view: ViewId,
+        batch: &mut Batch,
         changes: &mut EventChanges,
     ) -> Option<Replacement> {
         let (index, entity) = (self.entity, batch.entities[self.entity].clone());

@@ -27,17 +27,18 @@ use crate::draft::{Draft, PlanResult};
 pub(super) fn put(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    (incoming, provenance): (&PushInput<'_>, Option<&Provenance>),
+    incoming: &PushInput<'_>,
+    provenance: Option<&Provenance>,
     rejected: &[RefusedRow],
 ) -> Result<(bool, BTreeMap<Digest, Receipt>), Fault> {
     let mut receipts = BTreeMap::new();
     let has_new_letters = match provenance {
         None => {
-            let letter = |row: &RefusedRow| (row.ordinal, new_letter(draft, (schema, incoming), row, None));
+            let letter = |row: &RefusedRow| (row.ordinal, new_letter(draft, schema, incoming, row, None));
             let letters = rejected.iter().map(letter).collect();
             put_letters(draft, schema.id, letters)?
         }
-        Some(Provenance::Source(read)) => put_read(draft, schema, (incoming, read), rejected, &mut receipts)?,
+        Some(Provenance::Source(read)) => put_read(draft, schema, incoming, read, rejected, &mut receipts)?,
         Some(Provenance::Replay(_)) => false,
     };
     Ok((has_new_letters, receipts))
@@ -49,7 +50,8 @@ pub(super) fn put(
 fn put_read(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    (incoming, read): (&PushInput<'_>, &SourcePositions),
+    incoming: &PushInput<'_>,
+    read: &SourcePositions,
     rejected: &[RefusedRow],
     receipts: &mut BTreeMap<Digest, Receipt>,
 ) -> Result<bool, Fault> {
@@ -77,7 +79,7 @@ fn put_read(
         if !has_letter {
             letters.push((
                 row.ordinal,
-                new_letter(draft, (schema, incoming), row, Some(origin)),
+                new_letter(draft, schema, incoming, row, Some(origin)),
             ));
         }
     }
@@ -206,7 +208,8 @@ pub(super) fn put_receipts(draft: &mut Draft<'_>, receipts: BTreeMap<Digest, Rec
 
 fn new_letter(
     draft: &Draft<'_>,
-    (schema, incoming): (&InstalledView, &PushInput<'_>),
+    schema: &InstalledView,
+    incoming: &PushInput<'_>,
     RefusedRow { ordinal, reason }: &RefusedRow,
     origin: Option<LetterOrigin>,
 ) -> DeadLetter {

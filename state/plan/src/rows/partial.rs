@@ -24,8 +24,10 @@ use crate::draft::Draft;
 /// `current` has each entity's current row. Rows before the event time `oldest` count as absent.
 pub(super) fn mark(
     draft: &Draft<'_>,
-    (schema, incoming): (&InstalledView, &PushInput<'_>),
-    (batch, rejected): (&mut Batch, &mut Vec<RefusedRow>),
+    schema: &InstalledView,
+    incoming: &PushInput<'_>,
+    batch: &mut Batch,
+    rejected: &mut Vec<RefusedRow>,
     (current, oldest): (&[Option<Row>], Timestamp),
 ) -> Result<(), Fault> {
     let marker = schema.partial_marker(incoming.omitted);

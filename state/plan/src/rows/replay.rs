@@ -58,7 +58,9 @@ struct Replay {
 /// Removes the rows that must not be stored from the batch, and writes receipts for all that are settled.
 pub(super) fn filter(
     draft: &mut Draft<'_>,
-    (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
+    schema: &InstalledView,
+    head: &InstalledView,
+    identity: &RowIdentity,
     batch: &mut Batch,
     (replayed, copies): (&[ReplayedRow], &[u32]),
 ) -> Result<Skipped, Fault> {

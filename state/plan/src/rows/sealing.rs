@@ -81,7 +81,8 @@ impl Sealer {
     pub(crate) fn put(
         &self,
         draft: &mut Draft<'_>,
-        (entity, newest): (&EntityKey, Option<RowVersion>),
+        entity: &EntityKey,
+        newest: Option<RowVersion>,
         mut added: Vec<Row>,
         removed: BTreeSet<RowVersion>,
     ) -> Result<(), Fault> {
@@ -97,7 +98,7 @@ impl Sealer {
             .map(Row::version)
             .max(pending.removed.last().copied())
         {
-            let rewrite = self.gather(draft.view(), (entity, top), &mut pending)?;
+            let rewrite = self.gather(draft.view(), entity, top, &mut pending)?;
             self.write(draft, entity, &rewrite.entries, rewrite.rows);
         }
         Ok(())
@@ -107,7 +108,8 @@ impl Sealer {
     fn gather(
         &self,
         view: &dyn StateReader,
-        (entity, top): (&EntityKey, RowVersion),
+        entity: &EntityKey,
+        top: RowVersion,
         pending: &mut Pending,
     ) -> Result<Rewrite, Fault> {
         let (mut rewrite, mut removed, mut is_first) = (Rewrite::default(), BTreeSet::new(), true);

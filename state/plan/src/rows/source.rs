@@ -25,7 +25,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SourceCommand) -> PlanResu
     match command {
         SourceCommand::Put(source) => put(draft, source),
         SourceCommand::Remove(name) => remove(draft, name),
-        SourceCommand::Report(name, revision, progress) => report(draft, (name, *revision), progress),
+        SourceCommand::Report(name, revision, progress) => report(draft, name, *revision, progress),
         SourceCommand::Advance(name, progress) => advance::advance(draft, name, progress),
     }
 }
@@ -129,7 +129,7 @@ fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     Ok(CommandOutput::Done)
 }
 
-fn report(draft: &mut Draft<'_>, (name, revision): (&str, u64), progress: &SourceReport) -> PlanResult {
+fn report(draft: &mut Draft<'_>, name: &str, revision: u64, progress: &SourceReport) -> PlanResult {
     check_limit(progress.marks.len(), MARKS_MAX, "marks in one report")?;
     check_text("trouble", &progress.trouble)?;
     check_text("unreadable", &progress.unreadable)?;

@@ -100,7 +100,8 @@ pub(crate) fn count_in_view(
 /// Subtracts an entity's rows up to an event time, which are being erased.
 pub(crate) fn release(
     draft: &mut Draft<'_>,
-    (entity, head): (&EntityKey, &InstalledView),
+    entity: &EntityKey,
+    head: &InstalledView,
     until: Timestamp,
 ) -> Result<(), Fault> {
     if !counts_rows(head) || RetiredState::of(draft.view(), head.id)?.is_some() {

@@ -34,7 +34,8 @@ struct TouchedRange<'a> {
 /// Applies the changes to the tiles of `head`, the view's newest schema. No tile is created before `oldest`.
 pub(super) fn put(
     draft: &mut Draft<'_>,
-    (head, oldest): (&InstalledView, Timestamp),
+    head: &InstalledView,
+    oldest: Timestamp,
     changes: &[EntityChanges<'_>],
 ) -> Result<(), Fault> {
     let builder = TileBuilder::new(draft.view(), head.id, Layout::of(head.stored()));

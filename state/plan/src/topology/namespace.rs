@@ -39,7 +39,8 @@ pub(crate) fn put_default(draft: &mut Draft<'_>, groups: u64) {
 pub(crate) fn put(
     draft: &mut Draft<'_>,
     name: &str,
-    (policy, regions): (&Policy, Option<&Regions>),
+    policy: &Policy,
+    regions: Option<&Regions>,
     groups: Option<u64>,
 ) -> PlanResult {
     let cluster = draft.cluster()?;
@@ -65,7 +66,7 @@ pub(crate) fn put(
     {
         return Ok(CommandOutput::Done);
     }
-    regions::check_regions(draft, (policy, &regions), existing.as_ref())?;
+    regions::check_regions(draft, policy, &regions, existing.as_ref())?;
     if existing
         .as_ref()
         .is_none_or(|existing| existing.policy != *policy)
@@ -80,7 +81,7 @@ pub(crate) fn put(
             ..existing
         },
         None => {
-            let span = allocate_groups(draft, cluster, (policy, &regions), groups.unwrap_or(1))?;
+            let span = allocate_groups(draft, cluster, policy, &regions, groups.unwrap_or(1))?;
             let (name, policy) = (name.to_owned(), policy.clone());
             Namespace {
                 name,
@@ -136,7 +137,8 @@ pub(crate) fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError>
 fn allocate_groups(
     draft: &mut Draft<'_>,
     cluster: Cluster,
-    (policy, regions): (&Policy, &Regions),
+    policy: &Policy,
+    regions: &Regions,
     groups: u64,
 ) -> Result<Span, PlanError> {
     // Spare groups can be on any node.

@@ -29,7 +29,7 @@ pub(crate) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placemen
         return Err(conflict("placement", &name, expected.to_string(), found).into());
     }
     check_consistent(draft, group, placement)?;
-    regions::check_placement(draft, group, (&current, placement))?;
+    regions::check_placement(draft, group, &current, placement)?;
     if !current.is_created() {
         ensure(placement.voters.len() == 1, "placement.voters", || {
             format!("group {group} has not been made yet, so only the node that is to make it votes")

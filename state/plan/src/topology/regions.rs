@@ -17,7 +17,8 @@ use crate::topology::{namespace, placement};
 /// Checks that the nodes in `regions` suffice for a namespace's policy, and for as many voters as its groups have now.
 pub(crate) fn check_regions(
     draft: &Draft<'_>,
-    (policy, regions): (&Policy, &Regions),
+    policy: &Policy,
+    regions: &Regions,
     existing: Option<&Namespace>,
 ) -> Result<(), PlanError> {
     if regions.is_anywhere() {
@@ -57,7 +58,8 @@ pub(crate) fn inside<'a>(regions: &'a Regions, nodes: &'a [Node]) -> impl Iterat
 pub(crate) fn check_placement(
     draft: &Draft<'_>,
     group: GroupId,
-    (current, next): (&Placement, &Placement),
+    current: &Placement,
+    next: &Placement,
 ) -> Result<(), PlanError> {
     let Some(owner) = namespace::of_group(draft, group)? else {
         return Ok(());

@@ -47,7 +47,7 @@ const fn minute(number: i64) -> Timestamp {
     START.plus_micros(number * MINUTE - DAY)
 }
 
-fn incoming((event, created): (i64, i64), id: i64, cells: Cells) -> IncomingRow {
+fn incoming(event: i64, created: i64, id: i64, cells: Cells) -> IncomingRow {
     let values = cells.into_iter().map(Option::flatten).chain([Some(id)]);
     IncomingRow {
         key: vec![Value::String("c1".to_owned())],
@@ -105,7 +105,7 @@ impl Card {
     /// Pushes a row without a created time, in which 0 stands for an omitted column. Returns what became of it.
     fn push(&mut self, at: i64, values: [i64; 3]) -> String {
         let cells = values.map(|value| (value != 0).then_some(Some(value)));
-        outcome(self.execute(push(vec![incoming((at, at), 1, cells)], cells, [])))
+        outcome(self.execute(push(vec![incoming(at, at, 1, cells)], cells, [])))
     }
 
     fn read(&self, at: Timestamp) -> Option<[Option<i64>; 3]> {
@@ -155,7 +155,7 @@ fn a_non_nullable_column_may_be_omitted_only_after_a_row_that_has_it() {
         assert_eq!(card.push(5, [0, 7, 0]), "stored");
         assert_eq!(card.read(START), Some([Some(1), Some(7), Some(3)]));
         let null = [Some(None), None, None];
-        let output = card.execute(push(vec![incoming((6, 6), 1, null)], null, []));
+        let output = card.execute(push(vec![incoming(6, 6, 1, null)], null, []));
         assert_eq!(outcome(output), "column `a` must not be null");
     }
 }
@@ -176,7 +176,7 @@ fn a_deleted_event_has_no_values_to_keep() {
     let mut card = Card::with_required_a(true);
     card.push(3, [1, 2, 3]);
     let cells = [None, Some(Some(7)), None];
-    let rows = vec![incoming((4, 4), 1, cells), incoming((5, 5), 1, cells)];
+    let rows = vec![incoming(4, 4, 1, cells), incoming(5, 5, 1, cells)];
     assert!(outcome(card.execute(push(rows, cells, [0]))).contains("no earlier value"));
     assert!(card.push(6, [0, 7, 0]).contains("no earlier value"));
     assert_eq!(card.push(7, [8, 0, 0]), "stored");
@@ -201,7 +201,7 @@ fn an_event_keeps_a_value_after_the_version_that_wrote_it_is_dropped() {
     let mut card = Card::new(view(true));
     card.push(0, [1, 2, 3]);
     let cells = |number| [None, Some(Some(number)), None];
-    let rows = (1..=250).map(|number| incoming((number, number), 1, cells(number)));
+    let rows = (1..=250).map(|number| incoming(number, number, 1, cells(number)));
     card.execute(push(rows.collect(), cells(0), []));
     assert_eq!(card.read(START), Some([Some(1), Some(250), Some(3)]));
 }
@@ -217,7 +217,7 @@ fn the_current_row_keeps_its_values_beyond_the_retention() {
         let (later, cells) = (40 * 24 * 60, [None, Some(Some(7)), None]);
         let mut request = card
             .0
-            .request(push(vec![incoming((later, later), 1, cells)], cells, []));
+            .request(push(vec![incoming(later, later, 1, cells)], cells, []));
         request.at = minute(later);
         assert_eq!(outcome(card.0.apply(&request).outcome.unwrap()), "stored");
         let Some(Record::Row(row)) = card.0.get(&Key::Latest(EntityKey::text("c1"), VIEW)) else {
@@ -258,7 +258,7 @@ fn a_replayed_row_is_not_dropped_in_favor_of_a_later_partial_version() {
         let output = card.execute(Command::PushTraced(Box::new(TracedPush {
             view: VIEW,
             schema_version: 1,
-            rows: vec![incoming((3, 3), 1, [Some(Some(1)); 3])],
+            rows: vec![incoming(3, 3, 1, [Some(Some(1)); 3])],
             faults: Default::default(),
             copies: Vec::new(),
             deleted: Default::default(),

@@ -270,9 +270,8 @@ fn history_resumes_after_the_last_point_of_a_page() {
     world
         .execute(change("r1", RunChange::Log(batch)))
         .expect("good points");
-    let page = |after, limit| {
-        history(&world.map, ("r1", "loss"), after, limit).expect("in-memory reads cannot fail")
-    };
+    let page =
+        |after, limit| history(&world.map, "r1", "loss", after, limit).expect("in-memory reads cannot fail");
     assert_eq!(page(None, 2), points[..2]);
     assert_eq!(page(Some(points[1].key()), 10), points[2..]);
     assert_eq!(page(Some(points[4].key()), 10), []);

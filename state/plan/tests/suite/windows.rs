@@ -115,7 +115,8 @@ fn ingest(
     view: &FeatureView,
     facts: &[Fact],
     order: &[usize],
-    (per_command, early): (usize, usize),
+    per_command: usize,
+    early: usize,
 ) -> TestGroup {
     let mut world = TestGroup::default();
     let schema = Command::InstallSchema(samples::installed(view.clone(), 1));
@@ -222,7 +223,7 @@ proptest! {
         (per_command, early) in (1usize..20, 0usize..20),
         as_of in as_of(),
     ) {
-        let world = ingest(&every_window(), &facts, &order, (per_command, early));
+        let world = ingest(&every_window(), &facts, &order, per_command, early);
         let view = samples::installed(every_window(), 1);
         let card = EntityKey::text("c0");
         let rows = rows_of(&world, &card);
@@ -238,8 +239,8 @@ proptest! {
         as_of in as_of(),
     ) {
         let in_order: Vec<usize> = (0..facts.len()).collect();
-        let one = ingest(&every_window(), &facts, &in_order, (7, 0));
-        let other = ingest(&every_window(), &facts, &order, (per_command, 0));
+        let one = ingest(&every_window(), &facts, &in_order, 7, 0);
+        let other = ingest(&every_window(), &facts, &order, per_command, 0);
         let view = samples::installed(every_window(), 1);
         let (card, as_of) = (EntityKey::text("c1"), AsOf { through: None, ..as_of });
         let expected = read(&one, &view, &card, as_of);
@@ -252,7 +253,7 @@ proptest! {
         per_command in 1usize..20,
         as_of in as_of(),
     ) {
-        let world = ingest(&every_window(), &facts, &order, (per_command, 0));
+        let world = ingest(&every_window(), &facts, &order, per_command, 0);
         let card = EntityKey::text("c0");
         let expected = rows_of(&world, &card)
             .into_iter()
@@ -308,7 +309,7 @@ fn newly_aggregated_column_includes_existing_rows() {
 
 #[test]
 fn ttl_is_inclusive() {
-    let world = ingest(&every_window(), &[(0, 0, Some(1.0), None, 0)], &[0], (1, 0));
+    let world = ingest(&every_window(), &[(0, 0, Some(1.0), None, 0)], &[0], 1, 0);
     let card = EntityKey::text("c0");
     let now = AsOf {
         read_time: ReadTime::Before(START.plus_micros(1)),

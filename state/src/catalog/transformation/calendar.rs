@@ -74,7 +74,7 @@ pub(super) fn part(function: F, at: Timestamp) -> Option<i64> {
     let (days, time) = (days(at), at.micros().rem_euclid(DAY));
     // An ISO week belongs to the year of its Thursday.
     let thursday = days - days_since_monday(days) + 3;
-    let day_of_year = |days: i64| days - days_of((date(days).0, 1, 1)) + 1;
+    let day_of_year = |days: i64| days - days_of(date(days).0, 1, 1) + 1;
     Some(match function {
         F::Year => date(days).0,
         F::Quarter => (date(days).1 + 2) / 3,
@@ -96,7 +96,7 @@ pub(super) fn part(function: F, at: Timestamp) -> Option<i64> {
 pub(super) fn make_date(year: i64, month: i64, day: i64) -> Option<Timestamp> {
     let is_plausible =
         year.unsigned_abs() <= YEAR_MAX && (1..=12).contains(&month) && (1..=31).contains(&day);
-    let days = is_plausible.then(|| days_of((year, month, day)))?;
+    let days = is_plausible.then(|| days_of(year, month, day))?;
     midnight(days).filter(|_| date(days) == (year, month, day))
 }
 
@@ -178,7 +178,7 @@ fn date(days: i64) -> (i64, i64, i64) {
 }
 
 /// The inverse of [`date`].
-fn days_of((year, month, day): (i64, i64, i64)) -> i64 {
+fn days_of(year: i64, month: i64, day: i64) -> i64 {
     let year = year - i64::from(month <= 2);
     let (era, year) = (year.div_euclid(400), year.rem_euclid(400));
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

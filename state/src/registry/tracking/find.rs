@@ -40,7 +40,7 @@ pub fn find(
             limit,
             lifecycle: *lifecycle,
         };
-        found.extend(in_experiment(view, &matcher, (search, *experiment), page)?);
+        found.extend(in_experiment(view, &matcher, search, *experiment, page)?);
         while found.len() > limit {
             found.pop_last();
         }
@@ -51,7 +51,8 @@ pub fn find(
 fn in_experiment(
     view: &dyn StateReader,
     matcher: &RunMatcher<'_>,
-    (search, experiment): (&Search, u64),
+    search: &Search,
+    experiment: u64,
     page: Page<'_>,
 ) -> Result<BTreeSet<RunSortKey>, Fault> {
     let scope = (search.kind, experiment);
@@ -73,12 +74,12 @@ fn in_experiment(
     if let Some(Order { column, descending }) = search.order.first()
         && let Column::Metric(name) = column
     {
-        paths.extend(AccessPath::metric_scan(scope, (name, *descending), page.after));
+        paths.extend(AccessPath::metric_scan(scope, name, *descending, page.after));
     }
     let mut prefilter = Prefilter::default();
     loop {
         for index in 0..paths.len() {
-            if paths[index].step(view, (matcher, &mut prefilter), page)? {
+            if paths[index].step(view, matcher, &mut prefilter, page)? {
                 return Ok(paths.swap_remove(index).into_matches());
             }
         }

@@ -82,7 +82,8 @@ pub fn content(view: &dyn StateReader, id: &str) -> Result<Option<RunContent>, F
 /// Up to `limit` points of a metric after the cursor `after`, ordered by time, step and value.
 pub fn history(
     view: &dyn StateReader,
-    (run, metric): (&str, &str),
+    run: &str,
+    metric: &str,
     after: Option<PointKey>,
     limit: usize,
 ) -> Result<Vec<Point>, Fault> {

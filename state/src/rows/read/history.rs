@@ -39,7 +39,8 @@ impl<'a> History<'a> {
     pub(super) const fn new(
         view: &'a dyn StateReader,
         scope: RowScope<'a>,
-        (through, columns): (Option<u64>, Columns<'a>),
+        through: Option<u64>,
+        columns: Columns<'a>,
     ) -> Self {
         Self {
             view,

@@ -117,7 +117,7 @@ impl<'a> KeptValues<'a> {
         let width = self.installed.stored().columns.len();
         let columns = self.columns.iter().copied();
         let kept: ColumnSet = columns.filter(|it| *it < width && !row.writes(*it)).collect();
-        self.look_up(entity, &kept, (row.version(), as_of))?;
+        self.look_up(entity, &kept, row.version(), as_of)?;
         let mut writers: BTreeMap<RowVersion, ColumnSet> = BTreeMap::new();
         for position in kept.positions() {
             let (writer, value) = self.lookups[&position].found.clone().unzip();
@@ -141,7 +141,8 @@ impl<'a> KeptValues<'a> {
         &mut self,
         entity: &EntityKey,
         columns: &ColumnSet,
-        (from, as_of): (RowVersion, AsOf),
+        from: RowVersion,
+        as_of: AsOf,
     ) -> Result<(), Fault> {
         let (read_time, mut open) = (as_of.read_time, Vec::new());
         for position in columns.positions() {
@@ -171,7 +172,7 @@ impl<'a> KeptValues<'a> {
             return Ok(());
         }
         let (scope, lookups) = ((entity, self.installed), &mut self.lookups);
-        let history = History::new(self.view, scope, (self.through, Columns::Only(self.columns)));
+        let history = History::new(self.view, scope, self.through, Columns::Only(self.columns));
         history.visit(from.event_time, AsOf::EVERYTHING.read_time, &mut |row| {
             let version = row.version();
             let is_settled = |(position, lookup): &mut (usize, Lookup)| {

@@ -77,7 +77,8 @@ impl WindowSums {
     /// Builds sums from a cover's parts, keeping other selections from `earlier` if they end at the same time.
     pub(super) fn with(
         earlier: Option<Self>,
-        (plan, cover): (&WindowPlan<'_>, &Cover),
+        plan: &WindowPlan<'_>,
+        cover: &Cover,
         parts: Vec<Tile>,
     ) -> Self {
         let until = cover.head_from;

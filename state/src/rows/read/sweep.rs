@@ -62,7 +62,8 @@ impl<'a> Sweep<'a> {
     /// first read time, and for [`ReadTime::Now`].
     pub fn read(
         view: &dyn StateReader,
-        (entity, plan): (&EntityKey, &'a WindowPlan<'a>),
+        entity: &EntityKey,
+        plan: &'a WindowPlan<'a>,
         read_times: &'a [ReadTime],
         through: Option<u64>,
     ) -> Result<Option<Self>, Fault> {

@@ -120,7 +120,7 @@ impl<'a> WindowPlan<'a> {
         sum: impl Fn(usize) -> &'t Tile,
     ) -> impl Iterator<Item = Value> {
         self.requested.iter().map(move |requested| match requested {
-            Some(it) => self.layout.value_at((it.aggregate, it.part), sum(it.window), at),
+            Some(it) => self.layout.value_at(it.aggregate, it.part, sum(it.window), at),
             None => Value::Null,
         })
     }

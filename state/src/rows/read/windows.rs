@@ -73,7 +73,7 @@ impl<'a> Windows<'a> {
             view,
             entity,
             plan,
-            history: History::new(view, (entity, plan.installed), (through, columns)),
+            history: History::new(view, (entity, plan.installed), through, columns),
             legacy_known_at: Cell::new(None),
             uses_shared_cache: true,
             scans_rows: false,
@@ -127,7 +127,7 @@ impl<'a> Windows<'a> {
             parts.truncate(count);
             parts.shrink_to_fit();
             self.view
-                .keep_window_sums(scope, WindowSums::with(shared, (plan, cover), parts));
+                .keep_window_sums(scope, WindowSums::with(shared, plan, cover, parts));
         }
         Ok(values)
     }

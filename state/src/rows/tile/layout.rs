@@ -205,14 +205,15 @@ impl<'a> Layout<'a> {
 
     /// The value of an aggregate as of `at`, from the merged tile of its window.
     pub fn value(&self, aggregate: &Aggregate, merged: &Tile, at: Timestamp) -> Value {
-        self.value_at((aggregate, self.index_of(aggregate)), merged, at)
+        self.value_at(aggregate, self.index_of(aggregate), merged, at)
     }
 
     /// Like [`Self::value`], given [`Self::index_of`] the aggregate. A part that the tile lacks counts as empty.
     #[inline]
     pub(crate) fn value_at(
         &self,
-        (aggregate, index): (&Aggregate, Option<usize>),
+        aggregate: &Aggregate,
+        index: Option<usize>,
         merged: &Tile,
         at: Timestamp,
     ) -> Value {
@@ -239,18 +240,13 @@ impl<'a> Layout<'a> {
                 .and_then(|index| self.list(aggregate, index, merged))
                 .unwrap_or(Value::Null),
             Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => index
-                .and_then(|index| self.one_value((aggregate, index), merged, at))
+                .and_then(|index| self.one_value(aggregate, index, merged, at))
                 .unwrap_or(Value::Null),
         }
     }
 
     /// The oldest or newest value, or its age at `at`; `None` for an empty window.
-    fn one_value(
-        &self,
-        (aggregate, index): (&Aggregate, usize),
-        merged: &Tile,
-        at: Timestamp,
-    ) -> Option<Value> {
+    fn one_value(&self, aggregate: &Aggregate, index: usize, merged: &Tile, at: Timestamp) -> Option<Value> {
         let (source, (rank, value)) = (
             &self.recent[index],
             merged.details.lists.recent.get(index)?.newest()?,

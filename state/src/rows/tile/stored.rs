@@ -94,7 +94,7 @@ impl StoredTile<'_> {
             }
             Self::Packed(tile) => tile,
         };
-        sum.count_rows((tile.through, Some(tile.known)), tile.rows);
+        sum.count_rows(tile.through, Some(tile.known), tile.rows);
         if sum.columns.len() < tile.columns {
             sum.columns.resize(tile.columns, ColumnTile::default());
         }
@@ -205,7 +205,7 @@ mod tests {
                 log_index: index as u64 * 977,
                 ordinal: 3,
             };
-            tile.count_rows((version.log_index, Some(version.created_time)), 1);
+            tile.count_rows(version.log_index, Some(version.created_time), 1);
             if let Some(column) = tile.columns.get_mut(index % (columns + 1)) {
                 column.observe(version, *number);
             }

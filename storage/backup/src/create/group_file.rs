@@ -37,9 +37,8 @@ impl<'a> IncomingGroupFile<'a> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
         let (blobs, chunks, added) = (self.blobs, &mut self.chunks, &mut self.added);
-        self.chunker.push(data, |chunk| {
-            store_chunk(blobs, chunk, (&mut *chunks, &mut *added))
-        })
+        self.chunker
+            .push(data, |chunk| store_chunk(blobs, chunk, &mut *chunks, &mut *added))
     }
 
     /// Verifies the size and digest, then stores the last chunk. Also returns the number of new bytes.
@@ -58,7 +57,7 @@ impl<'a> IncomingGroupFile<'a> {
             return Err(CreateError::Transfer(message));
         }
         if let Some(last) = self.chunker.finish() {
-            store_chunk(self.blobs, &last, (&mut self.chunks, &mut self.added))?;
+            store_chunk(self.blobs, &last, &mut self.chunks, &mut self.added)?;
         }
         let file = GroupFile {
             name,
@@ -75,7 +74,8 @@ impl<'a> IncomingGroupFile<'a> {
 fn store_chunk(
     blobs: &BackupBlobs<'_>,
     content: &[u8],
-    (chunks, added): (&mut Vec<BackupChunk>, &mut u64),
+    chunks: &mut Vec<BackupChunk>,
+    added: &mut u64,
 ) -> Result<(), CreateError> {
     let (chunk, new) = blobs.put_group_chunk(content)?;
     chunks.push(chunk);

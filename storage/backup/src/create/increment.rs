@@ -70,7 +70,8 @@ impl BackupWriter<'_> {
     pub(super) async fn extend(
         &mut self,
         source: &impl Source,
-        (group, mut copy): (u64, Group),
+        group: u64,
+        mut copy: Group,
         index: u64,
     ) -> Result<Option<Group>, CreateError> {
         let (start, end) = ((group, copy.index + 1), LogBound::Index(index));

@@ -90,7 +90,7 @@ impl<'a> BackupWriter<'a> {
             if !end.omitted {
                 return Ok(end);
             }
-            if let Some(copy) = self.extend(source, (group, earlier), end.index).await? {
+            if let Some(copy) = self.extend(source, group, earlier, end.index).await? {
                 self.groups.insert(group, copy);
                 return Ok(end);
             }

@@ -44,7 +44,7 @@ impl GroupBatch {
         }
         for ((table, key), staged) in &self.staged {
             let (key, value) = ((*table, key.as_slice()), staged.value.as_deref());
-            copy::mirror(&self.shared, (self.group, target), key, value, batch)?;
+            copy::mirror(&self.shared, self.group, target, key, value, batch)?;
         }
         Ok(())
     }
@@ -54,7 +54,7 @@ impl GroupBatch {
         let (shared, parent) = (&*self.shared, self.group);
         let _turn = shared.copy_locks.acquire(parent);
         let target = (!self.skips_child).then_some((cut.child, cut.shard));
-        copy::retarget(shared, (parent, self.erasures), target)?;
+        copy::retarget(shared, parent, self.erasures, target)?;
         while copy::step(shared, parent)?.is_some() {}
         let mut batch = self.to_write_batch(applied)?;
         let mut gate = shared.write_gate();

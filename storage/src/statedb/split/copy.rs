@@ -20,7 +20,8 @@ pub(super) fn progress(shared: &Shared, parent: GroupId) -> Result<Option<(Targe
 /// Makes `wanted` the group's copy, and discards any other. No copy is registered if the child exists here already.
 pub(in crate::statedb) fn retarget(
     shared: &Shared,
-    (parent, erasures): (GroupId, u64),
+    parent: GroupId,
+    erasures: u64,
     wanted: Option<Target>,
 ) -> Result<(), Error> {
     if shared.read_gate().splits.copies.get(&parent).copied() == wanted {
@@ -50,7 +51,7 @@ pub(in crate::statedb) fn step(shared: &Shared, parent: GroupId) -> Result<Optio
     };
     let mut batch = WriteBatch::default();
     let bytes = cursor.advance(&shared.view(parent), |table, key, value| {
-        mirror(shared, (parent, target), (table, key), Some(value), &mut batch)
+        mirror(shared, parent, target, (table, key), Some(value), &mut batch)
     })?;
     put_marker(parent, Marker::Copying, &(target, cursor), &mut batch);
     // An install, an erasure or a claim may have discarded the copy in the meantime.
@@ -64,7 +65,8 @@ pub(in crate::statedb) fn step(shared: &Shared, parent: GroupId) -> Result<Optio
 /// Repeats a write to the parent in the child, if the child inherits the key. A value of `None` is a deletion.
 pub(in crate::statedb) fn mirror(
     shared: &Shared,
-    (parent, (child, shard)): (GroupId, Target),
+    parent: GroupId,
+    (child, shard): Target,
     (table, key): (Table, &[u8]),
     value: Option<&[u8]>,
     batch: &mut WriteBatch,

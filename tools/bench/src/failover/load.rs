@@ -144,7 +144,7 @@ impl Load {
         for number in 0..WRITERS {
             let endpoint = &endpoints[number % endpoints.len()];
             let client = Client::builder(endpoint).without_retries().connect_lazy()?;
-            let writer = write(client, Arc::clone(&keys), number, (Arc::clone(&stop), started));
+            let writer = write(client, Arc::clone(&keys), number, Arc::clone(&stop), started);
             writers.push(tokio::spawn(writer));
         }
         Ok(Self { stop, writers })
@@ -168,7 +168,8 @@ async fn write(
     client: Client,
     keys: Arc<[String]>,
     first: usize,
-    (stop, started): (Arc<AtomicBool>, Instant),
+    stop: Arc<AtomicBool>,
+    started: Instant,
 ) -> Result<LoadStats> {
     let mut features = client.features();
     let mut stats = LoadStats::default();

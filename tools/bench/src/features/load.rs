@@ -72,14 +72,14 @@ impl Cell {
         processes: &[u32],
     ) -> Result<()> {
         let next = Arc::new(AtomicU64::new(self.latencies.len() as u64));
-        let (sessions, _) = run(sessions, entities, (&next, WARM_UP)).await?;
+        let (sessions, _) = run(sessions, entities, &next, WARM_UP).await?;
         let cpu_seconds = || {
             let per_process = processes.iter().map(|id| process::tree_cpu_seconds(*id));
             per_process.sum::<Result<f64>>()
         };
         let before = cpu_seconds()?;
         let started = Instant::now();
-        let (_, latencies) = run(sessions, entities, (&next, MEASURED)).await?;
+        let (_, latencies) = run(sessions, entities, &next, MEASURED).await?;
         self.seconds += started.elapsed().as_secs_f64();
         self.cpu_seconds += cpu_seconds()? - before;
         self.latencies.extend(latencies);
@@ -112,7 +112,8 @@ impl Cell {
 async fn run(
     sessions: Vec<Session>,
     entities: usize,
-    (next, time): (&Arc<AtomicU64>, Duration),
+    next: &Arc<AtomicU64>,
+    time: Duration,
 ) -> Result<(Vec<Session>, Vec<f64>)> {
     let deadline = Instant::now() + time;
     let clients = sessions.into_iter().map(|mut session| {

@@ -65,7 +65,7 @@ pub(crate) async fn measure(binary: &Path, baseline: &Path, directory: &Path) ->
     for (workload, operation) in WORKLOADS {
         for (entities, clients) in LOADS {
             let name = format!("release_{workload}_{entities}_c{clients}");
-            let measured = measure_both(&nodes, operation, (entities, clients)).await;
+            let measured = measure_both(&nodes, operation, entities, clients).await;
             let [ours, theirs] = measured.with_context(|| format!("measuring {name}"))?;
             let median = ours.latency(0.5) / theirs.latency(0.5);
             let time = theirs.per_second() / ours.per_second();
@@ -105,7 +105,8 @@ async fn start(binary: &Path, directory: &Path, now: i64) -> Result<SingleNode> 
 async fn measure_both(
     nodes: &[SingleNode; 2],
     operation: Option<Operation>,
-    (entities, clients): (usize, usize),
+    entities: usize,
+    clients: usize,
 ) -> Result<[Cell; 2]> {
     let mut cells = [Cell::default(), Cell::default()];
     for _ in 0..ROUNDS {

@@ -41,7 +41,7 @@ pub(crate) async fn measure(binary: &Path, directory: &Path) -> Result<Vec<(Stri
         let mut cells: Vec<Cell> = calls.iter().map(|_| Cell::default()).collect();
         for _ in 0..ROUNDS {
             for ((call, _), cell) in calls.iter().zip(&mut cells) {
-                measure_round(cell, (*call, clients), &node, &redis).await?;
+                measure_round(cell, *call, clients, &node, &redis).await?;
             }
         }
         for ((_, name), cell) in calls.iter().zip(&cells) {
@@ -63,7 +63,8 @@ pub(crate) async fn measure(binary: &Path, directory: &Path) -> Result<Vec<(Stri
 
 async fn measure_round(
     cell: &mut Cell,
-    (call, clients): (Call, usize),
+    call: Call,
+    clients: usize,
     node: &SingleNode,
     redis: &Redis,
 ) -> Result<()> {

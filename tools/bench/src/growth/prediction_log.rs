@@ -101,7 +101,7 @@ async fn deploy(fixture: &FlightsFixture) -> Result<Vec<String>> {
 }
 
 async fn saturate(fixture: &FlightsFixture, name: &str, until: Instant) -> Result<Load> {
-    let loads = try_join_all((0..CLIENTS).map(|client| run_client(fixture, (name, client), until))).await?;
+    let loads = try_join_all((0..CLIENTS).map(|client| run_client(fixture, name, client, until))).await?;
     Ok(Load {
         acknowledged: loads.iter().map(|load| load.acknowledged).sum(),
         rejected_busy: loads.iter().map(|load| load.rejected_busy).sum(),
@@ -109,13 +109,13 @@ async fn saturate(fixture: &FlightsFixture, name: &str, until: Instant) -> Resul
 }
 
 /// Repeats each request until it succeeds, so that no logged prediction of a failed request can hide a lost one.
-async fn run_client(fixture: &FlightsFixture, (name, client): (&str, usize), until: Instant) -> Result<Load> {
+async fn run_client(fixture: &FlightsFixture, name: &str, client: usize, until: Instant) -> Result<Load> {
     let (mut load, mut first) = (Load::default(), client * ROWS);
     while Instant::now() < until {
         let request = v1::PredictRequest {
             deployment: name.to_owned(),
             ids: (first..first + ROWS).map(|number| format!("p{number}")).collect(),
-            ..request(fixture, (first, ROWS), Vectors::Distinct)
+            ..request(fixture, first, ROWS, Vectors::Distinct)
         };
         while let Err(status) = fixture.connection()?.serving().predict(request.clone()).await {
             let is_busy = status.code() == Code::ResourceExhausted;

@@ -62,7 +62,8 @@ impl Simulation {
     /// With one, only the affected column is.
     pub(super) fn run(
         &mut self,
-        (rows, shift): (usize, Shift),
+        rows: usize,
+        shift: Shift,
         windows: usize,
         mut observe: impl FnMut(&[f64]),
     ) -> Result<Cell> {
@@ -103,7 +104,7 @@ pub(super) fn measure(scenario: Scenario, seeds: &[u64]) -> Result<Vec<Cell>> {
             let each = wanted.div_ceil(seeds.len());
             let mut alarms = 0;
             for simulation in &mut simulations {
-                alarms += simulation.run((size.rows, shift), each, |_| {})?.alarms;
+                alarms += simulation.run(size.rows, shift, each, |_| {})?.alarms;
             }
             cells.push(Cell {
                 rows: size.rows,
@@ -166,7 +167,7 @@ mod tests {
         ] {
             let scenario = scenarios::all().into_iter().find(|it| it.name == name).unwrap();
             let (mut simulation, _) = Simulation::new(scenario, 1).unwrap();
-            let mut alarms = |shift| simulation.run((250, shift), 20, |_| {}).unwrap().alarms;
+            let mut alarms = |shift| simulation.run(250, shift, 20, |_| {}).unwrap().alarms;
             assert_eq!(alarms(shift), 20, "{name}");
             assert!(alarms(Shift::Unchanged) <= 1, "{name}");
         }

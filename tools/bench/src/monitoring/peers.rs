@@ -76,7 +76,7 @@ pub(super) fn prepare(scenario: Scenario, seed: u64, rows_max: usize, directory:
         for (shift, count) in std::iter::once((Shift::Unchanged, UNCHANGED_WINDOWS)).chain(shifted) {
             let mut bytes: Vec<u8> = Vec::new();
             let keep = |values: &[f64]| bytes.extend(values.iter().copied().flat_map(f64::to_le_bytes));
-            cells.push(simulation.run((rows, shift), count, keep)?);
+            cells.push(simulation.run(rows, shift, count, keep)?);
             file.write_all(&bytes)?;
         }
         let reference = scenario.name.to_owned();

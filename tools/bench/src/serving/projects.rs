@@ -45,7 +45,7 @@ pub(crate) async fn measure() -> Result<Measurements> {
         std::fs::write(&definitions, marked)?;
         deploy(&endpoint, DEFAULT_PROJECT, &definitions, &model).await?;
         let baseline = crate::process::connect(&endpoint).await?;
-        let member = set_up_projects(&shared, shared_root.path(), (&definitions, &model)).await?;
+        let member = set_up_projects(&shared, shared_root.path(), &definitions, &model).await?;
         compare([baseline, member]).await
     };
     let measured = measured.await;
@@ -62,7 +62,8 @@ fn endpoint_of(cluster: &DemoCluster) -> Result<String> {
 async fn set_up_projects(
     cluster: &DemoCluster,
     root: &Path,
-    (definitions, model): (&Path, &Path),
+    definitions: &Path,
+    model: &Path,
 ) -> Result<Client> {
     let (endpoint, admin) = (endpoint_of(cluster)?, cluster.fleet.connection()?);
     let names: Vec<String> = (0..PROJECTS).map(|number| format!("team{number}")).collect();

@@ -104,7 +104,7 @@ fn by_key(number: u64) -> ModelInferRequest {
         bytes_contents: vec![place.into()],
         ..InferTensorContents::default()
     };
-    let place = tensor(("place", "BYTES"), 1, place);
+    let place = tensor("place", "BYTES", 1, place);
     request(BY_KEY, vec![place, float_tensor("distance", vec![distance])])
 }
 
@@ -123,11 +123,11 @@ fn float_tensor(name: &str, row: Vec<f64>) -> InferInputTensor {
         fp64_contents: row,
         ..InferTensorContents::default()
     };
-    tensor((name, "FP64"), columns, contents)
+    tensor(name, "FP64", columns, contents)
 }
 
 /// Builds a single-row tensor.
-fn tensor((name, datatype): (&str, &str), columns: usize, contents: InferTensorContents) -> InferInputTensor {
+fn tensor(name: &str, datatype: &str, columns: usize, contents: InferTensorContents) -> InferInputTensor {
     InferInputTensor {
         name: name.to_owned(),
         datatype: datatype.to_owned(),

@@ -115,7 +115,7 @@ fn train(partitions: &[Frame], request: &Request) -> Result<TrainedModel> {
     let mut workers: Vec<WorkerPartition<'_>> = workers.collect();
     while let Some(task) = trainer.next_task() {
         if let Some(growing) = trainer.tree_training() {
-            let grown = grow(trainer.spec(), growing, (partitions, request.threads))?;
+            let grown = grow(trainer.spec(), growing, partitions, request.threads)?;
             trainer.finish_trees(&grown)?;
         } else {
             trainer.advance(run_task(&task.prepare()?, &mut workers, request.threads)?)?;
@@ -151,7 +151,8 @@ fn run_task(
 fn grow(
     spec: &TrainingSpec,
     growing: &TreeTraining,
-    (partitions, threads): (&[Frame], usize),
+    partitions: &[Frame],
+    threads: usize,
 ) -> Result<Coordinator> {
     let count = u32::try_from(partitions.len())?;
     std::thread::scope(|scope| {

@@ -11,7 +11,8 @@ impl Network {
     /// Runs `work` on another node and returns its result, or `None` if the connection breaks or the node is down.
     pub(crate) async fn run_remote<T: Send + 'static>(
         &self,
-        (from, to): (NodeId, NodeId),
+        from: NodeId,
+        to: NodeId,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let (reply_tx, reply_rx) = oneshot::channel();

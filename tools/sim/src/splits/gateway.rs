@@ -160,7 +160,7 @@ impl Gateway {
             let (host, statedb) = hosts.get(node).context("the node is down")?;
             work(host, statedb).await
         };
-        let call = self.network.run_remote((self.local, node), task);
+        let call = self.network.run_remote(self.local, node, task);
         let response = timeout(CALL_TIMEOUT + GRACE, call).await?;
         response.context("the connection broke")?
     }

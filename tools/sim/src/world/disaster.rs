@@ -225,7 +225,7 @@ impl Simulation {
             loop {
                 let asked_at = Instant::now();
                 for (node, peer) in peers.clone() {
-                    let call = network.run_remote((id, node), async move { peer.is_fenced(id) });
+                    let call = network.run_remote(id, node, async move { peer.is_fenced(id) });
                     if timeout(POLL_INTERVAL, call).await == Ok(Some(true)) {
                         host.revoke_write_lease();
                     }

@@ -98,7 +98,7 @@ fn check_document(document: &Map<String, Value>) -> Vec<Problem> {
         };
         problems.extend(check_service(name, service));
         problems.extend(check_ports(name, service, &mut host_ports));
-        problems.extend(check_names(name, service, (&names, &volumes)));
+        problems.extend(check_names(name, service, &names, &volumes));
     }
     problems
 }
@@ -197,7 +197,8 @@ fn check_ports(name: &str, service: &Map<String, Value>, used: &mut BTreeSet<u16
 fn check_names(
     name: &str,
     service: &Map<String, Value>,
-    (services, volumes): (&BTreeSet<&str>, &BTreeSet<&str>),
+    services: &BTreeSet<&str>,
+    volumes: &BTreeSet<&str>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     let dependencies = service.get("depends_on");

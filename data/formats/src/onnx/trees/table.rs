@@ -148,7 +148,7 @@ impl Table {
             };
             let passed = child(self.passed[node], self.passed_leaves[node]);
             let failed = child(self.failed[node], self.failed_leaves[node]);
-            self.branch(node, (passed, failed), position, &mut parts)?;
+            self.branch(node, passed, failed, position, &mut parts)?;
         }
         Ok(parts)
     }
@@ -157,7 +157,8 @@ impl Table {
     fn branch(
         &self,
         node: usize,
-        (passed, failed): (u32, u32),
+        passed: u32,
+        failed: u32,
         position: usize,
         parts: &mut Vec<RawNode>,
     ) -> OperatorResult<()> {

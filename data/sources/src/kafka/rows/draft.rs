@@ -158,7 +158,7 @@ impl Draft {
         batch.bad_rows.sort_by_key(|row| row.location.row);
         batch.bad_rows.dedup_by_key(|row| row.location.row);
         Ok(DecodedRows {
-            gaps: gaps(&batch, (&events, outdating), (start, latest)),
+            gaps: gaps(&batch, &events, outdating, start, latest),
             batch,
             counts,
             updates,
@@ -236,8 +236,10 @@ impl Draft {
 /// The gaps of some messages, given the clock before the batch and the latest time that the view accepts.
 fn gaps(
     batch: &Batch,
-    (events, outdating): (&[EventFacts], BTreeMap<usize, Outdating>),
-    (mut clock, latest): (ChangeClock, Timestamp),
+    events: &[EventFacts],
+    outdating: BTreeMap<usize, Outdating>,
+    mut clock: ChangeClock,
+    latest: Timestamp,
 ) -> BTreeMap<u64, Gap> {
     let created_times = batch.column(CREATED_TIME).unwrap_or_default();
     let mut rows = batch.locations.iter().zip(created_times).peekable();

@@ -57,7 +57,7 @@ impl RowBuilder<'_> {
                 Some(old_key) => {
                     let deleted = deleted.filter(|(_, key)| *key == old_key);
                     self.events[index].deleted_key = deleted.map(|(hash, _)| hash);
-                    self.add_former((index, at), (&row, old_key), metadata.clone());
+                    self.add_former((index, at), &row, old_key, metadata.clone());
                     self.add_row((index, at), RowKind::Rekeyed, row, &metadata);
                 }
             },
@@ -111,7 +111,8 @@ impl RowBuilder<'_> {
     fn add_former(
         &mut self,
         position: (usize, Option<Timestamp>),
-        (row, old_key): (&Row, Row),
+        row: &Row,
+        old_key: Row,
         mut metadata: Metadata,
     ) {
         let ColumnSelection { renames, .. } = &self.config.selection;

@@ -18,14 +18,15 @@ impl SimdLevel {
     #[inline]
     pub(crate) fn partition(
         self,
-        (rows, right): (&mut [u32], &mut [u32]),
+        rows: &mut [u32],
+        right: &mut [u32],
         (mask, count): (u64, usize),
         cursor: &mut Cursor,
     ) {
         #[cfg(target_arch = "x86_64")]
         if count == MASK_ROWS && self.0 != InstructionSet::Baseline {
             // SAFETY: every level above the baseline includes AVX2, and only `all` constructs them.
-            return unsafe { avx2::partition((rows, right), mask, cursor) };
+            return unsafe { avx2::partition(rows, right, mask, cursor) };
         }
         for bit in 0..count {
             let row = rows[cursor.read];
@@ -58,7 +59,7 @@ mod avx2 {
     };
 
     #[target_feature(enable = "avx2")]
-    pub(super) fn partition((rows, right): (&mut [u32], &mut [u32]), mask: u64, cursor: &mut Cursor) {
+    pub(super) fn partition(rows: &mut [u32], right: &mut [u32], mask: u64, cursor: &mut Cursor) {
         let Cursor { mut read, mut left } = *cursor;
         for byte in mask.to_le_bytes() {
             let source = &rows[read..read + 8];
@@ -95,7 +96,7 @@ mod tests {
             let (mut rows, mut right, mut cursor) = (all.clone(), vec![0; all.len()], Cursor::default());
             for block in all.chunks(MASK_ROWS) {
                 let mask = (block.iter().rev()).fold(0, |mask, row| mask << 1 | u64::from(goes_left(row)));
-                simd.partition((&mut rows, &mut right), (mask, block.len()), &mut cursor);
+                simd.partition(&mut rows, &mut right, (mask, block.len()), &mut cursor);
             }
             rows.truncate(cursor.left);
             right.truncate(cursor.read - cursor.left);

@@ -44,9 +44,11 @@ pub(super) async fn invoke(
         let lines = body.split(|byte| *byte == b'\n').count();
         let elements = estimate_elements(&body, None) + lines;
         api.invoke(
-            (&caller, &Guard::pii_policy(&extensions)),
+            &caller,
+            &Guard::pii_policy(&extensions),
             &model,
-            (format, body),
+            format,
+            body,
             elements,
         )
         .await

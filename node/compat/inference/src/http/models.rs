@@ -122,7 +122,7 @@ pub(super) async fn index(
     let fields = read_object(&api, &caller, &headers, body).await?;
     let ready = fields.get("ready").and_then(Json::as_bool).unwrap_or(false);
     let mut index = api
-        .index((&caller, &Guard::visibility(&extensions)?), ready)
+        .index(&caller, &Guard::visibility(&extensions)?, ready)
         .await?;
     for model in &mut index.models {
         model.name = local(&caller, &model.name);

@@ -39,7 +39,7 @@ pub(super) async fn infer(
     let body = receive(&api.context, &caller, &headers, body).await?;
     let request = parse_request(&api, &caller, path, &headers, body).await?;
     let response = api
-        .infer((&caller, &Guard::pii_policy(&extensions)), request)
+        .infer(&caller, &Guard::pii_policy(&extensions), request)
         .await?;
     let response = with_local_name(&caller, response);
     let shapes = response.outputs.iter().map(|output| &output.shape);
@@ -75,7 +75,7 @@ async fn parse_request(
         return Ok(json::raw_request(&model, &version, body)?);
     }
     let (elements, header) = (estimate_elements(&body, header), header.map(str::to_owned));
-    let read = move || json::infer_request((&model, &version), &body, header.as_deref());
+    let read = move || json::infer_request(&model, &version, &body, header.as_deref());
     Ok(api.read(caller, elements, read).await?)
 }
 
@@ -126,12 +126,12 @@ pub(super) async fn call(
     let request = api.read(&caller, elements, read).await?;
     match method {
         "explain" => Ok(reply(
-            &api.explain((&caller, &Guard::pii_policy(&extensions)), request)
+            &api.explain(&caller, &Guard::pii_policy(&extensions), request)
                 .await?,
         )),
         _ => {
             let response = api
-                .infer((&caller, &Guard::pii_policy(&extensions)), request)
+                .infer(&caller, &Guard::pii_policy(&extensions), request)
                 .await?;
             Ok(reply(&json::predict_response(&with_local_name(
                 &caller, response,

@@ -38,7 +38,7 @@ pub(super) fn convert(table: Table, schema: &RequestSchema) -> Result<Rows, Fail
             if shape.shape.len() > 1 {
                 shapes.push(shape);
             }
-            return typed(by_position(elements, &inputs)?, inputs, (true, shapes));
+            return typed(by_position(elements, &inputs)?, inputs, true, shapes);
         }
     };
     let is_given = |name: &str| {
@@ -49,12 +49,12 @@ pub(super) fn convert(table: Table, schema: &RequestSchema) -> Result<Rows, Fail
     if let Some(service) = &schema.service_inputs
         && !inputs.iter().all(|(name, _)| is_given(name))
     {
-        return typed(columns, service.clone(), (false, shapes));
+        return typed(columns, service.clone(), false, shapes);
     }
     let tensors = schema.spec().typed.as_ref().map_or(&[][..], |it| &it.tensors);
     if tensors.iter().any(|it| it.name.is_empty()) && !inputs.iter().any(|(name, _)| is_given(name)) {
         let columns = columns.into_iter().map(|(_, values)| values).collect();
-        return typed(by_position(columns, &inputs)?, inputs, (true, shapes));
+        return typed(by_position(columns, &inputs)?, inputs, true, shapes);
     }
     let mut flat = Vec::with_capacity(columns.len());
     for (name, values) in columns {
@@ -68,7 +68,7 @@ pub(super) fn convert(table: Table, schema: &RequestSchema) -> Result<Rows, Fail
         let own: Vec<(String, DataType)> = inputs.iter().filter(|it| is_read(it)).cloned().collect();
         flat.extend(by_position(elements, &own)?);
     }
-    typed(flat, inputs, (true, shapes))
+    typed(flat, inputs, true, shapes)
 }
 
 /// Splits rows of nested lists into one column per element, in row-major order.
@@ -122,7 +122,8 @@ fn by_position(columns: Vec<Vec<Json>>, inputs: &[(String, DataType)]) -> Result
 fn typed(
     columns: Columns,
     inputs: Vec<(String, DataType)>,
-    (is_raw, shapes): (bool, Vec<TensorShape>),
+    is_raw: bool,
+    shapes: Vec<TensorShape>,
 ) -> Result<Rows, Failure> {
     let types: BTreeMap<String, DataType> = inputs.into_iter().collect();
     let (mut names, mut values, mut ignored) = (Vec::new(), Vec::new(), Vec::new());

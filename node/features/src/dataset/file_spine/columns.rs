@@ -192,7 +192,7 @@ impl Column {
         }
         let appended = values.len();
         for (row, cell) in converter
-            .cells((name, &self.field), array, Some(self.data_type))
+            .cells(name, &self.field, array, Some(self.data_type))
             .map_err(unreadable)?
             .into_iter()
             .enumerate()

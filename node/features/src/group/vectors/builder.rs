@@ -55,7 +55,7 @@ impl<'a> ViewValuesBuilder<'a> {
             let (mut value, mut status) = match source {
                 FeatureSource::Column(position) => {
                     let status = stored_row.map(|row| read::row_status(row.time_of(*position), ttl, at));
-                    column_value(stored_row.zip(status), (*position, columns[*position].data_type))
+                    column_value(stored_row.zip(status), *position, columns[*position].data_type)
                 }
                 FeatureSource::Aggregate(_) => with_status(aggregates.next().unwrap_or(Value::Null)),
                 FeatureSource::EventTime => match stored_row {
@@ -65,7 +65,7 @@ impl<'a> ViewValuesBuilder<'a> {
             };
             if self
                 .kept_since
-                .is_some_and(|since| lacks_history((view, since), *source, at, stored_row))
+                .is_some_and(|since| lacks_history(view, since, *source, at, stored_row))
             {
                 (value, status) = (Value::Null, FeatureStatus::IncompleteHistory);
             }
@@ -107,7 +107,8 @@ impl<'a> ViewValuesBuilder<'a> {
 #[inline]
 fn column_value(
     row: Option<(&Row, RowStatus)>,
-    (position, data_type): (usize, DataType),
+    position: usize,
+    data_type: DataType,
 ) -> (Value, FeatureStatus) {
     match row {
         None => (Value::Null, FeatureStatus::NotFound),
@@ -129,7 +130,8 @@ fn with_status(value: Value) -> (Value, FeatureStatus) {
 
 /// Whether a feature's value at `at` depends on rows from before `since`.
 fn lacks_history(
-    (view, since): (&InstalledView, Timestamp),
+    view: &InstalledView,
+    since: Timestamp,
     source: FeatureSource,
     at: Timestamp,
     newest: Option<&Row>,

@@ -69,7 +69,7 @@ pub(super) async fn read(
     let mut marks = FileMarks::new(session, &mut state.issues);
     match table.latest().await? {
         Some(snapshot) => {
-            let position = read_snapshot(session, snapshot.as_ref(), last, (&mut cursor, &mut marks)).await?;
+            let position = read_snapshot(session, snapshot.as_ref(), last, &mut cursor, &mut marks).await?;
             state.settled = state.issues.are_settled().then_some(position);
         }
         // The files of a table that is being dropped include deleted rows.
@@ -99,7 +99,8 @@ async fn read_snapshot(
     session: &IngestSession,
     snapshot: &dyn Snapshot,
     last: Option<Position>,
-    (cursor, marks): (&mut Cursor, &mut FileMarks<'_>),
+    cursor: &mut Cursor,
+    marks: &mut FileMarks<'_>,
 ) -> Result<Position, IngestError> {
     let version = snapshot.version();
     let position = |files, is_complete| Position {
@@ -139,7 +140,7 @@ async fn read_snapshot(
     };
     let progress = match progress {
         Some(progress) => progress,
-        None => read_listing(session, marks, (snapshot, known), counting).await?,
+        None => read_listing(session, marks, snapshot, known, counting).await?,
     };
     let counts = match (&last, &commits) {
         (Some(_), Some(commits)) => unapplied_commits(commits),
@@ -191,7 +192,8 @@ async fn read_commits(
 async fn read_listing(
     session: &IngestSession,
     marks: &mut FileMarks<'_>,
-    (snapshot, commits): (&dyn Snapshot, &[Commit]),
+    snapshot: &dyn Snapshot,
+    commits: &[Commit],
     counting: Counting<'_>,
 ) -> Result<Progress, IngestError> {
     let mut files = snapshot.files().await?;

@@ -161,7 +161,7 @@ impl Follower<'_> {
         };
         let _memory = reserve_commits(self.session, &commits)?;
         let change = NetChange::of(&commits);
-        let compared = compare::compare(self.session, (snapshot, &change), pass.scope, is_resumed).await;
+        let compared = compare::compare(self.session, snapshot, &change, pass.scope, is_resumed).await;
         let Some(comparison) = self.unless_unreadable(compared)?.flatten() else {
             return Ok(false);
         };
@@ -195,7 +195,7 @@ impl Follower<'_> {
             return Ok(self.complete(pass, Counts::default()).await?);
         }
         let (scope, comparison) = if commits.is_some() {
-            self.compare_changes((snapshot, &change), duplicates).await?
+            self.compare_changes(snapshot, &change, duplicates).await?
         } else {
             self.compare_everything(snapshot).await?
         };
@@ -219,7 +219,8 @@ impl Follower<'_> {
     /// Compares with the narrowest scope that is conclusive, given the number of duplicates before the change.
     async fn compare_changes(
         &self,
-        (snapshot, change): (&dyn Snapshot, &NetChange),
+        snapshot: &dyn Snapshot,
+        change: &NetChange,
         duplicates: u64,
     ) -> Result<(Scope, Comparison), IngestError> {
         let is_resumed = false;
@@ -227,7 +228,7 @@ impl Follower<'_> {
             .into_iter()
             .skip(usize::from(duplicates > 0))
         {
-            let compared = compare::compare(self.session, (snapshot, change), scope, is_resumed).await;
+            let compared = compare::compare(self.session, snapshot, change, scope, is_resumed).await;
             match self.unless_unreadable(compared)? {
                 Some(Some(comparison)) => return Ok((scope, comparison)),
                 Some(None) => {}
@@ -241,7 +242,7 @@ impl Follower<'_> {
         check_only_source(self.session).await?;
         let (change, is_resumed) = (NetChange::default(), false);
         let compared =
-            compare::compare(self.session, (snapshot, &change), Scope::Everything, is_resumed).await?;
+            compare::compare(self.session, snapshot, &change, Scope::Everything, is_resumed).await?;
         Ok((
             Scope::Everything,
             compared.expect("a comparison of all rows is conclusive"),

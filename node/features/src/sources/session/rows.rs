@@ -106,8 +106,7 @@ impl IngestSession {
                 && self.has_details()
                 && part.view.definition.event_key.is_empty()
             {
-                let removed =
-                    self.remove_lettered((&part.view, self.unit(origin)), messages, &mut part.batch);
+                let removed = self.remove_lettered(&part.view, self.unit(origin), messages, &mut part.batch);
                 written.rejected.extend(removed.await?);
             }
             if let Some((write, rows)) = self.prepare(&caller, origin, part, &mut delivery)? {
@@ -174,10 +173,10 @@ impl IngestSession {
         let copies = match delivery {
             Delivery::Once(_) => Vec::new(),
             Delivery::Missing(counter) => {
-                number_copies((counter, &view.definition.name), (origin, &inputs), &batch)
+                number_copies(counter, &view.definition.name, origin, &inputs, &batch)
             }
         };
-        let rows = to_table((&view, skipped.as_deref()), (origin, &inputs), &mut batch)?;
+        let rows = to_table(&view, skipped.as_deref(), origin, &inputs, &mut batch)?;
         push::reserve(&self.context, caller, &rows)?;
         let has_events = !view.definition.event_key.is_empty();
         let is_deletion = |(row, value): (u64, &Value)| {
@@ -189,7 +188,7 @@ impl IngestSession {
         let raw = |row: usize| raw_content(origin, &batch, inputs[row]);
         let trace = self
             .has_details()
-            .then(|| trace(self.unit(origin), (origin, &inputs), &batch, &raw));
+            .then(|| trace(self.unit(origin), origin, &inputs, &batch, &raw));
         let input = ViewRows {
             rows: &rows,
             copies: &copies,
@@ -255,7 +254,8 @@ impl IngestSession {
     /// here and by a replay would duplicate them.
     async fn remove_lettered(
         &self,
-        (view, unit): (&InstalledView, SourceUnit),
+        view: &InstalledView,
+        unit: SourceUnit,
         messages: &[RawMessage],
         batch: &mut Batch,
     ) -> Result<Vec<RowLocation>, Failure> {
@@ -307,8 +307,10 @@ impl Input {
 
 /// The table to push. `skipped` flags the rows that a view of a stream skips.
 fn to_table(
-    (view, skipped): (&InstalledView, Option<&[bool]>),
-    (origin, inputs): (Origin<'_>, &[Input]),
+    view: &InstalledView,
+    skipped: Option<&[bool]>,
+    origin: Origin<'_>,
+    inputs: &[Input],
     batch: &mut Batch,
 ) -> Result<TableRows, Failure> {
     let is_partition = matches!(origin, Origin::Partition { .. });
@@ -365,8 +367,10 @@ fn interleave(batch: &Batch) -> Vec<Input> {
 
 /// Each row's rank among a view's equal rows. A file's unreadable lines are compared by their text; unreadable messages are all distinct.
 fn number_copies(
-    (counter, view): (&mut DuplicateCounter, &str),
-    (origin, inputs): (Origin<'_>, &[Input]),
+    counter: &mut DuplicateCounter,
+    view: &str,
+    origin: Origin<'_>,
+    inputs: &[Input],
     batch: &Batch,
 ) -> Vec<u32> {
     let rows = counter.number_for(view, &batch.names, batch).copies;
@@ -399,7 +403,8 @@ fn raw_content(origin: Origin<'_>, batch: &Batch, input: Input) -> RawContent {
 
 fn trace<'a>(
     unit: SourceUnit,
-    (origin, inputs): (Origin<'_>, &[Input]),
+    origin: Origin<'_>,
+    inputs: &[Input],
     batch: &Batch,
     raw: &'a (dyn Fn(usize) -> RawContent + Sync),
 ) -> Trace<'a> {

@@ -223,7 +223,8 @@ impl Checkpoint {
     /// The checkpoint from which this cluster reads on, and the number of lost offsets that it skips.
     pub(super) fn resume(
         &self,
-        (source, cluster): (&Source, u128),
+        source: &Source,
+        cluster: u128,
         now: &Observed,
     ) -> Result<(Self, u64), Obstacle> {
         let (low, high) = (now.offsets.start, now.offsets.end);
@@ -375,7 +376,7 @@ mod tests {
 
     /// The next and the inherited offset, and the lost count.
     fn resume(checkpoint: &Checkpoint, source: &Source, now: &Observed) -> Result<(i64, i64, u64), Obstacle> {
-        let (resumed, lost) = checkpoint.resume((source, CLUSTER), now)?;
+        let (resumed, lost) = checkpoint.resume(source, CLUSTER, now)?;
         assert_eq!(Checkpoint::from_mark(&resumed.to_mark()).as_ref(), Some(&resumed));
         Ok((resumed.offsets.next, resumed.offsets.inherited, lost))
     }
@@ -384,7 +385,7 @@ mod tests {
     fn released_checkpoint_keeps_its_batch_and_producer_name() {
         let checkpoint = released(CLUSTER, 10..20);
         let (resumed, lost) = checkpoint
-            .resume((&source(false, None), CLUSTER), &observed(0..30))
+            .resume(&source(false, None), CLUSTER, &observed(0..30))
             .unwrap();
         assert_eq!((resumed.unit(3), resumed, lost), ("3".to_owned(), checkpoint, 0));
     }
@@ -434,7 +435,7 @@ mod tests {
                 Ok((next, 30, 0))
             );
         }
-        let (catching_up, _) = checkpoint.resume((&source, CLUSTER), &restored(1, 2)).unwrap();
+        let (catching_up, _) = checkpoint.resume(&source, CLUSTER, &restored(1, 2)).unwrap();
         source.rename.insert("amt".to_owned(), "amount".to_owned());
         assert_eq!(resume(&checkpoint, &source, &restored(1, 3)), Ok((20, 30, 0)));
         let without_key = Observed {
@@ -467,7 +468,7 @@ mod tests {
             Err(Obstacle::Recreated(_))
         ));
         assert_eq!(resume(&checkpoint, &restart, &observed(0..50)), Ok((0, 50, 0)));
-        let (restarted, _) = checkpoint.resume((&restart, CLUSTER), &observed(0..50)).unwrap();
+        let (restarted, _) = checkpoint.resume(&restart, CLUSTER, &observed(0..50)).unwrap();
         assert_eq!(restarted.unit(3), "3.1");
     }
 }

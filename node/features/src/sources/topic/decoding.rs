@@ -82,7 +82,8 @@ impl Prepared {
 
 /// Finishes a draft, unless that needs more than `bytes_max` of previous values.
 pub(super) async fn finish<'a>(
-    (context, view): (&'a Context, &'a InstalledView),
+    context: &'a Context,
+    view: &'a InstalledView,
     draft: Draft,
     mut state: PartitionState,
     bytes_max: usize,

@@ -194,7 +194,7 @@ impl Fetch {
             has_event_key: shared.has_event_key,
             offsets,
         };
-        let resumed = checkpoint.resume((&shared.source, shared.cluster), &observed);
+        let resumed = checkpoint.resume(&shared.source, shared.cluster, &observed);
         let (checkpoint, lost) = resumed.map_err(|obstacle| self.explain(obstacle))?;
         drop(
             self.events

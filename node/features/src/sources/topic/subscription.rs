@@ -68,7 +68,8 @@ impl Subscription {
     pub(super) async fn open(
         session: &IngestSession,
         name: &TopicName,
-        (memory, capacity): (&SourceMemory, usize),
+        memory: &SourceMemory,
+        capacity: usize,
     ) -> Result<Self, IngestError> {
         let (context, source) = (&session.context, &session.record.source);
         let (prefetch_bytes, is_idle) = (memory.prefetch_bytes(capacity), memory.is_idle());

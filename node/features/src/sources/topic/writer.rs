@@ -178,11 +178,11 @@ impl PartitionWriter {
             } else {
                 poll.fetching.memory.batch_bytes() as usize / 2
             };
-            match decoding::finish((&session.context, &session.view), draft, state, bytes_max).await? {
+            match decoding::finish(&session.context, &session.view, draft, state, bytes_max).await? {
                 Err(Oversized { messages }) => length = messages,
                 Ok(finished) => {
                     let until = messages.get(end).map_or(fetched.until, |next| next.offset);
-                    self.write_batch(poll, (&messages[first..end], until), finished)
+                    self.write_batch(poll, &messages[first..end], until, finished)
                         .await?;
                     let has_more = fetched.has_more || end < messages.len();
                     self.behind_since = messages[end - 1].at.filter(|_| has_more);
@@ -200,7 +200,8 @@ impl PartitionWriter {
     async fn write_batch(
         &mut self,
         poll: &Poll<'_>,
-        (messages, until): (&[RawMessage], i64),
+        messages: &[RawMessage],
+        until: i64,
         finished: Finished<'_>,
     ) -> Result<(), Failure> {
         let (session, last) = (poll.session, messages.last().expect("a batch has messages"));
@@ -243,7 +244,7 @@ impl PartitionWriter {
             messages,
         };
         let written = if is_same && !self.checkpoint.is_comparing(session.cluster) {
-            self.write_once(poll, (origin, batch), is_repeated).await?
+            self.write_once(poll, origin, batch, is_repeated).await?
         } else {
             write_missing(poll, origin, batch).await?
         };
@@ -275,7 +276,8 @@ impl PartitionWriter {
     async fn write_once(
         &self,
         poll: &Poll<'_>,
-        (origin, batch): (Origin<'_>, Batch),
+        origin: Origin<'_>,
+        batch: Batch,
         is_repeated: bool,
     ) -> Result<Written, Failure> {
         let producer = poll.session.producer(&self.checkpoint.unit(self.number));

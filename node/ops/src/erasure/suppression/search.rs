@@ -87,7 +87,7 @@ pub(super) async fn find(
         let mut walk = GroupWalk::new(root);
         while let Some(group) = walk.current() {
             for from in KeyScan::start_keys().into_iter().filter(|_| !caller.skips(group)) {
-                let entities = in_group(ctx, caller, wanted, (group, from)).await?;
+                let entities = in_group(ctx, caller, wanted, group, from).await?;
                 found.entities.extend(entities);
             }
             walk.advance(&ctx.groups, caller).await?;
@@ -110,7 +110,8 @@ async fn in_group(
     ctx: &Context,
     caller: &Caller,
     wanted: &Wanted,
-    (group, from): (GroupId, Key),
+    group: GroupId,
+    from: Key,
 ) -> Result<Vec<EntityStrings>, Failure> {
     let (mut entities, mut page) = (Vec::new(), Some(from));
     while let Some(from) = page {
@@ -230,7 +231,8 @@ fn distinct_keys(
             .column_with_name(column.stored)
             .ok_or("a column in its schema is missing")?;
         let cells = converter.cells(
-            (column.declared, field),
+            column.declared,
+            field,
             batch.column(position),
             Some(column.data_type),
         )?;

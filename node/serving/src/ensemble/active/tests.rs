@@ -35,7 +35,7 @@ fn previous_version_serves_until_all_new_models_are_ready() {
     let single = record(None, 1);
     let local = table.open(single.spec.clone());
     let update = |record: &DeploymentRecord| {
-        update_routing(&ControlState::default(), &table, (&local, record));
+        update_routing(&ControlState::default(), &table, &local, record);
         (local.routing.mode(), local.routing.report().0)
     };
     let (first, second) = (Arc::new(load_model(REGRESSION)), Arc::new(load_model(REGRESSION)));

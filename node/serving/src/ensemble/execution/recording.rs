@@ -20,7 +20,8 @@ impl EnsembleRequest<'_> {
     pub(super) fn count(
         &self,
         now: Timestamp,
-        (steps, finals): (&[MemberResult], &[MemberResult]),
+        steps: &[MemberResult],
+        finals: &[MemberResult],
         reasons: &[String],
     ) {
         if self.query.is_counted() {
@@ -56,7 +57,7 @@ impl EnsembleRequest<'_> {
             let served = ScoredBatch {
                 has_result: &has_result,
                 profile: self.loaded(result).profile.as_ref(),
-                ..self.served(result, (inputs, &predictions), &empty)
+                ..self.served(result, inputs, &predictions, &empty)
             };
             let at = self.event_times(now, &result.rows);
             self.tally(&ScoredBatch { at: &at, ..served });
@@ -68,7 +69,8 @@ impl EnsembleRequest<'_> {
         &self,
         now: Timestamp,
         finals: &[MemberResult],
-        (plan, features): (Option<&ServicePlan>, &TableRows),
+        plan: Option<&ServicePlan>,
+        features: &TableRows,
         prediction: &mut Prediction,
     ) {
         if !self.is_logged() {
@@ -85,7 +87,7 @@ impl EnsembleRequest<'_> {
                 self.add_steps(&mut logged, &features);
             }
             let entry = LogEntry::new(&self.loaded(result).id, rows.clone(), logged, now);
-            entry.submit((self.context, &*self.local.tally), query, prediction);
+            entry.submit(self.context, &self.local.tally, query, prediction);
         }
     }
 
@@ -114,7 +116,8 @@ impl EnsembleRequest<'_> {
     fn served<'a>(
         &'a self,
         result: &MemberResult,
-        (inputs, predictions): (&'a Frame, &'a [f64]),
+        inputs: &'a Frame,
+        predictions: &'a [f64],
         logged: &'a LoggedColumns,
     ) -> ScoredBatch<'a> {
         ScoredBatch {

@@ -72,7 +72,7 @@ impl EnsembleRequest<'_> {
         for (index, step) in self.ensemble().steps.iter().enumerate() {
             let loaded = &self.models.members[index + 1].loaded;
             let Some(dimension) = embedding::dimension(loaded.model.outputs()) else {
-                let result = self.score(index + 1, None, (&features, None)).await?;
+                let result = self.score(index + 1, None, &features, None).await?;
                 let values = result.scores.predictions.iter();
                 let values =
                     values.map(|score| if score.is_nan() { Value::Null } else { Value::Float64(*score) });
@@ -82,7 +82,7 @@ impl EnsembleRequest<'_> {
             };
             let inputs = input_columns(&loaded.version.spec.signature, &features);
             let rows = distinct_rows(&inputs, features.len());
-            let result = self.score(index + 1, None, (&features, Some(rows))).await?;
+            let result = self.score(index + 1, None, &features, Some(rows)).await?;
             let vectors = embedding::values(&result.scores.outputs, dimension);
             let mut values = Vec::with_capacity(features.len());
             for row in 0..features.len() {

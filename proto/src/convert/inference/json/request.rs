@@ -46,7 +46,8 @@ struct OutputTensor {
 /// Parses a request body. `header` is the `Inference-Header-Content-Length` value: the length of the JSON object when binary data
 /// follows it.
 pub fn infer_request(
-    (model, version): (&str, &str),
+    model: &str,
+    version: &str,
     body: &Bytes,
     header: Option<&str>,
 ) -> Result<InferRequest, InferError> {

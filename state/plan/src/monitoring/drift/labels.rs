@@ -69,7 +69,8 @@ pub(crate) fn submit_labels(draft: &mut Draft<'_>, batch: &LabelBatch) -> PlanRe
     let before = summary;
     check_not_moved(
         draft,
-        (deployment, &summary),
+        deployment,
+        &summary,
         batch.labels.iter().map(|label| &label.id),
     )?;
     let mut join = join_all(draft, &summary, batch)?;
@@ -126,7 +127,7 @@ fn join_all<'a>(
     let key_for = |id: &String| Key::Prediction(batch.deployment.clone(), id.clone());
     let keys: Vec<Key> = ids.clone().map(key_for).collect();
     let stored = draft.get_many::<PredictionRecord>(&keys)?;
-    let early = find_early(draft, (batch.deployment.as_str(), summary), ids.clone())?;
+    let early = find_early(draft, batch.deployment.as_str(), summary, ids.clone())?;
     let mut chosen = BTreeMap::new();
     for (position, id) in ids.enumerate() {
         if batch.correct || !chosen.contains_key(id) {
@@ -152,7 +153,8 @@ fn is_expired(stored: &PredictionRecord, now: Timestamp) -> bool {
 /// The early labels for these ids.
 pub(super) fn find_early<'a>(
     draft: &Draft<'_>,
-    (deployment, summary): (&str, &DriftSummary),
+    deployment: &str,
+    summary: &DriftSummary,
     ids: impl Iterator<Item = &'a String> + Clone,
 ) -> Result<EarlyLabelMap, PlanError> {
     // Labels in older buckets have expired; this same entry may delete them.

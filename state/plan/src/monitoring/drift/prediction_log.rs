@@ -78,7 +78,8 @@ pub(super) fn check_not_spread(deployment: &str, summary: &DriftSummary) -> Resu
 /// Rejects new ids whose slots a split has given to another group. Ids that this group holds already stay here.
 pub(super) fn check_not_moved<'a>(
     draft: &Draft<'_>,
-    (deployment, summary): (&str, &DriftSummary),
+    deployment: &str,
+    summary: &DriftSummary,
     ids: impl Iterator<Item = &'a String>,
 ) -> Result<(), PlanError> {
     let Some(state) = ShardState::read(draft.view())?.filter(|state| !state.children.is_empty()) else {
@@ -90,7 +91,7 @@ pub(super) fn check_not_moved<'a>(
         .iter()
         .map(|id| Key::Prediction(deployment.to_owned(), (*id).clone()));
     let stored = draft.get_many::<PredictionRecord>(&keys.collect::<Vec<_>>())?;
-    let early = find_early(draft, (deployment, summary), moved.iter().copied())?;
+    let early = find_early(draft, deployment, summary, moved.iter().copied())?;
     let mut found = moved.iter().zip(stored);
     if found.all(|(id, stored)| stored.is_some() || early.contains_key(*id)) {
         Ok(())
@@ -150,7 +151,7 @@ fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
     };
     let before = read_summary(draft, deployment)?;
     let ids = flush.tables.iter().flat_map(|(_, rows)| &rows.ids);
-    check_not_moved(draft, (deployment, &before), ids)?;
+    check_not_moved(draft, deployment, &before, ids)?;
     let mut summary = before;
     put_flush(draft, deployment, &mut summary, &flush)?;
     if summary != before {
@@ -186,7 +187,7 @@ fn put_flush(
     let ids = || batch.tables.iter().flat_map(|(_, rows)| &rows.ids);
     let keys = ids().map(|id| Key::Prediction(deployment.to_owned(), id.clone()));
     let existing = draft.get_many::<PredictionRecord>(&keys.collect::<Vec<_>>())?;
-    let early = find_early(draft, (deployment, summary), ids())?;
+    let early = find_early(draft, deployment, summary, ids())?;
     let (until, index) = (draft.now.plus_micros(batch.kept_micros), batch.number);
     let (mut existing, mut seen) = (existing.into_iter(), BTreeSet::new());
     let (mut days, mut outcomes) = (BTreeSet::new(), Vec::new());
@@ -207,7 +208,7 @@ fn put_flush(
             part.log_index = draft.position.index;
         }
         if let Some(day) = rows.day() {
-            let joined = put_each(draft, deployment, (&rows, until), &early);
+            let joined = put_each(draft, deployment, &rows, until, &early);
             changed.add_predictions(day);
             if !joined.is_empty() {
                 changed.add_labels(day);
@@ -231,7 +232,8 @@ fn put_flush(
 fn put_each(
     draft: &mut Draft<'_>,
     deployment: &str,
-    (rows, until): (&ServedRows, Timestamp),
+    rows: &ServedRows,
+    until: Timestamp,
     early: &EarlyLabelMap,
 ) -> Vec<(Key, Outcome)> {
     let (log_index, mut outcomes) = (draft.position.index, Vec::new());

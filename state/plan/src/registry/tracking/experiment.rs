@@ -133,14 +133,15 @@ fn set_tag(experiment: &mut Experiment, name: &str, text: Option<&String>) -> Re
 }
 
 fn restore(now: Timestamp, experiment: &mut Experiment) -> Result<(), Rejection> {
-    check_restorable((KIND, &experiment.name), experiment.deleted_at, now)?;
+    check_restorable(KIND, &experiment.name, experiment.deleted_at, now)?;
     experiment.deleted_at = None;
     Ok(())
 }
 
 /// Rejects restoring an object that is being permanently deleted.
 pub(super) fn check_restorable(
-    (kind, name): (&str, &str),
+    kind: &str,
+    name: &str,
     deleted_at: Option<Timestamp>,
     now: Timestamp,
 ) -> Result<(), Rejection> {

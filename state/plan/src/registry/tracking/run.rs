@@ -111,7 +111,7 @@ impl RunEditor<'_, '_> {
     }
 
     fn restore(&mut self) -> Result<(), Rejection> {
-        check_restorable((KIND, &self.run.id), self.run.deleted_at, self.draft.now)?;
+        check_restorable(KIND, &self.run.id, self.run.deleted_at, self.draft.now)?;
         self.run.deleted_at = None;
         Ok(())
     }

@@ -52,7 +52,7 @@ pub(crate) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &Rollout
                 return Ok(CommandOutput::Number(previous.number));
             }
         },
-        RolloutChange::Revert { from, to, reason, .. } => update.revert((*from, *to), reason)?,
+        RolloutChange::Revert { from, to, reason, .. } => update.revert(*from, *to, reason)?,
         RolloutChange::Steer {
             order: ManualAction::Promote | ManualAction::PromoteFully | ManualAction::Retry,
             reason,
@@ -62,12 +62,12 @@ pub(crate) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &Rollout
             number,
             step,
             evidence,
-        } => update.evaluate(name, (*number, *step), evidence)?,
+        } => update.evaluate(name, *number, *step, evidence)?,
         RolloutChange::Steer {
             order,
             reason,
             evidence,
-        } => update.apply_action((name, plan), *order, (reason, evidence))?,
+        } => update.apply_action(name, plan, *order, reason, evidence)?,
     }
     let number = update.progress.number;
     if draft.version.supports(ClusterFeature::Revisions)
@@ -186,7 +186,8 @@ impl RolloutUpdate<'_> {
     fn evaluate(
         &mut self,
         name: &str,
-        (number, step): (u64, Option<u32>),
+        number: u64,
+        step: Option<u32>,
         evidence: &Evidence,
     ) -> Result<(), Rejection> {
         check_evidence(evidence)?;
@@ -218,7 +219,7 @@ impl RolloutUpdate<'_> {
     }
 
     /// Sends all traffic to version `to`, and keeps `from` out.
-    fn revert(&mut self, (from, to): (u64, u64), reason: &str) -> Result<(), Rejection> {
+    fn revert(&mut self, from: u64, to: u64, reason: &str) -> Result<(), Rejection> {
         check_text("reason", reason)?;
         ensure(to > 0 && to != from, "version", || {
             format!("{to} is not a version to return to from version {from}")
@@ -258,9 +259,11 @@ impl RolloutUpdate<'_> {
     /// Applies a manual action.
     fn apply_action(
         &mut self,
-        (name, plan): (&str, Option<Rollout>),
+        name: &str,
+        plan: Option<Rollout>,
         order: ManualAction,
-        (reason, evidence): (&str, &Evidence),
+        reason: &str,
+        evidence: &Evidence,
     ) -> Result<(), Rejection> {
         check_text("reason", reason)?;
         check_evidence(evidence)?;
@@ -281,7 +284,7 @@ impl RolloutUpdate<'_> {
         );
         match order {
             ManualAction::Pause | ManualAction::Resume => {
-                self.pause(order == ManualAction::Pause, (reason, evidence))
+                self.pause(order == ManualAction::Pause, reason, evidence)
             }
             ManualAction::Promote if is_loading => {
                 let hint = "wait until its first step, or promote it fully";
@@ -313,7 +316,7 @@ impl RolloutUpdate<'_> {
         })
     }
 
-    fn pause(&mut self, is_paused: bool, (reason, evidence): (&str, &Evidence)) {
+    fn pause(&mut self, is_paused: bool, reason: &str, evidence: &Evidence) {
         let Some(current) = self.progress.current.as_mut() else {
             return;
         };

@@ -89,10 +89,7 @@ pub(super) fn access() -> impl Strategy<Value = Command> {
         1 => own().prop_map(|name| AccessCommand::RemoveRole(name.to_owned())),
         3 => (binding_name(), role_name()).prop_map(|(name, role)| AccessCommand::PutBinding(binding(name, role))),
         2 => binding_name().prop_map(|name| AccessCommand::RemoveBinding(name.to_owned())),
-        1 => (binding_name(), role_name(), any::<bool>()).prop_map(|(name, role, removes)| match removes {
-            true => AccessCommand::RemoveProjectBinding("default".to_owned(), name.to_owned()),
-            false => AccessCommand::PutProjectBinding(RoleBinding { project: Some("default".to_owned()), ..binding(name, role) }),
-        }),
+        1 => (binding_name(), role_name(), any::<bool>()).prop_map(|(name, role, removes)| if removes { AccessCommand::RemoveProjectBinding("default".to_owned(), name.to_owned()) } else { AccessCommand::PutProjectBinding(RoleBinding { project: Some("default".to_owned()), ..binding(name, role) }) }),
         4 => (token_name(), role_name(), 0i64..72)
             .prop_map(|(name, role, hours)| AccessCommand::CreateToken(token(name, role, hours))),
         1 => token_name().prop_map(|name| AccessCommand::RevokeToken(name.to_owned())),

@@ -116,7 +116,7 @@ fn check(has_event_key: bool, pushes: Vec<Vec<Write>>, times: &[i64]) -> Result<
     for writes in pushes {
         let rows = writes
             .iter()
-            .map(|it| incoming((it.event, it.created), it.id, it.cells));
+            .map(|it| incoming(it.event, it.created, it.id, it.cells));
         let deleted = (0..).zip(&writes).filter(|(_, it)| it.is_deletion);
         card.execute(push(rows.collect(), writes[0].cells, deleted.map(|(row, _)| row)));
         model.add(card.0.index, writes);

@@ -92,7 +92,7 @@ proptest! {
         around in prop_oneof![Just(0), Just(HOUR), -3 * HOUR..0],
         reads in prop::collection::vec((prop::sample::select(vec![3 * HOUR, 90 * DAY]), prop_oneof![0i64..500, 0..6 * MINUTE]), 10),
     ) {
-        let world = ingest(&definition, &facts, &order, (7, early));
+        let world = ingest(&definition, &facts, &order, 7, early);
         let map = CachingReader::new(world, samples::installed(definition, 1));
         for (longest, after) in reads {
             map.scans(longest, around + after);

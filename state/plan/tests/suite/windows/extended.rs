@@ -245,7 +245,7 @@ proptest! {
         as_of in as_of(),
     ) {
         let definition = if is_shifted { shifted_windows() } else { extended_windows() };
-        let world = ingest(&definition, &rounded(facts), &order, (per_command, 0));
+        let world = ingest(&definition, &rounded(facts), &order, per_command, 0);
         let view = samples::installed(definition, 1);
         let card = EntityKey::text("c0");
         let rows = rows_of(&world, &card);
@@ -264,8 +264,8 @@ proptest! {
     ) {
         let definition = extended_windows();
         let in_order: Vec<usize> = (0..facts.len()).collect();
-        let one = ingest(&definition, &facts, &in_order, (7, 0));
-        let other = ingest(&definition, &facts, &order, (per_command, 0));
+        let one = ingest(&definition, &facts, &in_order, 7, 0);
+        let other = ingest(&definition, &facts, &order, per_command, 0);
         let view = samples::installed(definition, 1);
         let (card, as_of) = (EntityKey::text("c1"), AsOf { through: None, ..as_of });
         let expected = read(&one, &view, &card, as_of);
@@ -279,7 +279,7 @@ proptest! {
     ) {
         // The first rows arrive at version 1, while the view has only the original windows.
         let facts = rounded(facts);
-        let mut world = ingest(&every_window(), &facts, &order, (per_command, 8));
+        let mut world = ingest(&every_window(), &facts, &order, per_command, 8);
         let mut later = every_window();
         later.aggregates.extend(extended_windows().aggregates.into_iter().take(60));
         let view = samples::installed(later, 2);

@@ -69,7 +69,7 @@ proptest! {
         longest in prop::sample::select(vec![0, 3 * HOUR, DAY, 90 * DAY]),
         as_of in as_of(),
     ) {
-        let world = ingest(&definition, &facts, &order, (7, 0));
+        let world = ingest(&definition, &facts, &order, 7, 0);
         scans(&world, &samples::installed(definition, 1), longest, as_of);
     }
 }
@@ -80,7 +80,7 @@ fn all_windows_of_an_entity_with_few_rows_take_one_scan() {
         .map(|number| (0, number * 5 * DAY + 1, Some(0.1), Some(number), 0))
         .collect();
     let order: Vec<usize> = (0..facts.len()).collect();
-    let world = ingest(&every_window(), &facts, &order, (7, 0));
+    let world = ingest(&every_window(), &facts, &order, 7, 0);
     assert_eq!(
         scans(&world, &samples::installed(every_window(), 1), 90 * DAY, NOW),
         1

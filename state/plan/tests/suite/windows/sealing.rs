@@ -258,7 +258,7 @@ fn a_sweep_takes_earlier_rows_of_a_busy_entity_from_tiles() {
         .map(|number| before(number * 333_333, None))
         .collect();
     let read_times: Vec<ReadTime> = reads.iter().map(|as_of| as_of.read_time).collect();
-    let sweep = Sweep::read(&reader, (&card, &plan), &read_times, None)
+    let sweep = Sweep::read(&reader, &card, &plan, &read_times, None)
         .unwrap()
         .unwrap();
     assert!(reader.1.get() < 400, "{} records", reader.1.get());

@@ -24,7 +24,7 @@ fn run_sweep(
 ) -> Option<SweepResults> {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
     let plan = WindowPlan::new(&world.map, view, &wanted, &[0, 1]).expect("in-memory read");
-    let sweep = Sweep::read(&world.map, (&EntityKey::text("c0"), &plan), read_times, through);
+    let sweep = Sweep::read(&world.map, &EntityKey::text("c0"), &plan, read_times, through);
     let mut results = Vec::new();
     let visited = sweep.expect("in-memory read")?.visit(&mut |_, row, values| {
         results.push((row.cloned(), values.clone()));
@@ -76,7 +76,7 @@ proptest! {
         through in prop::option::of(0u64..30),
         definition in prop::sample::select(vec![every_window(), extended_windows(), shifted_windows()]),
     ) {
-        let world = ingest(&definition, &facts, &order, (5, 0));
+        let world = ingest(&definition, &facts, &order, 5, 0);
         assert_matches_tiles(&world, definition, &read_times, through)?;
     }
 }
@@ -95,7 +95,7 @@ pub(super) fn dense_history(definition: &FeatureView) -> TestGroup {
     };
     let facts: Vec<Fact> = (0..1_500).map(fact).collect();
     let order: Vec<usize> = (0..facts.len()).collect();
-    ingest(definition, &facts, &order, (500, 0))
+    ingest(definition, &facts, &order, 500, 0)
 }
 
 #[test]

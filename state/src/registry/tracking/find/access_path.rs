@@ -100,7 +100,8 @@ impl AccessPath {
     /// Scans the sort metric's index. `None` if only runs without a value remain.
     pub(super) fn metric_scan(
         scope: Scope,
-        (metric, descending): (&str, bool),
+        metric: &str,
+        descending: bool,
         after: Option<&RunSortKey>,
     ) -> Option<Self> {
         let first = match after.and_then(|after| after.ranks.first()) {
@@ -126,7 +127,8 @@ impl AccessPath {
     pub(super) fn step(
         &mut self,
         view: &dyn StateReader,
-        (matcher, prefilter): (&RunMatcher<'_>, &mut Prefilter),
+        matcher: &RunMatcher<'_>,
+        prefilter: &mut Prefilter,
         page: Page<'_>,
     ) -> Result<bool, Fault> {
         let batch_size = page.limit.clamp(RUNS_PER_STEP_MIN, RUNS_PER_STEP_MAX);

@@ -106,7 +106,7 @@ impl SimPeerCalls {
         let decisions = self.decisions.clone();
         let work = async move { Some(handler(decisions.members_of(node)?).await) };
         self.network
-            .run_remote((self.local.node, node), work)
+            .run_remote(self.local.node, node, work)
             .await
             .flatten()
     }

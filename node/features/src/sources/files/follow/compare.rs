@@ -39,7 +39,8 @@ pub(super) struct Comparison {
 /// Compares the rows in a scope; `None` if it is not conclusive. For a resumed pass, that was settled before its first write.
 pub(super) async fn compare(
     session: &IngestSession,
-    (snapshot, change): (&dyn Snapshot, &NetChange),
+    snapshot: &dyn Snapshot,
+    change: &NetChange,
     scope: Scope,
     is_resumed: bool,
 ) -> Result<Option<Comparison>, IngestError> {
@@ -67,25 +68,13 @@ pub(super) async fn compare(
     )?;
     let mut entries = Sorter::new(RunDirectory::of(&session.context));
     for (index, file) in files.iter().enumerate() {
-        add_file(
-            session,
-            (snapshot, &shape),
-            (file, sides[index], index),
-            &mut entries,
-        )
-        .await?;
+        add_file(session, snapshot, &shape, file, sides[index], index, &mut entries).await?;
     }
     if scope == Scope::Everything {
         stored::add_all_rows(session, &shape, &mut entries).await?;
     }
     let mut decider = Decider::new(scope);
-    let writes = decide(
-        session,
-        &shape,
-        (entries.finish().await?, &mut decider),
-        is_resumed,
-    )
-    .await?;
+    let writes = decide(session, &shape, entries.finish().await?, &mut decider, is_resumed).await?;
     Ok(writes.map(|writes| Comparison {
         files,
         writes,
@@ -98,8 +87,11 @@ pub(super) async fn compare(
 
 async fn add_file(
     session: &IngestSession,
-    (snapshot, shape): (&dyn Snapshot, &RowShape),
-    (file, side, index): (&DataFile, Side, usize),
+    snapshot: &dyn Snapshot,
+    shape: &RowShape,
+    file: &DataFile,
+    side: Side,
+    index: usize,
     entries: &mut Sorter<Entry>,
 ) -> Result<(), IngestError> {
     let mut rows = FileRows::open(session, file, file.fetch().await?).await?;
@@ -114,7 +106,7 @@ async fn add_file(
         let reduced = session
             .context
             .compute
-            .run(move || shape.entries(&batch, (side, index)));
+            .run(move || shape.entries(&batch, side, index));
         entries.extend(reduced.await).await?;
         session.heartbeat().await?;
     }
@@ -124,7 +116,8 @@ async fn add_file(
 async fn decide(
     session: &IngestSession,
     shape: &RowShape,
-    (mut entries, decider): (Sorted<Entry>, &mut Decider),
+    mut entries: Sorted<Entry>,
+    decider: &mut Decider,
     is_resumed: bool,
 ) -> Result<Option<Sorted<Write>>, IngestError> {
     let (mut writes, mut is_done) = (Sorter::new(RunDirectory::of(&session.context)), false);

@@ -141,7 +141,7 @@ impl RowShape {
     }
 
     /// The entries of a batch of a file, including its unreadable rows.
-    pub(super) fn entries(&self, batch: &Batch, (side, file): (Side, usize)) -> Vec<Entry> {
+    pub(super) fn entries(&self, batch: &Batch, side: Side, file: usize) -> Vec<Entry> {
         let columns: Vec<Option<&[Value]>> = self.fields.iter().map(|field| field.column(batch)).collect();
         let (created_times, flags) = (batch.column(CREATED_TIME), batch.column(DELETED));
         let mut entries = Vec::with_capacity(batch.rows());

@@ -6,7 +6,7 @@ use crate::convert::inference::request::Columns;
 use covey_state::Value;
 
 fn request(body: &str, header: Option<&str>) -> Result<InferRequest, InferError> {
-    infer_request(("m", ""), &Bytes::copy_from_slice(body.as_bytes()), header)
+    infer_request("m", "", &Bytes::copy_from_slice(body.as_bytes()), header)
 }
 
 fn error_message(body: &str, header: Option<&str>) -> String {
