@@ -397,7 +397,7 @@ impl Cluster for ClusterApi {
         let settings = crate::settings::Audit::new(&self.context, &request)?.findings();
         let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
         let deployments = covey_serving::findings(&self.context, &caller);
-        let sources = covey_features::sources::findings(&self.context, &caller);
+        let sources = covey_ingest::sources::findings(&self.context, &caller);
         let owners = covey_ops::owners::findings(&self.context, &caller, &visibility);
         let (cluster, deployments, sources, settings, owners) =
             tokio::join!(cluster, deployments, sources, settings, owners);

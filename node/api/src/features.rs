@@ -12,13 +12,13 @@ use std::pin::Pin;
 
 use covey_auth::PiiPolicy;
 use covey_auth::work::ChangeAccess;
-use covey_features::catalog;
-use covey_features::push;
+use covey_datasets::dataset;
 use covey_features::scan::{Scan, ScanScope};
-use covey_features::{dataset, dead_letters, load, nearest, profile, vector_index};
+use covey_features::{catalog, load, nearest, profile, push, vector_index};
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::{Inference, TableDecoder, TableFormat};
 use covey_http::masking;
+use covey_ingest::dead_letters;
 use covey_ops::erasure;
 use covey_proto::convert::{required, table, try_convert_all};
 use covey_proto::online::others::features_server::{Features, FeaturesServer};

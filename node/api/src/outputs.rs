@@ -1,7 +1,7 @@
 //! Outputs in the API: the one that `Registry.ExportOutput` names, and their chunk lists in `Features.ListDatasets`.
 
 use covey_auth::FileAccess;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_features::export::Export;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;

@@ -205,7 +205,7 @@ impl Audit {
         self.check_catalog(&catalog, &rules, &declared).await;
         if self.covers_kind(SOURCE) {
             let listed = self
-                .in_time(covey_features::sources::list(&self.context, &self.caller))
+                .in_time(covey_ingest::sources::list(&self.context, &self.caller))
                 .await;
             for source in self.or_incomplete(listed).into_iter().filter_map(|it| it.source) {
                 if self.covers(SOURCE, &source.name) && self.visibility.describes_destination(&source.view) {

@@ -1,8 +1,8 @@
 //! The `Sources` service: ingestion sources. A source is visible with its view.
 
 use covey_auth::Visibility;
-use covey_features::sources;
 use covey_http::admission::{ErrorFilter, Guard};
+use covey_ingest::sources;
 use covey_proto::convert::required;
 use covey_proto::v1;
 use covey_proto::v1::sources_server::Sources;

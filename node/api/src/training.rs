@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use covey_auth::PiiPolicy;
 use covey_auth::work::reads_column;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::masking::{self, HiddenInJob};
 use covey_proto::v1;

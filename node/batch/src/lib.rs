@@ -91,7 +91,7 @@ pub async fn submit(
         batch
     } else {
         let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
-        let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
+        let dataset = covey_datasets::dataset::manifest(context, caller, &spec.dataset, newest).await?;
         spec.dataset_version = dataset.version;
         with_dataset(batch, dataset)
     };

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use arrow_schema::SchemaRef;
-use covey_features::batches::Batches;
+use covey_datasets::batches::Batches;
 use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;

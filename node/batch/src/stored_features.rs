@@ -3,8 +3,9 @@
 //! A set from a view spine keeps only that view's keys. Invariant: its columns are used only if they are unmasked, and were computed
 //! by the model's definitions at the requested time.
 
+use covey_datasets::dataset;
+use covey_features::online;
 use covey_features::push::EVENT_TIME;
-use covey_features::{dataset, online};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;

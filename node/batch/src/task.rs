@@ -1,7 +1,7 @@
 //! The two kinds of job that consist of partitions, and everything in which they differ.
 
-use covey_features::dataset::run_parts_max;
-use covey_features::dataset::worker::{self as builds, LoadedBuild};
+use covey_datasets::dataset::run_parts_max;
+use covey_datasets::dataset::worker::{self as builds, LoadedBuild};
 use covey_proto::v1;
 use covey_runtime::artifacts::{BatchCheckpoint, RecordedFailure, assemble};
 use covey_runtime::caller::Caller;

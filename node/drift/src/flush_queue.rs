@@ -10,9 +10,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::monitoring::monitor::FlushSource;
-use covey_state::monitoring::prediction_log::{
-    LogBatch, LogCommand, LogTable, PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedRows,
-};
+use covey_state::monitoring::prediction_log::{LogBatch, LogCommand, LogTable, ServedBatch, ServedRows};
+use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::{ClusterFeature, Command, GroupId, Rejection, RequestId};
 use futures::future::join_all;
 use tokio::time::Instant;

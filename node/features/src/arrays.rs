@@ -46,29 +46,29 @@ impl<'de> Deserialize<'de> for WireBatch {
 }
 
 /// Converts the error of an Arrow kernel.
-pub(crate) fn failed(error: ArrowError) -> Failure {
+pub fn failed(error: ArrowError) -> Failure {
     Failure::internal("laying out a dataset", error)
 }
 
 /// A batch of at least one column, whose columns are known by their positions.
-pub(crate) fn batch(arrays: Vec<ArrayRef>) -> Result<RecordBatch, Failure> {
+pub fn batch(arrays: Vec<ArrayRef>) -> Result<RecordBatch, Failure> {
     let columns = arrays.into_iter().enumerate();
     RecordBatch::try_from_iter_with_nullable(columns.map(|(index, array)| (index.to_string(), array, true)))
         .map_err(failed)
 }
 
 /// A timestamp column.
-pub(crate) fn timestamps(micros: Vec<i64>) -> ArrayRef {
+pub fn timestamps(micros: Vec<i64>) -> ArrayRef {
     Arc::new(TimestampMicrosecondArray::from(micros).with_data_type(arrow_type(DataType::Timestamp)))
 }
 
 /// The microseconds of a timestamp column without nulls.
-pub(crate) fn micros(array: &ArrayRef) -> &[i64] {
+pub fn micros(array: &ArrayRef) -> &[i64] {
     array.as_primitive::<TimestampMicrosecondType>().values()
 }
 
 /// The exact inverse of [`covey_files::arrow_array`], which must have built the array with this type.
-pub(crate) fn values(array: &ArrayRef, data_type: DataType) -> Result<Vec<Value>, Failure> {
+pub fn values(array: &ArrayRef, data_type: DataType) -> Result<Vec<Value>, Failure> {
     fn all<T>(items: impl Iterator<Item = Option<T>>, value: impl Fn(T) -> Value) -> Vec<Value> {
         items.map(|item| item.map_or(Value::Null, &value)).collect()
     }
@@ -98,7 +98,7 @@ pub(crate) fn values(array: &ArrayRef, data_type: DataType) -> Result<Vec<Value>
 }
 
 /// The size of the arrays' values. Unlike their memory, it depends only on these values.
-pub(crate) fn bytes(arrays: &[ArrayRef]) -> u64 {
+pub fn bytes(arrays: &[ArrayRef]) -> u64 {
     let span = |offsets: &[i32]| {
         (
             offsets[0] as usize,

@@ -100,7 +100,7 @@ fn horizons(plan: &ServicePlan, now: Timestamp) -> Vec<Option<Horizon>> {
 }
 
 /// The latest timestamp as of which a feature can be read; `None` if it has no window.
-pub(crate) fn latest_read(read: &ViewPlan, source: FeatureSource, now: Timestamp) -> Option<Timestamp> {
+pub fn latest_read(read: &ViewPlan, source: FeatureSource, now: Timestamp) -> Option<Timestamp> {
     let FeatureSource::Aggregate(position) = source else {
         return None;
     };
@@ -120,7 +120,7 @@ fn future_windows(plan: &ServicePlan, at: Timestamp, now: Timestamp) -> impl Ite
 }
 
 /// A warning if windows of a training set ended in the future when it was built. `footer` is that of its file.
-pub(crate) fn dataset_warning(
+pub fn dataset_warning(
     dataset: &DatasetManifest,
     plan: &ServicePlan,
     footer: &ParquetMetaData,

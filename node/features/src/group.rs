@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 pub use batch::serve_batch;
 pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
-pub(crate) use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
+pub use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
 pub use nearest::Neighbour;
 pub(crate) use nearest::{
     FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbours, SCANNED_ROWS_MAX, TopK,

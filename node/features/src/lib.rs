@@ -6,13 +6,9 @@
 
 pub mod arrays;
 pub mod backfill;
-pub mod batches;
 pub mod catalog;
 pub mod consistency;
-pub mod dataset;
-pub mod dead_letters;
 pub mod export;
-pub mod frames;
 pub mod future;
 pub mod group;
 pub mod installer;
@@ -28,7 +24,6 @@ pub mod retention;
 pub mod scan;
 pub mod schema;
 pub mod snapshot;
-pub mod sources;
 pub mod suppression;
 mod transform;
 pub mod vector_index;

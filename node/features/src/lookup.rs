@@ -30,7 +30,7 @@ pub struct ReadTimes {
     /// The times.
     pub times: Times,
     /// Whether rows from exactly these times, and rows that became known later, are visible.
-    pub(crate) cutoff: Cutoff,
+    pub cutoff: Cutoff,
 }
 
 /// The time as of which each row is read.

@@ -137,7 +137,7 @@ impl Reader {
     }
 
     /// Limits a new reader to the records from `start` until before `end`; `None` stands for an end of the time range.
-    pub(crate) fn between(mut self, start: Option<RecordPosition>, end: Option<RecordPosition>) -> Self {
+    pub fn between(mut self, start: Option<RecordPosition>, end: Option<RecordPosition>) -> Self {
         for cursor in &mut self.cursors {
             cursor.next = start.or(cursor.next);
         }
@@ -146,7 +146,7 @@ impl Reader {
     }
 
     /// The position of the record with the last returned predictions.
-    pub(crate) const fn position(&self) -> RecordPosition {
+    pub const fn position(&self) -> RecordPosition {
         self.position
     }
 

@@ -33,16 +33,16 @@ use futures::stream::{Stream, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 pub use columns::with_created_times;
-pub(crate) use columns::{NamedColumns, cell_errors};
-pub(crate) use commands::ViewRows;
+pub use columns::{NamedColumns, cell_errors};
+pub use commands::ViewRows;
 pub use completion::run_to_completion;
-pub(crate) use fanout::skipped_rows;
-pub(crate) use limit::admit as admit_within_quotas;
-pub(crate) use mapping::CREATED_TIME;
+pub use fanout::skipped_rows;
+pub use limit::admit as admit_within_quotas;
+pub use mapping::CREATED_TIME;
 pub use mapping::EVENT_TIME;
 pub use routing::entity_key;
-pub(crate) use trace::{SourceTrace, Trace};
-pub(crate) use view_write::ViewWrite;
+pub use trace::{SourceTrace, Trace};
+pub use view_write::ViewWrite;
 
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
@@ -209,7 +209,7 @@ pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSumm
 }
 
 /// Like [`push`], for replayed dead letters of a view. It needs cluster version 3.
-pub(crate) async fn push_traced(
+pub async fn push_traced(
     ctx: &Context,
     caller: &Caller,
     push: Push,
@@ -225,7 +225,7 @@ pub(crate) async fn push_traced(
 }
 
 /// Reserves the memory for writing rows to one view.
-pub(crate) fn reserve(ctx: &Context, caller: &Caller, rows: &TableRows) -> Result<(), Failure> {
+pub fn reserve(ctx: &Context, caller: &Caller, rows: &TableRows) -> Result<(), Failure> {
     caller.reserve(&ctx.memory.requests, PUSHING, memory_bytes(rows))
 }
 
@@ -321,7 +321,7 @@ pub fn commit<'a>(
 
 /// Writes to several views at once, so that their entries share Raft batches and a disk sync. Returns the result of each, and the
 /// first failure. A failure does not stop the other views.
-pub(crate) async fn commit_each(
+pub async fn commit_each(
     ctx: &Context,
     caller: &Caller,
     id: &PushId,
@@ -400,7 +400,7 @@ pub async fn push_all(
 
 impl PushSummary {
     /// How many of the present rows were skipped because a later version of their event remains in effect.
-    pub(crate) fn superseded(&self) -> u64 {
+    pub fn superseded(&self) -> u64 {
         let messages = [warnings::SUPERSEDED, warnings::TIED].into_iter();
         messages
             .filter_map(|message| self.warnings.get(message))

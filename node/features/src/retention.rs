@@ -72,7 +72,7 @@ fn check_times(
 }
 
 /// Defaults a training set's start to the earliest time for which all views have their rows.
-pub(crate) fn set_default_start(spine: &mut Spine, plan: &ServicePlan, schemas: &Schemas, now: Timestamp) {
+pub fn set_default_start(spine: &mut Spine, plan: &ServicePlan, schemas: &Schemas, now: Timestamp) {
     let declared = schemas.values().filter_map(|view| {
         let (lookback, retention) = (
             view.definition.lookback_micros()?,
@@ -92,11 +92,7 @@ pub(crate) fn set_default_start(spine: &mut Spine, plan: &ServicePlan, schemas: 
 }
 
 /// Rejects a training set that begins before the views have all their rows.
-pub(crate) fn check_spine(
-    spine: &Spine,
-    inputs: (&ServicePlan, &Schemas),
-    now: Timestamp,
-) -> Result<(), Failure> {
+pub fn check_spine(spine: &Spine, inputs: (&ServicePlan, &Schemas), now: Timestamp) -> Result<(), Failure> {
     match (spine, earliest_example(inputs, now)) {
         (Spine::Grid(grid), Some((since, view))) if grid.from < since => {
             Err(expired_error("spine.from", grid.from, view, since))

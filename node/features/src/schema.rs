@@ -27,7 +27,7 @@ impl Destination {
     }
 
     /// A stream with these views; `None` if there are none.
-    pub(crate) fn stream(name: &str, members: Vec<Arc<InstalledView>>) -> Option<Self> {
+    pub fn stream(name: &str, members: Vec<Arc<InstalledView>>) -> Option<Self> {
         let declared: Vec<_> = members
             .iter()
             .map(|it| (&it.join_keys[..], &it.definition))

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use covey_auth::Visibility;
 use covey_cluster::Consistency;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_membership::activity;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;

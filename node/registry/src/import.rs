@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use covey_features::frames::DatasetFile;
+use covey_datasets::frames::DatasetFile;
 use covey_ml::{FeatureSpec, Frame, ReferenceProfile};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;

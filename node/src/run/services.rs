@@ -42,9 +42,7 @@ pub(super) async fn spawn(
         covey_ops::signals::run_exporter(ctx.clone())
     });
     let ctx = context.clone();
-    root.run("sources", move || {
-        covey_features::sources::run_readers(ctx.clone())
-    });
+    root.run("sources", move || covey_ingest::sources::run_readers(ctx.clone()));
     covey_training::spawn(context).await?;
     let tallies = Tallies::default();
     covey_serving::spawn(context, tallies.clone()).await?;

@@ -117,7 +117,7 @@ impl ClaimedJob {
         job: &Job,
     ) -> Result<(DatasetManifest, Option<Search>, usize, Trainer), Failure> {
         let version = Some(job.spec.dataset_version);
-        let dataset = covey_features::dataset::manifest(context, caller, &job.spec.dataset, version).await?;
+        let dataset = covey_datasets::dataset::manifest(context, caller, &job.spec.dataset, version).await?;
         let DecodedCheckpoint {
             search,
             search_bytes,

@@ -130,7 +130,7 @@ async fn compare_with_training_set(
     let Some((training, number)) = &version.spec.lineage.dataset else {
         return Ok((false, Vec::new()));
     };
-    let training = match covey_features::dataset::manifest(context, caller, training, Some(*number)).await {
+    let training = match covey_datasets::dataset::manifest(context, caller, training, Some(*number)).await {
         Err(Failure::NotFound { .. } | Failure::Rejected(_)) => {
             let warning =
                 format!("the training set `{training}@{number}` is gone, so overlap with it was not checked");

@@ -76,7 +76,7 @@ pub fn submit<'a>(
         }
         let algorithm = settings::algorithm(&spec, context.control.current().version())?;
         let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
-        let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
+        let dataset = covey_datasets::dataset::manifest(context, caller, &spec.dataset, newest).await?;
         spec.dataset_version = dataset.version;
         settings::check_dataset(&algorithm, &options::Options::of(&spec)?, &dataset)?;
         if let Some(search) = &spec.search {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use covey_features::frames::DatasetFile;
+use covey_datasets::frames::DatasetFile;
 use covey_ml::Frame;
 use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;

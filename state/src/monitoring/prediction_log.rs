@@ -27,8 +27,6 @@ pub use self::layout::{LOG_SLOTS, LogLayout, slot_of_prediction};
 pub use self::parts::{FlushPart, LogBatch, LogCommand, LogSpread, LogTable};
 pub use self::sample::{LogSample, SAMPLE_COLUMN};
 
-/// Default prediction log retention, in microseconds. Outcomes such as chargebacks take months.
-pub const PREDICTION_LOG_RETENTION_MICROS: i64 = 400 * DAY;
 /// Width of an early label bucket, in microseconds. A bucket's labels expire together, at least one bucket later.
 pub const EARLY_LABEL_BUCKET_MICROS: i64 = DAY;
 /// Maximum number of corrections per prediction.

@@ -9,8 +9,7 @@ mod scaling;
 use crate::machine::rejection::Rejection;
 use crate::machine::validation::{check_finite, check_name, check_object_name, check_text, ensure};
 use crate::machine::version::ClusterVersion;
-use crate::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
-use crate::serving::deployment::{Deployment, Target};
+use crate::serving::deployment::{Deployment, PREDICTION_LOG_RETENTION_MICROS, Target};
 use crate::serving::labels::{DefaultLabel, LabelPolicy};
 use crate::time_span::{DAY, HOUR, format_time_span};
 

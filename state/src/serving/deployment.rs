@@ -13,6 +13,10 @@ use crate::serving::outputs::Output;
 use crate::serving::retrieval::Retrieval;
 use crate::serving::rollout::{Progress, Rollout};
 use crate::serving::scaling::{AutoscalingState, Scaling};
+use crate::time_span::DAY;
+
+/// Default prediction log retention, in microseconds. Outcomes such as chargebacks take months.
+pub const PREDICTION_LOG_RETENTION_MICROS: i64 = 400 * DAY;
 
 /// The smallest `max_staleness`. A healthy replica can prove no tighter bound without a request to its leader.
 pub const MAX_STALENESS_MICROS_MIN: i64 = 2_000_000;
@@ -60,7 +64,7 @@ pub struct Deployment {
     /// Whether predictions are logged so that late labels can be joined to them.
     #[n(5)]
     pub log_predictions: bool,
-    /// Prediction log retention, in microseconds; `None`: [`crate::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS`].
+    /// Prediction log retention, in microseconds; `None`: [`crate::serving::deployment::PREDICTION_LOG_RETENTION_MICROS`].
     #[n(6)]
     #[serde(skip)]
     pub log_retention_micros: Option<i64>,

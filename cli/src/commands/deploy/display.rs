@@ -3,7 +3,7 @@
 use covey_cli_core::output::{Card, Listing, Output, print_line};
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
-use covey_state::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
+use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::time_span::format_time_span;
 use serde_json::Value as Json;
 

@@ -1,7 +1,7 @@
 //! `Features.BuildDataset`: submits a build and streams its progress.
 
 use covey_auth::PiiPolicy;
-use covey_features::dataset::{self, job};
+use covey_datasets::dataset::{self, job};
 use covey_http::masking;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;

@@ -1,8 +1,8 @@
 //! Converts and masks dead letters for `Features.ListDeadLetters`.
 
 use covey_auth::PiiPolicy;
-use covey_features::dead_letters::{self, DeadLetterRow};
 use covey_http::masking;
+use covey_ingest::dead_letters::{self, DeadLetterRow};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;

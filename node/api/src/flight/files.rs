@@ -13,7 +13,7 @@ use arrow_array::{BooleanArray, RecordBatch};
 use arrow_flight::FlightData;
 use arrow_schema::{ArrowError, DataType as ArrowType, SchemaRef, TimeUnit};
 use arrow_select::filter::filter_record_batch;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_features::push::EVENT_TIME;
 use covey_proto::flight::{TicketRows, TicketSnapshot};
 use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};

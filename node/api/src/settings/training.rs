@@ -32,7 +32,7 @@ pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeli
     let mut dataset = None;
     if audit.may_describe(ObjectKind::Dataset, &pipeline.dataset) {
         let name = &pipeline.dataset;
-        match covey_features::dataset::newest_manifest(&audit.context, &audit.caller, name).await {
+        match covey_datasets::dataset::newest_manifest(&audit.context, &audit.caller, name).await {
             Ok(newest) => dataset = Some(newest),
             Err(failure @ (Failure::NotFound { .. } | Failure::Rejected(_))) => {
                 let problem = format!("every run fails: {failure}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arrow_array::RecordBatch;
 use covey_auth::PiiPolicy;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_features::push::EVENT_TIME;
 use covey_features::scan::{Scan, ScanScope};
 use covey_files::chunks::ParquetChunkWriter;

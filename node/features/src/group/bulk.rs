@@ -134,7 +134,7 @@ impl FeatureRead {
 
 impl ViewValues {
     /// The values as columns of these types. `view` is for the error.
-    pub(crate) fn to_batch(&self, view: &str, data_types: &[DataType]) -> Result<RecordBatch, Failure> {
+    pub fn to_batch(&self, view: &str, data_types: &[DataType]) -> Result<RecordBatch, Failure> {
         let columns = self.columns.iter().zip(data_types);
         let columns = columns.map(|(values, data_type)| arrow_array(view, *data_type, values));
         arrays::batch(columns.collect::<Result<_, _>>()?)

@@ -42,7 +42,7 @@ enum WireDetail {
 
 impl DetailedLetters {
     /// The dead letters with their details.
-    pub(crate) fn into_entries(self) -> Vec<DeadLetterEntry> {
+    pub fn into_entries(self) -> Vec<DeadLetterEntry> {
         let restore = |(mut entry, detail): (DeadLetterEntry, _)| {
             entry.letter.detail = match detail {
                 WireDetail::None => None,

@@ -15,17 +15,18 @@ const PAGE_RECORDS_MAX: usize = 100_000;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewRowsQuery {
     /// The views, each with the exclusive end of the relevant event times.
-    pub(crate) views: BTreeMap<ViewId, Timestamp>,
+    pub views: BTreeMap<ViewId, Timestamp>,
     /// Rows up to this log index are not counted.
-    pub(crate) index: u64,
+    pub index: u64,
     /// The first history key to scan.
-    pub(crate) from: Key,
+    pub from: Key,
 }
 
 /// The counts of one page.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct NewRows {
-    pub(crate) counts: BTreeMap<ViewId, u64>,
+    /// The number of new rows in each view.
+    pub counts: BTreeMap<ViewId, u64>,
     /// The first key of the next page, if any.
     pub(crate) next: Option<Key>,
 }

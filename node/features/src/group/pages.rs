@@ -32,7 +32,7 @@ struct Cursor {
 
 impl Pages {
     /// A scan that starts with `query`, in a group with its index from [`crate::snapshot::pin`].
-    pub(crate) fn new((group, index): (GroupId, u64), query: Query) -> Self {
+    pub fn new((group, index): (GroupId, u64), query: Query) -> Self {
         let pending = vec![Cursor {
             group,
             cuts_through: index,
@@ -58,7 +58,7 @@ impl Pages {
     }
 
     /// Sets the output of the remaining pages, if this is a scan of examples.
-    pub(crate) fn set_output(&mut self, output: ExampleOutput) {
+    pub fn set_output(&mut self, output: ExampleOutput) {
         for cursor in &mut self.pending {
             if let Query::Bulk(BulkQuery::Examples(query)) = &mut cursor.query {
                 query.output = output;
@@ -67,7 +67,7 @@ impl Pages {
     }
 
     /// The next page; `None` at the end. The scan must not be continued after an error.
-    pub(crate) async fn next(&mut self, ctx: &Context, caller: &Caller) -> Result<Option<Reply>, Failure> {
+    pub async fn next(&mut self, ctx: &Context, caller: &Caller) -> Result<Option<Reply>, Failure> {
         while let Some(mut cursor) = self.pending.pop() {
             let group = cursor.group;
             let position = BTreeMap::from([(group, self.index)]);

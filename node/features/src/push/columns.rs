@@ -11,18 +11,18 @@ use covey_state::catalog::InstalledView;
 use super::{CREATED_TIME, EVENT_TIME};
 
 /// Columns of equal length.
-pub(crate) struct NamedColumns {
+pub struct NamedColumns {
     /// The unique column names.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// The columns, in the order of `names`.
-    pub(crate) columns: Vec<Vec<Value>>,
+    pub columns: Vec<Vec<Value>>,
     /// Their length.
-    pub(crate) rows: usize,
+    pub rows: usize,
 }
 
 impl NamedColumns {
     /// The column with this name. A missing one is added, with nulls.
-    pub(crate) fn column(&mut self, name: &str) -> &mut [Value] {
+    pub fn column(&mut self, name: &str) -> &mut [Value] {
         let position = self.position(name).unwrap_or_else(|| {
             self.names.push(name.to_owned());
             self.columns.push(vec![Value::Null; self.rows]);
@@ -32,7 +32,7 @@ impl NamedColumns {
     }
 
     /// Adds the missing columns that the view requires, with nulls.
-    pub(crate) fn add_required(&mut self, view: &InstalledView) {
+    pub fn add_required(&mut self, view: &InstalledView) {
         self.column(EVENT_TIME);
         for key in &view.join_keys {
             self.column(&key.name);
@@ -46,7 +46,7 @@ impl NamedColumns {
     }
 
     /// The table to push, in which a missing created time is the row's event time.
-    pub(crate) fn into_table(mut self) -> Result<TableRows, Failure> {
+    pub fn into_table(mut self) -> Result<TableRows, Failure> {
         if let Some((created, event)) = self.position(CREATED_TIME).zip(self.position(EVENT_TIME)) {
             let mut times = std::mem::take(&mut self.columns[created]);
             for (created, event) in times.iter_mut().zip(&self.columns[event]) {
@@ -74,7 +74,7 @@ pub fn with_created_times(table: TableRows) -> Result<TableRows, Failure> {
 }
 
 /// The errors of a batch's invalid cells, by row. They explain a rejection better than the group can, which sees only strings.
-pub(crate) fn cell_errors(batch: &Batch) -> BTreeMap<usize, String> {
+pub fn cell_errors(batch: &Batch) -> BTreeMap<usize, String> {
     row_errors(batch.bad_cells.iter())
 }
 

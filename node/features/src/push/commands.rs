@@ -20,15 +20,15 @@ const COLUMNAR_ROWS_MIN: usize = 64;
 
 /// The rows for one view.
 #[derive(Clone, Copy)]
-pub(crate) struct ViewRows<'a> {
+pub struct ViewRows<'a> {
     /// The rows. For a view of a stream, they may have the columns of other views too.
-    pub(crate) rows: &'a TableRows,
+    pub rows: &'a TableRows,
     /// See [`Push::copies`].
-    pub(crate) copies: &'a [u32],
+    pub copies: &'a [u32],
     /// See [`Push::bulk`].
-    pub(crate) bulk: bool,
+    pub bulk: bool,
     /// For a view of a stream, whether it skips each row.
-    pub(crate) skipped: Option<&'a [bool]>,
+    pub skipped: Option<&'a [bool]>,
 }
 
 impl<'a> ViewRows<'a> {

@@ -34,7 +34,7 @@ pub(super) fn part_number(view: ViewId, part: u32) -> Result<u32, Failure> {
 
 /// For each view, which of the `rows` events it skips because a join key is null or absent. An event without a key for any view
 /// is not skipped, so that it becomes a dead letter.
-pub(crate) fn skipped_rows<'a>(
+pub fn skipped_rows<'a>(
     views: &[Arc<InstalledView>],
     rows: usize,
     column: impl Fn(&str) -> Option<&'a [Value]>,

@@ -33,12 +33,7 @@ impl Charge {
 }
 
 /// Rejects rows that exceed a quota. On a retry, rows that their groups already applied do not count.
-pub(crate) async fn admit(
-    ctx: &Context,
-    caller: &Caller,
-    id: &PushId,
-    writes: &[ViewWrite],
-) -> Result<(), Failure> {
+pub async fn admit(ctx: &Context, caller: &Caller, id: &PushId, writes: &[ViewWrite]) -> Result<(), Failure> {
     let catalog = ctx.control.current();
     if caller.stored_rows_max().is_some() {
         Box::pin(admit_within(ctx, caller, (&*catalog, None), id, writes)).await?;

@@ -16,7 +16,7 @@ use covey_state::{DataType, Timestamp, Value};
 /// The column with the time at which a fact was true.
 pub const EVENT_TIME: &str = "event_time";
 /// The column with the time at which the producer created the row.
-pub(crate) const CREATED_TIME: &str = "created_time";
+pub const CREATED_TIME: &str = "created_time";
 /// The number of characters of a rejected value that are kept.
 const PREVIEW_CHARS_MAX: usize = 100;
 

@@ -16,7 +16,7 @@ use super::mapping::MappedRows;
 use super::routing::Part;
 
 /// Where the rows of a push come from.
-pub(crate) enum Trace<'a> {
+pub enum Trace<'a> {
     /// A file or partition.
     Source(Box<SourceTrace<'a>>),
     /// Dead letters, with one entry per row.
@@ -24,18 +24,18 @@ pub(crate) enum Trace<'a> {
 }
 
 /// The input from which a source decoded the rows of a push.
-pub(crate) struct SourceTrace<'a> {
+pub struct SourceTrace<'a> {
     /// The file or partition.
-    pub(crate) unit: SourceUnit,
+    pub unit: SourceUnit,
     /// Each row's line or offset.
-    pub(crate) positions: Vec<u64>,
+    pub positions: Vec<u64>,
     /// The size of each row's message; empty for a file. All sizes count, so that a retry is split identically although other
     /// rows may be rejected by then.
-    pub(crate) message_sizes: Vec<usize>,
+    pub message_sizes: Vec<usize>,
     /// The reason for a row's rejection, in case it is rejected.
-    pub(crate) reasons: BTreeMap<usize, String>,
+    pub reasons: BTreeMap<usize, String>,
     /// Returns a row's input.
-    pub(crate) raw: &'a (dyn Fn(usize) -> RawContent + Sync),
+    pub raw: &'a (dyn Fn(usize) -> RawContent + Sync),
 }
 
 impl Trace<'_> {

@@ -23,7 +23,7 @@ use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout, fragments, par
 const PARTS_IN_FLIGHT_MAX: usize = 16;
 
 /// Rows of one view that are ready to be proposed.
-pub(crate) struct ViewWrite {
+pub struct ViewWrite {
     pub(super) view: Arc<InstalledView>,
     pub(super) parts: Vec<Part>,
     pub(super) metadata: RowMetadata,
@@ -42,7 +42,7 @@ pub(crate) struct ViewWrite {
 
 impl ViewWrite {
     /// Checks the columns, and splits the rows into commands. Omitted columns are null.
-    pub(crate) fn new(
+    pub fn new(
         ctx: &Context,
         view: Arc<InstalledView>,
         input: ViewRows<'_>,
@@ -172,7 +172,7 @@ impl ViewWrite {
     }
 
     /// Charges the view for the request and for its columns of `rows`.
-    pub(crate) fn record_usage(&self, ctx: &Context, rows: &TableRows) {
+    pub fn record_usage(&self, ctx: &Context, rows: &TableRows) {
         let (keys, view) = (&self.view.join_keys, &self.view.definition);
         let account = ctx
             .metrics

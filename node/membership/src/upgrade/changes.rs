@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_proto::v1::upgrade::Change;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;

@@ -69,7 +69,7 @@ pub async fn ineffective_settings(
         }
         AlertSignal::Pipeline => scope.names(&catalog.pipelines).is_empty().then_some("pipeline"),
         AlertSignal::Source | AlertSignal::SourceLag => {
-            let sources = covey_features::sources::measure(context, caller).await?.sources;
+            let sources = covey_ingest::sources::measure(context, caller).await?.sources;
             (!sources.iter().any(|it| rule.applies_to(&it.source))).then_some("source")
         }
         AlertSignal::Backup | AlertSignal::Mirror if !rule.of.is_empty() => {

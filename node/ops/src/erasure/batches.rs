@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::rows::quoted;
 use covey_state::access::ObjectKind;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use covey_features::dataset::RowMask;
+use covey_datasets::dataset::RowMask;
 use covey_features::group::key_text;
 use covey_files::{Cell, Converter};
 use covey_runtime::artifacts::LocalArtifact;

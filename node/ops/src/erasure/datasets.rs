@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_proto::v1;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::{Key, Record};

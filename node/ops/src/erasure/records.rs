@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
-use covey_features::dead_letters;
 use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
+use covey_ingest::dead_letters;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;

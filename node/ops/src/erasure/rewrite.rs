@@ -3,7 +3,7 @@
 //! Invariants: one command registers a new version and erases its original, so a failure leaves both or neither done; the newest
 //! version always derives from the one that was the newest before.
 
-use covey_features::dataset::{self, Removal};
+use covey_datasets::dataset::{self, Removal};
 use covey_proto::v1;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;

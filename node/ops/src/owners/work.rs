@@ -2,7 +2,7 @@
 
 use covey_auth::Visibility;
 use covey_cluster::Consistency;
-use covey_features::sources;
+use covey_ingest::sources;
 use covey_membership::backup::schedules;
 use covey_proto::v1;
 use covey_registry::readers;

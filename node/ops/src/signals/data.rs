@@ -1,8 +1,8 @@
 //! The signals of views and sources: freshness, dead letters, source state and lag.
 
 use covey_features::profile;
-use covey_features::sources::{self, SourceMeasurement};
 use covey_files::format_timestamp;
+use covey_ingest::sources::{self, SourceMeasurement};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::SignalGauge;

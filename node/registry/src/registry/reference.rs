@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_features::dataset;
-use covey_features::frames::DatasetFile;
+use covey_datasets::dataset;
+use covey_datasets::frames::DatasetFile;
 use covey_ml::profile::TrainingSource;
 use covey_ml::profile::segments::SegmentCounts;
 use covey_ml::profile::tail::TailSurvey;

@@ -2,7 +2,7 @@
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use covey_features::frames::DatasetFile;
+use covey_datasets::frames::DatasetFile;
 use covey_ml::{Column, Frame};
 use covey_runtime::error::{BoxError, Failure};
 use covey_runtime::rows::TableRows;

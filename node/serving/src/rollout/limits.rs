@@ -8,8 +8,7 @@ use covey_ml::quality::Metric;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
-use covey_state::serving::deployment::Deployment;
+use covey_state::serving::deployment::{Deployment, PREDICTION_LOG_RETENTION_MICROS};
 use covey_state::serving::rollout::PPM_SCALE;
 use covey_state::{ClusterFeature, ClusterVersion};
 

@@ -12,10 +12,10 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::TEXT_BYTES_MAX;
-use covey_state::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::serving::comparison::{
     PAIRS_MAX, PAIRS_PER_COMMAND_MAX, PairChange, PairCommand, ScorePair,
 };
+use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::{Command, Timestamp};
 use futures::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};

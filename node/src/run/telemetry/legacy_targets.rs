@@ -1,4 +1,4 @@
-//! Translates log filters written for releases 0.1 and 0.2, in which the server was one crate.
+//! Translates log filters written for earlier releases, whose modules were in other crates.
 
 /// The former and the current target of each server module that logs.
 const TARGETS: &[(&str, &str)] = &[
@@ -24,6 +24,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("covey::export", "covey_batch::export"),
     ("covey::external", "covey_registry::external"),
     ("covey::features", "covey_features"),
+    ("covey::features::dataset", "covey_datasets::dataset"),
     ("covey::group_client", "covey_runtime::group_client"),
     ("covey::issuer", "covey_runtime::issuer"),
     ("covey::membership", "covey_membership"),
@@ -31,13 +32,16 @@ const TARGETS: &[(&str, &str)] = &[
     ("covey::programs", "covey_training::custom_jobs"),
     ("covey::recent_log", "covey_runtime::recent_log"),
     ("covey::serving", "covey_serving"),
-    ("covey::sources", "covey_features::sources"),
+    ("covey::sources", "covey_ingest::sources"),
     ("covey::supervisor", "covey_runtime::supervisor"),
     ("covey::trace", "covey_runtime::trace"),
     ("covey::tracking", "covey_tracking"),
     ("covey::training", "covey_training"),
     ("covey::upgrade", "covey_membership::upgrade"),
     ("covey::verify", "covey_membership::verify"),
+    ("covey_features::dataset", "covey_datasets::dataset"),
+    ("covey_features::dead_letters", "covey_ingest::dead_letters"),
+    ("covey_features::sources", "covey_ingest::sources"),
 ];
 
 /// Returns `filter` with an equivalent directive added for each one that names a former target.
@@ -45,7 +49,7 @@ pub(super) fn translate(filter: &str) -> String {
     let mut translated = filter.to_owned();
     for directive in filter
         .split(',')
-        .filter(|directive| directive.starts_with("covey::"))
+        .filter(|directive| directive.starts_with("covey::") || directive.starts_with("covey_features"))
     {
         let (target, rest) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
         for (former, current) in TARGETS {
@@ -70,6 +74,10 @@ mod tests {
             ("info,covey=debug,covey_cluster=warn", ""),
             ("warn,covey::serving=debug", ",covey_serving=debug"),
             ("covey::drift::scorer=off", ",covey_drift::scorer=off"),
+            (
+                "covey_features::sources::topic=debug",
+                ",covey_ingest::sources::topic=debug",
+            ),
         ] {
             assert_eq!(translate(filter), format!("{filter}{added}"));
         }

@@ -25,7 +25,7 @@ pub(super) async fn unseen_rows(
     let Some((name, version)) = &champion.spec.lineage.dataset else {
         return Ok(all);
     };
-    let trained_on = match covey_features::dataset::manifest(context, caller, name, Some(*version)).await {
+    let trained_on = match covey_datasets::dataset::manifest(context, caller, name, Some(*version)).await {
         Err(Failure::NotFound { .. }) => return Ok(all),
         Err(Failure::Rejected(Rejection::WrongState { .. })) => {
             return match stored_manifest(context, caller, name, *version).await? {

@@ -162,7 +162,7 @@ impl RunnerState {
         for warning in warnings.into_iter().chain(unflushed) {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
         }
-        covey_features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
+        covey_datasets::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
         // The pipeline may have been transferred during the build.
         let access = RunAccess::authorize(&self.authorizer, pipeline, None).await?;
@@ -189,7 +189,7 @@ impl RunnerState {
     ) -> Result<(DatasetManifest, Vec<String>), Failure> {
         let caller = caller.owned_by(access.owner());
         let is_hidden = |owner: Owner<'_>, column: &str| access.hides(owner, column);
-        covey_features::dataset::build(&self.context, &caller, spec, &is_hidden, |_, _| {}).await
+        covey_datasets::dataset::build(&self.context, &caller, spec, &is_hidden, |_, _| {}).await
     }
 
     /// Waits for the training job, and builds the hold-out set.
@@ -215,7 +215,7 @@ impl RunnerState {
         };
         let caller = self.caller(run, "hold-out set");
         let (name, version) = (&run.pipeline.dataset, Some(dataset_version));
-        let training = covey_features::dataset::manifest(&self.context, &caller, name, version).await?;
+        let training = covey_datasets::dataset::manifest(&self.context, &caller, name, version).await?;
         let spec = ranges::holdout(&run.pipeline, &training.spec)?;
         let access = RunAccess::authorize(&self.authorizer, &run.pipeline, Some(&spec)).await?;
         let (holdout, warnings) = self.build_set(&access, caller, spec).await?;
@@ -238,7 +238,7 @@ impl RunnerState {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "promotion");
         let name = format!("{}-holdout", pipeline.dataset);
-        let holdout = covey_features::dataset::manifest(&self.context, &caller, &name, Some(holdout)).await?;
+        let holdout = covey_datasets::dataset::manifest(&self.context, &caller, &name, Some(holdout)).await?;
         let access = RunAccess::authorize(&self.authorizer, pipeline, Some(&holdout.spec)).await?;
         let champion = self.champion(&caller, run, candidate).await?;
         let version =
@@ -259,7 +259,7 @@ impl RunnerState {
         let score = async |version: &ModelVersion| {
             access.check_gate(&caller, version, &holdout).await?;
             let holdout =
-                covey_features::dataset::for_model(&self.context, &caller, &holdout, &version.spec).await?;
+                covey_datasets::dataset::for_model(&self.context, &caller, &holdout, &version.spec).await?;
             score_rows(&self.context, version, &holdout, rows.clone()).await
         };
         let (new, _new_memory) = score(&version(candidate).await?).await?;
@@ -332,7 +332,7 @@ impl RunnerState {
     /// The candidate's training set, with the same specification as the newest version of the pipeline's dataset.
     async fn training_set(&self, run: &PipelineRun, caller: &Caller) -> Result<DatasetSpec, Failure> {
         let newest =
-            covey_features::dataset::newest_manifest(&self.context, caller, &run.pipeline.dataset).await?;
+            covey_datasets::dataset::newest_manifest(&self.context, caller, &run.pipeline.dataset).await?;
         let catalog = self.context.control.current();
         let deployment = match &newest.spec.spine {
             Spine::Served { deployment, .. } => catalog.deployments.get(deployment),

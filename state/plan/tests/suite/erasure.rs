@@ -9,7 +9,8 @@ use covey_state::id::NodeId;
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite};
 use covey_state::machine::output::CommandOutput;
 use covey_state::monitoring::monitor::FlushSource;
-use covey_state::monitoring::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
+use covey_state::monitoring::prediction_log::ServedBatch;
+use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Timestamp, Value};
 

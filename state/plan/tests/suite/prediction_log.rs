@@ -7,9 +7,9 @@ use covey_state::monitoring::monitor::{
     Alert, DriftReport, FlushSource, LoggedPrediction, PredictionRecord, WindowCounts,
 };
 use covey_state::monitoring::prediction_log::{
-    LogBatch, LogCommand, LogTable, PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedColumn, ServedRows,
-    slot_of_prediction,
+    LogBatch, LogCommand, LogTable, ServedBatch, ServedColumn, ServedRows, slot_of_prediction,
 };
+use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::serving::labels::{LabelBatch, SubmittedLabel};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::topology::split::{Cut, Shard, ShardState};

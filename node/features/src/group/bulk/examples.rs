@@ -156,7 +156,7 @@ impl ExampleQuery {
     }
 
     /// Converts a page from a cluster below version 3, which has no sampling and no parts.
-    pub(crate) fn convert(&self, found: SpineRows) -> Result<ExamplePage, Failure> {
+    pub fn convert(&self, found: SpineRows) -> Result<ExamplePage, Failure> {
         let mut columns = self.page.columns.iter();
         let label = columns.position(|position| Some(*position) == self.label);
         let mut builder = PageBuilder::new(self);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use covey_cluster::Consistency;
-use covey_features::dataset;
+use covey_datasets::dataset;
 use covey_features::group::{self, Bounds, KeyLayout, KeyScan, Query, Reply, Search, TraceMatches, key_text};
 use covey_files::{Converter, check_type};
 use covey_runtime::artifacts::LocalArtifact;

@@ -1,0 +1,472 @@
+//! Examples from the history of a view, sorted by time and then by entity.
+//!
+//! A row without a time or without a label cannot be used for training, so it is skipped. History is stored by entity, so one scan
+//! shuffles the examples of a run into the ranges of its parts, and each range is then sorted in memory.
+
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::sync::atomic::{self, AtomicU64};
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::Int64Type;
+use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
+use arrow_select::take::take_record_batch;
+use covey_features::group::bulk::{BulkQuery, BulkReply, ExampleOutput, ExamplePage, ExampleQuery};
+use covey_features::group::{Pages, Query, Reply, SpinePage};
+use covey_features::push::EVENT_TIME;
+use covey_features::{arrays, snapshot};
+use covey_runtime::error::Failure;
+use covey_runtime::rows::quoted;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::jobs::dataset::{DatasetPart, Spine, SpinePosition, ViewPosition};
+use covey_state::{DataType, GroupId, Timestamp};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::examples::{Census, ExampleColumn, ExampleSchema, MARKS, not_binary};
+use super::inputs::Build;
+use super::memory::{BuildMemory, COPIES, buffer_bytes};
+use super::shuffle::{self, Bucket, Shuffle};
+use super::spool::{Spool, load_all, total_bytes};
+use super::with_step_deadline;
+
+/// The average number of examples between the marks of a small view.
+const MARK_SPACING: u64 = 64;
+/// The number of groups that are scanned concurrently.
+const CONCURRENT_GROUPS: usize = 4;
+
+/// The remaining examples of a part.
+pub(super) struct ViewSpine {
+    pub(super) schema: ExampleSchema,
+    /// The query for all examples of the set.
+    query: ExampleQuery,
+    /// The view's groups with their pinned log indexes.
+    groups: Vec<(GroupId, u64)>,
+    /// The unread ranges.
+    ranges: VecDeque<Bucket>,
+    /// The current range, and the order of its rows that were not requested yet.
+    current: Option<(RecordBatch, UInt32Array)>,
+}
+
+impl ViewSpine {
+    /// Prepares to read a part's ranges from [`Self::scan_ranges`].
+    pub(super) fn open(build: Build<'_>, ranges: Vec<Bucket>) -> Result<Self, Failure> {
+        let Build { spec, inputs, .. } = build;
+        let Spine::View {
+            view: name,
+            timestamp,
+            from,
+            until,
+        } = &spec.spine
+        else {
+            return Err(Failure::internal("reading a spine", "the spine is not a view"));
+        };
+        let view = inputs
+            .schemas
+            .get(name)
+            .ok_or_else(|| Failure::not_found("view", name))?;
+        let columns = required_columns(view, &inputs.plan, spec.label.as_deref())?;
+        let time = timestamp
+            .as_ref()
+            .map(|name| time_column(view, name))
+            .transpose()?;
+        let label = spec
+            .label
+            .as_ref()
+            .map(|name| label_column(view, name))
+            .transpose()?;
+        let schema = ExampleSchema {
+            columns: example_columns(view, &columns),
+            keys: view.join_keys.iter().map(|key| key.name.clone()).collect(),
+            timestamp: timestamp.clone().unwrap_or_else(|| EVENT_TIME.to_owned()),
+            label: spec.label.clone(),
+            has_features: false,
+        };
+        let query = ExampleQuery {
+            keep_ties: spec.keep_ties,
+            key_types: view.join_keys.iter().map(|key| key.data_type).collect(),
+            column_types: columns
+                .iter()
+                .map(|position| view.stored().columns[*position].data_type)
+                .collect(),
+            label: label.filter(|position| columns.contains(position)),
+            page: SpinePage {
+                view: view.id,
+                timestamp: time,
+                from: *from,
+                until: *until,
+                columns,
+                after: None,
+                keep_ties: spec.keep_ties,
+            },
+            sampling: spec.sampling,
+            start: None,
+            end: None,
+            splits: Vec::new(),
+            output: ExampleOutput::Rows,
+            cursor: None,
+        };
+        let catalog = build.ctx.control.current();
+        Ok(Self {
+            schema,
+            query,
+            groups: snapshot::in_namespace(&catalog.slots, view.span, &inputs.pinned.log_indexes),
+            ranges: ranges.into(),
+            current: None,
+        })
+    }
+
+    /// Counts all examples of the view, and samples their positions if there are more than `unmarked_rows_max`. The sampling rate of
+    /// a large view depends on the count, so it needs a second scan.
+    pub(super) async fn census(&self, build: Build<'_>, unmarked_rows_max: u64) -> Result<Census, Failure> {
+        let spacing = build.mark_spacing(MARK_SPACING);
+        let sampled_rows = match unmarked_rows_max {
+            u64::MAX => 0,
+            _ => (spacing + 1) * MARKS,
+        };
+        let mut pages = self.count(build, spacing, sampled_rows).await?;
+        if let Some(value) = pages.iter().find_map(|page| page.non_binary_label.as_ref()) {
+            return Err(not_binary(
+                self.schema.label.as_deref().unwrap_or_default(),
+                value,
+            ));
+        }
+        let mut census = Census {
+            rows: pages.iter().map(|page| page.count).sum(),
+            ..Census::default()
+        };
+        let skipped: u64 = pages.iter().map(|page| page.skipped_ties).sum();
+        if skipped > 0 {
+            census.warnings.push(format!(
+                "{skipped} spine rows are not examples, because a later row has the same entity and event time. If they are separate \
+                 events rather than corrections, set `keep_ties` in the spine"
+            ));
+        }
+        if census.rows > unmarked_rows_max {
+            if census.rows >= sampled_rows {
+                pages = self.count(build, census.rows / MARKS, u64::MAX).await?;
+            }
+            let (sample, rows): (Vec<_>, _) = (
+                pages.into_iter().flat_map(|page| page.positions).collect(),
+                census.rows,
+            );
+            census.marks = build.ctx.compute.run(move || marks(sample, rows)).await;
+        }
+        Ok(census)
+    }
+
+    /// The pages of all groups without rows. They have the position of one in `spacing` examples until `sampled_rows` are counted.
+    async fn count(
+        &self,
+        build: Build<'_>,
+        spacing: u64,
+        sampled_rows: u64,
+    ) -> Result<Vec<ExamplePage>, Failure> {
+        let (counted, mut scans) = (AtomicU64::new(0), Vec::new());
+        for pinned in &self.groups {
+            let (mut scan, counted) = (GroupScan::new(build, *pinned, self.query.clone()), &counted);
+            scans.push(async move {
+                let mut pages = Vec::new();
+                loop {
+                    let output = if counted.load(atomic::Ordering::Relaxed) < sampled_rows {
+                        ExampleOutput::Positions(spacing)
+                    } else {
+                        ExampleOutput::Count
+                    };
+                    let Some(mut page) = scan.next(build, output).await? else {
+                        return Ok::<_, Failure>(pages);
+                    };
+                    counted.fetch_add(page.count, atomic::Ordering::Relaxed);
+                    (page.rows, page.ranges) = (None, Vec::new());
+                    pages.push(page);
+                }
+            });
+        }
+        let pages: Vec<Vec<ExamplePage>> = stream::iter(scans)
+            .buffered(CONCURRENT_GROUPS)
+            .try_collect()
+            .await?;
+        Ok(pages.into_iter().flatten().collect())
+    }
+
+    /// The unsorted examples in each range of each of these consecutive parts.
+    pub(super) async fn scan_ranges(
+        &self,
+        build: Build<'_>,
+        parts: &[DatasetPart],
+        memory: &BuildMemory,
+    ) -> Result<Vec<Vec<Bucket>>, Failure> {
+        let (query, spool, mut scans) = (self.query_for(parts), Spool::new(build), Vec::new());
+        for pinned in &self.groups {
+            // A group and its later children share one shuffle, so that an entity's ties keep their order across a split.
+            let mut scan = GroupScan::new(build, *pinned, query.clone());
+            let (ranges, buffer) = (query.splits.len() + 1, buffer_bytes(build.ctx) / COPIES);
+            let mut shuffle = Shuffle::new(build.ctx, &spool, memory, ranges, buffer);
+            scans.push(async move {
+                while let Some(page) = scan.next(build, ExampleOutput::Rows).await? {
+                    if let Some(rows) = page.rows {
+                        shuffle.push(rows.0, &page.ranges).await?;
+                    }
+                }
+                shuffle.finish().await
+            });
+        }
+        let found: Vec<Vec<Bucket>> = stream::iter(scans)
+            .buffered(CONCURRENT_GROUPS)
+            .try_collect()
+            .await?;
+        let (mut ranges, mut by_part) = (shuffle::merge(found).into_iter(), Vec::new());
+        for part in parts {
+            by_part.push(
+                ranges
+                    .by_ref()
+                    .take(part.bounds.len().saturating_sub(1))
+                    .collect(),
+            );
+        }
+        Ok(by_part)
+    }
+
+    /// The query for the examples of consecutive parts, split at the bounds of their ranges.
+    fn query_for(&self, parts: &[DatasetPart]) -> ExampleQuery {
+        let first = parts.first().and_then(|part| part.bounds.first());
+        let later = parts.iter().flat_map(|part| part.bounds.iter().skip(1));
+        let position = |bound: &Option<SpinePosition>| match bound {
+            Some(SpinePosition::View(position)) => Some(position.clone()),
+            _ => None,
+        };
+        let mut ends: Vec<Option<ViewPosition>> = later.map(position).collect();
+        let mut query = self.query.clone();
+        (query.start, query.end) = (first.and_then(position), ends.pop().flatten());
+        query.splits = ends.into_iter().flatten().collect();
+        if let Some(start) = &query.start {
+            query.page.from = start.at;
+        }
+        if let Some(end) = &query.end {
+            query.page.until = end.at.plus_micros(1);
+        }
+        query
+    }
+
+    /// The next examples, at most `rows`; `None` at the end.
+    pub(super) async fn next(
+        &mut self,
+        build: Build<'_>,
+        rows: usize,
+        memory: &BuildMemory,
+    ) -> Result<Option<RecordBatch>, Failure> {
+        let (all, order) = loop {
+            if let Some(current) = self.current.take() {
+                break current;
+            }
+            let Some(range) = self.ranges.pop_front() else {
+                return Ok(None);
+            };
+            if !range.is_empty() {
+                let (bytes, keys) = (total_bytes(&range), self.schema.keys.len());
+                memory.charge(COPIES * bytes)?;
+                let load = move || load_all(range).map(|all| (sort(&all, keys), all));
+                let (order, all) = build.ctx.compute.run(load).await?;
+                memory.release(COPIES * bytes);
+                memory.charge(arrays::bytes(all.columns()))?;
+                break (all, order);
+            }
+        };
+        let rows = rows.min(order.len());
+        match order.len() - rows {
+            0 => memory.release(arrays::bytes(all.columns())),
+            rest => self.current = Some((all.clone(), order.slice(rows, rest))),
+        }
+        let take = move || take_record_batch(&all, &order.slice(0, rows));
+        build
+            .ctx
+            .compute
+            .run(take)
+            .await
+            .map(Some)
+            .map_err(arrays::failed)
+    }
+}
+
+/// The scan of the entities that a group had at its pinned log index, wherever splits move them.
+struct GroupScan {
+    query: ExampleQuery,
+    pages: Pages,
+}
+
+impl GroupScan {
+    /// A scan that begins before an upgrade is finalized keeps its kind of query.
+    fn new(build: Build<'_>, pinned: (GroupId, u64), query: ExampleQuery) -> Self {
+        let first = if build.is_bulk() {
+            Query::Bulk(BulkQuery::Examples(Box::new(query.clone())))
+        } else {
+            Query::Spine(query.page.clone())
+        };
+        let pages = Pages::new(pinned, first);
+        Self { query, pages }
+    }
+
+    /// The next page, with this output; `None` at the end.
+    async fn next(
+        &mut self,
+        build: Build<'_>,
+        output: ExampleOutput,
+    ) -> Result<Option<ExamplePage>, Failure> {
+        self.pages.set_output(output);
+        let step = with_step_deadline(build.caller);
+        match self.pages.next(build.ctx, &step).await? {
+            None => Ok(None),
+            Some(Reply::Bulk(BulkReply::Examples(page))) => Ok(Some(*page)),
+            Some(Reply::Spine(found)) => self.query.convert(found).map(Some),
+            Some(_) => Err(Failure::internal(
+                "reading a spine",
+                "unexpected response type from a group",
+            )),
+        }
+    }
+}
+
+/// Turns a uniform sample of `rows` examples into marks. A mark names an entity only where the time does not suffice.
+fn marks(mut sample: Vec<ViewPosition>, rows: u64) -> Vec<(SpinePosition, u64)> {
+    sample.sort_unstable();
+    let mark = |index: usize| {
+        let mut position = sample[index].clone();
+        if sample[index - 1].at < position.at {
+            (position.entity, position.event_time, position.tie) = (EntityKey(Vec::new()), Timestamp::MIN, 0);
+        }
+        (
+            SpinePosition::View(position),
+            rows * index as u64 / sample.len() as u64,
+        )
+    };
+    (1..sample.len()).map(mark).collect()
+}
+
+/// The order of examples with `keys` join keys by time, entity and event time. Ties keep their order, which is newest first.
+fn sort(all: &RecordBatch, keys: usize) -> UInt32Array {
+    let event_times = arrays::micros(all.column(all.num_columns() - 1));
+    let mut order: Vec<(i64, u32)> = arrays::micros(all.column(0)).iter().copied().zip(0..).collect();
+    order.sort_unstable_by_key(|(at, _)| *at);
+    for same_time in order.chunk_by_mut(|one, other| one.0 == other.0) {
+        same_time.sort_unstable_by(|one, other| {
+            let (one, other) = (one.1 as usize, other.1 as usize);
+            let mut parts = all.columns()[1..=keys]
+                .iter()
+                .map(|key| compare_keys(key, one, other));
+            let by_entity = parts.find(|order| order.is_ne()).unwrap_or(Ordering::Equal);
+            by_entity.then_with(|| (event_times[one], one).cmp(&(event_times[other], other)))
+        });
+    }
+    UInt32Array::from_iter_values(order.into_iter().map(|(_, row)| row))
+}
+
+/// Compares two rows of a join key column.
+fn compare_keys(key: &ArrayRef, one: usize, other: usize) -> Ordering {
+    if let Some(numbers) = key.as_primitive_opt::<Int64Type>() {
+        return numbers.value(one).cmp(&numbers.value(other));
+    }
+    let strings = key.as_string::<i32>();
+    strings.value(one).cmp(strings.value(other))
+}
+
+/// The join keys, then the columns at these positions, then the event time.
+fn example_columns(view: &InstalledView, positions: &[usize]) -> Vec<ExampleColumn> {
+    let keys = view
+        .join_keys
+        .iter()
+        .map(|key| (key.name.as_str(), key.data_type));
+    let stored = positions.iter().map(|position| &view.stored().columns[*position]);
+    let stored = stored.map(|column| (column.name.as_str(), column.data_type));
+    let all = keys.chain(stored).chain([(EVENT_TIME, DataType::Timestamp)]);
+    all.map(|(name, data_type)| ExampleColumn {
+        name: name.to_owned(),
+        data_type,
+    })
+    .collect()
+}
+
+/// The positions of the columns with the service's inputs and the label.
+fn required_columns(
+    view: &InstalledView,
+    plan: &ServicePlan,
+    label: Option<&str>,
+) -> Result<Vec<usize>, Failure> {
+    let mut columns = Vec::new();
+    for name in plan.inputs().into_iter().chain(label) {
+        if name == EVENT_TIME || view.join_keys.iter().any(|key| key.name == name) {
+            continue;
+        }
+        let position = view.stored().column_position(name).ok_or_else(|| {
+            let known: Vec<&str> = view
+                .definition
+                .columns
+                .iter()
+                .map(|column| column.name.as_str())
+                .collect();
+            let (view, known) = (&view.definition.name, quoted(&known));
+            let reason = format!(
+                "view `{view}` has no column `{name}`, which the service or the label needs; known: {known}"
+            );
+            Failure::invalid("spine.view", reason)
+        })?;
+        if !columns.contains(&position) {
+            columns.push(position);
+        }
+    }
+    Ok(columns)
+}
+
+fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
+    let known = &view.stored().columns;
+    let is_match = |column: &covey_state::catalog::Column| {
+        column.name == name && !column.is_dropped() && column.data_type == DataType::Timestamp
+    };
+    known.iter().position(is_match).ok_or_else(|| {
+        let reason = format!("view `{}` has no timestamp column `{name}`", view.definition.name);
+        Failure::invalid("spine.view.timestamp", reason)
+    })
+}
+
+/// The position of the label column.
+fn label_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
+    view.stored().column_position(name).ok_or_else(|| {
+        Failure::invalid(
+            "label",
+            format!("view `{}` has no column `{name}`", view.definition.name),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{Int64Array, StringArray};
+    use arrow_select::concat::concat_batches;
+
+    use super::*;
+
+    #[test]
+    fn examples_are_sorted_by_time_entity_and_event_time_and_ties_keep_their_order() {
+        let page = |rows: &[(i64, &str, i64, i64)]| {
+            let columns = vec![
+                arrays::timestamps(rows.iter().map(|row| row.0).collect()),
+                Arc::new(StringArray::from_iter_values(rows.iter().map(|row| row.1))) as ArrayRef,
+                Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.2))) as ArrayRef,
+                arrays::timestamps(rows.iter().map(|row| row.3).collect()),
+            ];
+            arrays::batch(columns).unwrap()
+        };
+        let pages = [
+            page(&[(5, "b", 3, 2), (5, "b", 4, 2), (5, "b", 2, 1)]),
+            page(&[(9, "a", 5, 0), (5, "a", 1, 7), (1, "c", 0, 9)]),
+        ];
+        let all = concat_batches(&pages[0].schema(), &pages).unwrap();
+        let sorted = take_record_batch(&all, &sort(&all, 1)).unwrap();
+        assert_eq!(
+            sorted.column(2).as_primitive::<Int64Type>().values().to_vec(),
+            [0, 1, 2, 3, 4, 5]
+        );
+    }
+}

@@ -1,0 +1,255 @@
+//! Reduces the rows of a table and of a view to entries that can be sorted and compared. Pure.
+//!
+//! Invariant: a table's row has the same digest as the view's row that stores it.
+
+use covey_features::push::CREATED_TIME;
+use covey_files::{Batch, EVENT_TIME};
+use covey_runtime::group_client::encode;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::row::DELETED;
+use covey_state::{DataType, Digest, Timestamp, Value};
+use serde::{Deserialize, Serialize};
+
+use crate::sources::files::sorter::Item;
+
+/// The entity and event key that identify a row.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct EventId {
+    pub(super) entity: EntityKey,
+    pub(super) event: EntityKey,
+}
+
+/// Where a row was found. Removed rows sort first, so that equal added rows cancel them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Side {
+    /// In the earlier state: a removed file, or the view.
+    Removed,
+    /// In the later state.
+    Added,
+    /// In the later snapshot, whether it has changed or not.
+    Current,
+}
+
+/// Whether a row belongs in the view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Presence {
+    /// It does.
+    Live,
+    /// It is older than the view's retention.
+    Expired,
+    /// Its `deleted` column is true.
+    Deleted,
+}
+
+/// A row's file, by its index in the comparison, and its zero-based position there.
+pub(super) type Place = (usize, u64);
+
+/// A row without its values.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// `None` if a key is null or invalid.
+    pub(super) id: Option<EventId>,
+    pub(super) digest: Digest,
+    pub(super) side: Side,
+    pub(super) presence: Presence,
+    /// Its event time and created time, which rank rows with the same id.
+    pub(super) times: (Option<Timestamp>, Option<Timestamp>),
+    pub(super) place: Place,
+    /// The approximate size of its values in memory.
+    pub(super) row_bytes: usize,
+}
+
+/// The columns of a view that are compared.
+#[derive(Debug, Clone)]
+pub(super) struct RowShape {
+    /// The join keys, the event time, and the declared columns.
+    fields: Vec<Field>,
+    /// The number of join keys.
+    keys: usize,
+    /// The indexes of the event key's fields.
+    event_key: Vec<usize>,
+    /// Rows with an earlier event time have expired.
+    earliest: Timestamp,
+}
+
+#[derive(Debug, Clone)]
+struct Field {
+    name: String,
+    former_name: Option<String>,
+    data_type: DataType,
+    is_required: bool,
+}
+
+impl EventId {
+    /// Its approximate size on the heap.
+    pub(super) fn bytes(&self) -> usize {
+        let part = |part: &KeyPart| match part {
+            KeyPart::String(text) => size_of::<KeyPart>() + text.len(),
+            KeyPart::Int64(_) => size_of::<KeyPart>(),
+        };
+        self.entity.0.iter().chain(&self.event.0).map(part).sum()
+    }
+}
+
+impl Item for Entry {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.id.as_ref().map_or(0, EventId::bytes)
+    }
+}
+
+impl RowShape {
+    pub(super) fn new(view: &InstalledView, now: Timestamp) -> Self {
+        let definition = &view.definition;
+        let required = |name: &str, data_type| Field {
+            name: name.to_owned(),
+            former_name: None,
+            data_type,
+            is_required: true,
+        };
+        let keys = view
+            .join_keys
+            .iter()
+            .map(|key| required(&key.name, key.data_type));
+        let columns = view.columns().map(|(_, column)| Field {
+            former_name: definition.former_name(column).map(str::to_owned),
+            is_required: !column.nullable,
+            ..required(&column.name, column.data_type)
+        });
+        let fields: Vec<Field> = keys
+            .chain([required(EVENT_TIME, DataType::Timestamp)])
+            .chain(columns)
+            .collect();
+        let position = |name: &String| fields.iter().rposition(|field| field.name == *name);
+        let retention = definition.retention_micros;
+        Self {
+            event_key: definition.event_key.iter().filter_map(position).collect(),
+            keys: view.join_keys.len(),
+            earliest: retention.map_or(Timestamp::MIN, |micros| now.plus_micros(-micros)),
+            fields,
+        }
+    }
+
+    /// A column that the view requires and the batch lacks.
+    pub(super) fn missing_column(&self, batch: &Batch) -> Option<&str> {
+        let mut required = self
+            .fields
+            .iter()
+            .filter(|field| field.is_required && batch.rows() > 0);
+        let missing = required.find(|field| field.column(batch).is_none());
+        missing.map(|field| field.name.as_str())
+    }
+
+    /// The entries of a batch of a file, including its unreadable rows.
+    pub(super) fn entries(&self, batch: &Batch, side: Side, file: usize) -> Vec<Entry> {
+        let columns: Vec<Option<&[Value]>> = self.fields.iter().map(|field| field.column(batch)).collect();
+        let (created_times, flags) = (batch.column(CREATED_TIME), batch.column(DELETED));
+        let mut entries = Vec::with_capacity(batch.rows());
+        for (row, location) in batch.locations.iter().enumerate() {
+            let cell = |column: Option<&[Value]>| column.map_or(Value::Null, |column| column[row].clone());
+            let mut values: Vec<Value> = columns.iter().map(|column| cell(*column)).collect();
+            let (created_time, flag) = (cell(created_times), cell(flags));
+            let (created_at, is_deleted) = (timestamp(&created_time), flag == Value::Bool(true));
+            // The view stores neither column. They count only if they keep the row out of it.
+            values.extend(Some(created_time).filter(|time| !time.is_null() && created_at.is_none()));
+            values.extend(Some(flag).filter(|flag| !matches!(flag, Value::Null | Value::Bool(false))));
+            let mut entry = self.entry(values, side, (file, location.row));
+            entry.times.1 = created_at;
+            if is_deleted {
+                entry.presence = Presence::Deleted;
+            }
+            entries.push(entry);
+        }
+        entries.extend(batch.bad_rows.iter().map(|row| Entry {
+            id: None,
+            digest: Digest::of(row.raw.as_bytes()),
+            side,
+            presence: Presence::Live,
+            times: (None, None),
+            place: (file, row.location.row),
+            row_bytes: row.raw.len(),
+        }));
+        entries
+    }
+
+    /// The entry of a view's row, given the stored values of its declared columns.
+    pub(super) fn stored_entry(
+        &self,
+        entity: &EntityKey,
+        event_time: Timestamp,
+        values: Vec<Value>,
+    ) -> Entry {
+        let columns = values.into_iter().zip(&self.fields[self.keys + 1..]);
+        let columns = columns.map(|(value, field)| value.read_as(field.data_type));
+        let keys = entity.0.iter().map(Value::from);
+        let values = keys.chain([Value::Timestamp(event_time)]).chain(columns);
+        self.entry(values.collect(), Side::Removed, (0, 0))
+    }
+
+    /// A batch without locations that deletes events, each at a created time.
+    pub(super) fn deletions(&self, events: &[(EventId, Timestamp)]) -> Batch {
+        let mut columns = vec![vec![Value::Null; events.len()]; self.fields.len()];
+        for (row, (id, created_time)) in events.iter().enumerate() {
+            let keys = (0..self.keys).zip(&id.entity.0);
+            for (field, part) in keys.chain(self.event_key.iter().copied().zip(&id.event.0)) {
+                columns[field][row] = Value::from(part);
+            }
+            // The event's own time may be beyond the retention, and a created time counts only if it differs from this one.
+            columns[self.keys][row] = Value::Timestamp(created_time.plus_micros(-1));
+        }
+        columns.push(events.iter().map(|(_, at)| Value::Timestamp(*at)).collect());
+        columns.push(vec![Value::Bool(true); events.len()]);
+        let names = self.fields.iter().map(|field| field.name.as_str());
+        Batch {
+            names: names.chain([CREATED_TIME, DELETED]).map(str::to_owned).collect(),
+            columns,
+            ..Batch::default()
+        }
+    }
+
+    fn entry(&self, mut values: Vec<Value>, side: Side, place: Place) -> Entry {
+        for (value, field) in values.iter_mut().zip(&self.fields) {
+            if let Some(stored) = value.stored_as(field.data_type) {
+                *value = stored;
+            }
+        }
+        let part = |field: usize| {
+            let part = values[field].key_part();
+            part.filter(|part| part.data_type() == self.fields[field].data_type)
+        };
+        let entity: Option<Vec<KeyPart>> = (0..self.keys).map(part).collect();
+        let event: Option<Vec<KeyPart>> = self.event_key.iter().copied().map(part).collect();
+        let (encoded, event_time) = (encode(&values), timestamp(&values[self.keys]));
+        Entry {
+            id: entity.zip(event).map(|(entity, event)| EventId {
+                entity: EntityKey(entity),
+                event: EntityKey(event),
+            }),
+            digest: Digest::of(&encoded),
+            side,
+            presence: if event_time.is_some_and(|at| at < self.earliest) {
+                Presence::Expired
+            } else {
+                Presence::Live
+            },
+            times: (event_time, None),
+            place,
+            row_bytes: encoded.len() + size_of_val(values.as_slice()),
+        }
+    }
+}
+
+impl Field {
+    fn column<'a>(&self, batch: &'a Batch) -> Option<&'a [Value]> {
+        let former = || batch.column(self.former_name.as_deref()?);
+        batch.column(&self.name).or_else(former)
+    }
+}
+
+/// The value of a timestamp; `None` for anything else.
+pub(super) const fn timestamp(value: &Value) -> Option<Timestamp> {
+    match value {
+        Value::Timestamp(at) => Some(*at),
+        _ => None,
+    }
+}

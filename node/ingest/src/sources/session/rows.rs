@@ -1,0 +1,432 @@
+//! Writes the rows that a reader decoded. Each becomes a row or a dead letter of the view, or of each view of a stream.
+
+use std::collections::BTreeSet;
+
+use covey_features::push::{
+    self, CREATED_TIME, EVENT_TIME, NamedColumns, PushId, PushSummary, SourceTrace, Trace, ViewRows,
+    ViewWrite,
+};
+use covey_features::schema;
+use covey_files::{Batch, ColumnSelection, DuplicateCounter, RowLocation};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::Value;
+use covey_state::catalog::InstalledView;
+use covey_state::producer::SOURCE_PREFIX;
+use covey_state::row::DELETED;
+use covey_state::rows::dead_letter::{Raw, RawContent, RawMessage, SourceUnit};
+use covey_state::rows::source::Counts;
+use uuid::Uuid;
+
+use super::IngestSession;
+use super::stream::{ViewBatch, divide};
+use crate::dead_letters;
+use crate::sources::READER;
+
+/// The input of a batch.
+#[derive(Clone, Copy)]
+pub(in crate::sources) enum Origin<'a> {
+    /// Messages, which [`RowLocation::row`] indexes.
+    Partition { number: i32, messages: &'a [RawMessage] },
+    /// A file, in which [`RowLocation::line`] is a row's position.
+    File { path: &'a str, version: &'a str },
+}
+
+/// How a batch that is written again is recognized.
+pub(in crate::sources) enum Delivery<'a> {
+    /// By its id. Every attempt must have the same rows.
+    Once(PushId),
+    /// By comparing its rows with the stored ones. The counter numbers equal rows across batches.
+    Missing(&'a mut DuplicateCounter),
+}
+
+/// The outcome of a batch. For a stream, a row counts once for each view.
+#[derive(Debug, Default)]
+pub(in crate::sources) struct Written {
+    /// The stored, dead-lettered and deleted rows.
+    pub(in crate::sources) counts: Counts,
+    /// The stored rows that are new.
+    pub(in crate::sources) accepted: u64,
+    /// The stored rows that the view already had.
+    pub(in crate::sources) present: u64,
+    /// The rows that the suppression list dropped.
+    pub(in crate::sources) suppressed: u64,
+    /// The rows that became dead letters.
+    pub(in crate::sources) rejected: Vec<RowLocation>,
+}
+
+/// What is needed to interpret the response of one view.
+struct SentRows {
+    locations: Vec<RowLocation>,
+    /// The rows that delete their event.
+    deletions: BTreeSet<u64>,
+}
+
+/// A row of a push, by its position among the batch's rows or its unreadable rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Row(usize),
+    Unreadable(usize),
+}
+
+impl IngestSession {
+    /// The columns that are read.
+    pub(in crate::sources) fn columns(&self) -> ColumnSelection {
+        crate::sources::columns(&self.record.source, &self.view)
+    }
+
+    /// The producer name for a partition.
+    pub(in crate::sources) fn producer(&self, unit: &str) -> String {
+        let record = &self.record;
+        format!("{SOURCE_PREFIX}{}/{}/{unit}", record.source.name, record.id)
+    }
+
+    /// Writes all rows of a batch, including its invalid and unreadable ones.
+    pub(in crate::sources) async fn write(
+        &self,
+        origin: Origin<'_>,
+        mut batch: Batch,
+        mut delivery: Delivery<'_>,
+    ) -> Result<Written, Failure> {
+        self.check_owner()?;
+        self.heartbeat().await?;
+        let has_times = has_times(&batch);
+        let unreadable = self.note_unreadable(origin, &batch, &has_times);
+        let mut written = Written::default();
+        // These rows cannot become dead letters before cluster version 3.
+        if !self.has_details() {
+            batch.bad_rows.clear();
+            batch.retain(|row| has_times[row]);
+            written.rejected = unreadable;
+        }
+        let (caller, mut writes, mut sent) = (Caller::internal(READER), Vec::new(), Vec::new());
+        for mut part in self.view_batches(&caller, batch).await? {
+            // With an event key, leaving a message out would let an earlier one win, and a replay cannot duplicate it.
+            if let (Origin::Partition { messages, .. }, Delivery::Missing(_)) = (origin, &delivery)
+                && self.has_details()
+                && part.view.definition.event_key.is_empty()
+            {
+                let removed = self.remove_lettered(&part.view, self.unit(origin), messages, &mut part.batch);
+                written.rejected.extend(removed.await?);
+            }
+            if let Some((write, rows)) = self.prepare(&caller, origin, part, &mut delivery)? {
+                writes.push(write);
+                sent.push(rows);
+            }
+        }
+        let id = match delivery {
+            Delivery::Once(id) => id,
+            Delivery::Missing(_) => PushId::Unique(Uuid::new_v4().as_u128()),
+        };
+        push::admit_within_quotas(&self.context, &caller, &id, &writes).await?;
+        let (summaries, failure) = push::commit_each(&self.context, &caller, &id, writes).await;
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
+        for (summary, rows) in summaries.iter().zip(sent) {
+            self.count(summary, rows, &mut written);
+        }
+        written.counts.stored = written.accepted + written.present;
+        written.counts.dead_lettered = written.rejected.len() as u64;
+        Ok(written)
+    }
+
+    /// What each view takes from a batch, with the view's current schema.
+    async fn view_batches(&self, caller: &Caller, batch: Batch) -> Result<Vec<ViewBatch>, Failure> {
+        if !self.is_stream() {
+            let view = schema::usable(&self.context, caller, &self.record.source.view).await?;
+            let skipped = None;
+            return Ok(vec![ViewBatch { view, batch, skipped }]);
+        }
+        self.check_members()?;
+        let mut parts = divide(&self.members, &batch);
+        for part in &mut parts {
+            part.view = schema::usable(&self.context, caller, &part.view.definition.name).await?;
+        }
+        Ok(parts)
+    }
+
+    /// Checks the rows of one view and splits them into commands; `None` if there are no rows.
+    fn prepare(
+        &self,
+        caller: &Caller,
+        origin: Origin<'_>,
+        ViewBatch {
+            view,
+            mut batch,
+            skipped,
+        }: ViewBatch,
+        delivery: &mut Delivery<'_>,
+    ) -> Result<Option<(ViewWrite, SentRows)>, Failure> {
+        let inputs = interleave(&batch);
+        if inputs.is_empty() {
+            return Ok(None);
+        }
+        let locations: Vec<RowLocation> = inputs.iter().map(|input| input.location(&batch)).collect();
+        let flags = |skipped: BTreeSet<u64>| -> Vec<bool> {
+            locations.iter().map(|it| skipped.contains(&it.row)).collect()
+        };
+        let skipped = skipped.map(flags);
+        // Such a batch has a new id in every attempt, so it may be split in any way.
+        let bulk =
+            matches!((origin, &*delivery), (Origin::File { .. }, Delivery::Missing(_))) && self.has_details();
+        let copies = match delivery {
+            Delivery::Once(_) => Vec::new(),
+            Delivery::Missing(counter) => {
+                number_copies(counter, &view.definition.name, origin, &inputs, &batch)
+            }
+        };
+        let rows = to_table(&view, skipped.as_deref(), origin, &inputs, &mut batch)?;
+        push::reserve(&self.context, caller, &rows)?;
+        let has_events = !view.definition.event_key.is_empty();
+        let is_deletion = |(row, value): (u64, &Value)| {
+            let is_skipped = skipped.as_ref().is_some_and(|skipped| skipped[row as usize]);
+            (matches!(value, Value::Bool(true)) && !is_skipped).then_some(row)
+        };
+        let deleted = rows.column(DELETED).filter(|_| has_events).unwrap_or_default();
+        let deletions = (0..).zip(deleted).filter_map(is_deletion).collect();
+        let raw = |row: usize| raw_content(origin, &batch, inputs[row]);
+        let trace = self
+            .has_details()
+            .then(|| trace(self.unit(origin), origin, &inputs, &batch, &raw));
+        let input = ViewRows {
+            rows: &rows,
+            copies: &copies,
+            bulk,
+            skipped: skipped.as_deref(),
+        };
+        let write = ViewWrite::new(&self.context, view, input, trace)?;
+        write.record_usage(&self.context, &rows);
+        Ok(Some((write, SentRows { locations, deletions })))
+    }
+
+    /// Adds the response of one view.
+    fn count(&self, summary: &PushSummary, mut sent: SentRows, written: &mut Written) {
+        if let Some(warning) = summary.warnings.keys().next() {
+            self.warned
+                .call_once(|| tracing::warn!(view = %self.record.source.view, "{warning}"));
+        }
+        for (row, _) in &summary.rejected {
+            sent.deletions.remove(row);
+            written.rejected.push(sent.locations[*row as usize]);
+        }
+        written.accepted += summary.accepted;
+        written.present += summary.present;
+        written.counts.deleted += sent.deletions.len() as u64;
+        let skipped = summary.views.values().map(|counts| counts.skipped).sum();
+        written.counts.skip("null key", skipped);
+        written.counts.skip("suppressed", summary.suppressed());
+        written.suppressed += summary.suppressed();
+    }
+
+    fn unit(&self, origin: Origin<'_>) -> SourceUnit {
+        let (name, file_version) = match origin {
+            Origin::Partition { number, .. } => (number.to_string(), None),
+            Origin::File { path, version } => (path.to_owned(), Some(version.to_owned())),
+        };
+        SourceUnit {
+            source: self.record.source.name.clone(),
+            source_id: self.record.id,
+            name,
+            file_version,
+        }
+    }
+
+    /// Returns the rows that are malformed or lack a valid time, and notes the position of the last one for the next report.
+    fn note_unreadable(&self, origin: Origin<'_>, batch: &Batch, has_times: &[bool]) -> Vec<RowLocation> {
+        let mut found: Vec<RowLocation> = batch.bad_rows.iter().map(|row| row.location).collect();
+        let rows = batch.locations.iter().zip(has_times);
+        found.extend(
+            rows.filter(|(_, has_times)| !**has_times)
+                .map(|(location, _)| *location),
+        );
+        if let Some(position) = found.iter().map(|location| origin.position(*location)).max() {
+            let directory = self.record.source.from.trim_end_matches('/');
+            self.health().unreadable = match origin {
+                Origin::Partition { number, .. } => format!("offset {position} of partition {number}"),
+                Origin::File { path, .. } => format!("line {position} of {directory}/{path}"),
+            };
+        }
+        found
+    }
+
+    /// Removes the messages that became dead letters in an earlier attempt. If a fix made them valid meanwhile, storing them
+    /// here and by a replay would duplicate them.
+    async fn remove_lettered(
+        &self,
+        view: &InstalledView,
+        unit: SourceUnit,
+        messages: &[RawMessage],
+        batch: &mut Batch,
+    ) -> Result<Vec<RowLocation>, Failure> {
+        let (context, caller) = (&self.context, Caller::internal(READER));
+        if dead_letters::counts(context, &caller, view).await?.is_none() {
+            return Ok(Vec::new());
+        }
+        let id = |message: &RawMessage| {
+            let raw = Raw::new(RawContent::Message(message.clone()));
+            unit.letter_id(view.id, message.offset.unsigned_abs(), Some(&raw))
+        };
+        let ids: Vec<_> = messages.iter().map(id).collect();
+        let receipts = dead_letters::receipts(context, &caller, view, &ids).await?;
+        let lettered = receipts.iter().filter(|(_, receipt)| receipt.has_letter);
+        let lettered: BTreeSet<u64> = lettered.map(|(message, _)| *message as u64).collect();
+        let is_lettered = |location: &RowLocation| lettered.contains(&location.row);
+        let locations = batch.locations.clone();
+        let unreadable = batch.bad_rows.iter().map(|row| row.location);
+        let removed = locations
+            .iter()
+            .copied()
+            .chain(unreadable)
+            .filter(is_lettered)
+            .collect();
+        batch.bad_rows.retain(|row| !is_lettered(&row.location));
+        batch.retain(|row| !is_lettered(&locations[row]));
+        Ok(removed)
+    }
+}
+
+impl Origin<'_> {
+    /// The line or offset of a row.
+    fn position(self, location: RowLocation) -> u64 {
+        match self {
+            Self::Partition { messages, .. } => messages[location.row as usize].offset.unsigned_abs(),
+            Self::File { .. } => location.line,
+        }
+    }
+}
+
+impl Input {
+    fn location(self, batch: &Batch) -> RowLocation {
+        match self {
+            Self::Row(row) => batch.locations[row],
+            Self::Unreadable(row) => batch.bad_rows[row].location,
+        }
+    }
+}
+
+/// The table to push. `skipped` flags the rows that a view of a stream skips.
+fn to_table(
+    view: &InstalledView,
+    skipped: Option<&[bool]>,
+    origin: Origin<'_>,
+    inputs: &[Input],
+    batch: &mut Batch,
+) -> Result<TableRows, Failure> {
+    let is_partition = matches!(origin, Origin::Partition { .. });
+    let spread = |column: &Vec<Value>| -> Vec<Value> {
+        let value = |input: &Input| match input {
+            Input::Row(row) => column[*row].clone(),
+            Input::Unreadable(_) => Value::Null,
+        };
+        inputs.iter().map(value).collect()
+    };
+    let mut columns = NamedColumns {
+        names: batch.names.clone(),
+        // A file's batch keeps its columns, because the raw content of a row may be built from them.
+        columns: if is_partition && batch.bad_rows.is_empty() {
+            std::mem::take(&mut batch.columns)
+        } else {
+            batch.columns.iter().map(spread).collect()
+        },
+        rows: inputs.len(),
+    };
+    // The events of a stream may all lack an entity, and with it the columns of its view.
+    let lacks_entity = skipped.is_some_and(|skipped| skipped.contains(&true))
+        && view.join_keys.iter().any(|key| !batch.names.contains(&key.name));
+    // A file that lacks a required column fails as a whole, and is read again after the fix.
+    if is_partition || batch.rows() == 0 || lacks_entity {
+        columns.add_required(view);
+    }
+    columns.into_table()
+}
+
+/// Whether each row's event time and created time could be read.
+fn has_times(batch: &Batch) -> Vec<bool> {
+    let (event_times, created_times) = (batch.column(EVENT_TIME), batch.column(CREATED_TIME));
+    let has_times = |row: usize| {
+        event_times.is_none_or(|times| matches!(times[row], Value::Timestamp(_)))
+            && created_times.is_none_or(|times| matches!(times[row], Value::Timestamp(_) | Value::Null))
+    };
+    (0..batch.rows()).map(has_times).collect()
+}
+
+/// The batch's rows, with the unreadable ones at their places in the input.
+fn interleave(batch: &Batch) -> Vec<Input> {
+    let mut unreadable = batch.bad_rows.iter().enumerate().peekable();
+    let mut inputs = Vec::with_capacity(batch.rows() + batch.bad_rows.len());
+    for (row, location) in batch.locations.iter().enumerate() {
+        while let Some((earlier, _)) = unreadable.next_if(|(_, bad)| bad.location.row < location.row) {
+            inputs.push(Input::Unreadable(earlier));
+        }
+        inputs.push(Input::Row(row));
+    }
+    inputs.extend(unreadable.map(|(later, _)| Input::Unreadable(later)));
+    inputs
+}
+
+/// Each row's rank among a view's equal rows. A file's unreadable lines are compared by their text; unreadable messages are all distinct.
+fn number_copies(
+    counter: &mut DuplicateCounter,
+    view: &str,
+    origin: Origin<'_>,
+    inputs: &[Input],
+    batch: &Batch,
+) -> Vec<u32> {
+    let rows = counter.number_for(view, &batch.names, batch).copies;
+    let mut lines = Vec::new();
+    if matches!(origin, Origin::File { .. }) && !batch.bad_rows.is_empty() {
+        let (unreadable, mut texts) = (batch.bad_rows.iter(), Batch::default());
+        texts.names.push(String::new());
+        texts.locations.extend(unreadable.clone().map(|row| row.location));
+        texts
+            .columns
+            .push(unreadable.map(|row| Value::String(row.raw.clone())).collect());
+        lines = counter.number_for(view, &texts.names, &texts).copies;
+    }
+    let copy = |input: &Input| match input {
+        Input::Row(row) => rows[*row],
+        Input::Unreadable(row) => lines.get(*row).copied().unwrap_or(0),
+    };
+    inputs.iter().map(copy).collect()
+}
+
+fn raw_content(origin: Origin<'_>, batch: &Batch, input: Input) -> RawContent {
+    match (origin, input) {
+        (Origin::Partition { messages, .. }, _) => {
+            RawContent::Message(messages[input.location(batch).row as usize].clone())
+        }
+        (Origin::File { .. }, Input::Row(row)) => RawContent::Row(batch.raw(row)),
+        (Origin::File { .. }, Input::Unreadable(row)) => RawContent::Row(batch.bad_rows[row].raw.clone()),
+    }
+}
+
+fn trace<'a>(
+    unit: SourceUnit,
+    origin: Origin<'_>,
+    inputs: &[Input],
+    batch: &Batch,
+    raw: &'a (dyn Fn(usize) -> RawContent + Sync),
+) -> Trace<'a> {
+    let locations = inputs.iter().map(|input| input.location(batch));
+    let message_sizes = match origin {
+        Origin::Partition { messages, .. } => {
+            let size = |location: RowLocation| messages[location.row as usize].size();
+            locations.clone().map(size).collect()
+        }
+        Origin::File { .. } => Vec::new(),
+    };
+    let mut errors = push::cell_errors(batch);
+    let reason = |(number, input): (usize, &Input)| match input {
+        Input::Row(row) => Some((number, errors.remove(row)?)),
+        Input::Unreadable(row) => Some((number, batch.bad_rows[*row].reason.clone())),
+    };
+    Trace::Source(Box::new(SourceTrace {
+        unit,
+        positions: locations.map(|location| origin.position(location)).collect(),
+        message_sizes,
+        reasons: inputs.iter().enumerate().filter_map(reason).collect(),
+        raw,
+    }))
+}
