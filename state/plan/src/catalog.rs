@@ -131,13 +131,8 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     } else {
         definition.clone()
     };
-    let kept_since = existing
-        .as_ref()
-        .and_then(|existing| existing.retained_since(draft.now));
-    let mut loads = existing
-        .as_ref()
-        .map(|existing| existing.loads.clone())
-        .unwrap_or_default();
+    let kept_since = existing.as_ref().and_then(|it| it.retained_since(draft.now));
+    let mut loads = existing.as_ref().map(|it| it.loads.clone()).unwrap_or_default();
     // An open load's rows follow the previous declaration.
     loads.abandon(draft.now);
     let mut storage = None;
@@ -160,11 +155,8 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             let id = ViewId::new(cluster.next_view);
             cluster.next_view += 1;
             draft.put(Key::Cluster, cluster);
-            (
-                id,
-                1,
-                (draft.version.supports(ClusterFeature::ProjectSuccession)).then_some(id),
-            )
+            let has_first_id = draft.version.supports(ClusterFeature::ProjectSuccession);
+            (id, 1, has_first_id.then_some(id))
         }
     };
     let (succession, origins) = crate::access::project::ancestry_of(draft, &definition.name)?;

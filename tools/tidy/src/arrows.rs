@@ -160,10 +160,7 @@ fn check_confined(package: &Package) -> Vec<Violation> {
 }
 
 /// Returns the workspace dependencies that satisfy `predicate`.
-pub(crate) fn workspace_dependencies(
-    package: &Package,
-    predicate: impl Fn(&Dependency) -> bool,
-) -> BTreeSet<String> {
+fn workspace_dependencies(package: &Package, predicate: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
     let selected = package
         .dependencies
         .iter()
@@ -183,7 +180,7 @@ pub(crate) fn short_name(package: &str) -> &str {
 }
 
 /// The crates that `start` reaches through one or more edges.
-pub(crate) fn reachable(start: &str, edges: impl Fn(&str) -> BTreeSet<String>) -> BTreeSet<String> {
+fn reachable(start: &str, edges: impl Fn(&str) -> BTreeSet<String>) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
     let mut pending = vec![start.to_owned()];
     while let Some(from) = pending.pop() {

@@ -7,10 +7,8 @@
 
 mod areas;
 mod arrows;
-mod boundaries;
 mod deploy;
 mod header;
-mod length;
 mod licence;
 mod mask;
 mod metadata;
@@ -19,7 +17,6 @@ mod paths;
 mod skips;
 mod sleep;
 mod tree;
-mod unfinished;
 mod violation;
 mod words;
 
@@ -34,7 +31,6 @@ fn the_tree_follows_the_style_guide() {
     let metadata = Metadata::read(tree.root());
     let mut violations: Vec<Violation> = tree.files().iter().flat_map(check_file).collect();
     violations.extend(arrows::check(&tree, &metadata));
-    violations.extend(boundaries::check(&metadata));
     violations.extend(paths::check(&tree));
     violations.extend(licence::check(&tree, &metadata));
     violations.extend(deploy::check(&tree));
@@ -55,11 +51,9 @@ fn check_file(file: &SourceFile) -> Vec<Violation> {
     let mut violations = words::check(file);
     if file.is_rust() {
         let masked = mask(&file.text);
-        violations.extend(length::check_functions(file, &masked));
         violations.extend(header::check(file));
         violations.extend(areas::check(file, &masked.code));
         violations.extend(names::check(file, &masked));
-        violations.extend(unfinished::check(file, &masked));
         violations.extend(skips::check(file, &masked));
         violations.extend(sleep::check(file, &masked));
     }

@@ -2,7 +2,6 @@
 
 use crate::mask::Masked;
 use crate::tree::SourceFile;
-use crate::unfinished::is_attribute;
 use crate::violation::Violation;
 
 const RUNNER: &str = include_str!("../../../deploy/test.sh");
@@ -27,6 +26,15 @@ fn is_known(line: &str) -> bool {
         .and_then(|rest| rest.strip_suffix("\"]"));
     line == "#[ignore = \"subprocess\"]"
         || prerequisite.is_some_and(|name| RUNNER.contains(&format!("\nhas_{name}()")))
+}
+
+/// Whether `before` ends at the beginning of an attribute, or inside a `cfg_attr`.
+fn is_attribute(before: &str) -> bool {
+    let before = before.trim_end();
+    before.ends_with("#[")
+        || before
+            .rfind("#[cfg_attr(")
+            .is_some_and(|at| !before[at..].contains(']'))
 }
 
 #[cfg(test)]

@@ -81,6 +81,15 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
         "the suppression list has no hash key".to_owned()
     })?;
     list.revision = list.revision.max(reached);
+    store(draft, list, changed)
+}
+
+/// Writes the changed entries and the list, and returns the number of those entries.
+fn store(
+    draft: &mut Draft<'_>,
+    mut list: SuppressionList,
+    changed: Vec<(Digest, Suppression)>,
+) -> PlanResult {
     let count = changed.len() as u64;
     let saved = saved_entries(draft, &list.snapshots, &changed)?;
     for (hash, entry) in saved.into_iter().chain(changed) {
