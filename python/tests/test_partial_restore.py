@@ -189,7 +189,9 @@ def totals(shell: Shell, project: str) -> list[int]:
 
 
 def erase(shell: Shell, project: str, card: int) -> str:
-    return shell.run(f"covey feature erase --suppress-pushes --entity card_id={card} --project {project}")
+    return shell.run(
+        f"covey feature erase --suppress-pushes --entity card_id={card} --project {project} 2>&1"
+    )
 
 
 def delete_project(shell: Shell, project: str) -> None:
