@@ -246,6 +246,7 @@ def test_a_project_takes_its_suppression_entries_to_another_cluster(
         assert totals(shell, "risk") == [1, 2, 3]
         erase(shell, "risk", card)
     back_up(shell)
+    shell.run("covey feature suppression export all.list")
 
     listen = "--api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411"
     shell.run(f"covey start --data-dir far --init far --init-groups 1 {listen} --memory 1GiB &")
@@ -255,6 +256,34 @@ def test_a_project_takes_its_suppression_entries_to_another_cluster(
     assert totals(shell, "risk") == [1, 2, 3]
     shell.run("covey restore backups --only project/risk --as again")
     assert (totals(shell, "again"), totals(shell, "risk")) == ([1, 0, 3], [1, 2, 3])
+
+    # The first card was erased only in the deleted project of that name.
+    delete_project(shell, "risk")
+    shell.run(
+        "covey restore backups --only project/risk --as risk && covey feature suppression import all.list"
+    )
+    with covey.connect(shell.environment["COVEY_ENDPOINT"], project="risk", timeout=60) as risk:
+        assert read(risk, "payments", 1, 2) == [(1, "a", 1)]
+    shell.run("covey restore backups --only project/risk --as third")
+    delete_project(shell, "risk")
+    shell.run("covey restore backups --only project/risk --as risk")
+    assert (totals(shell, "risk"), totals(shell, "third")) == ([1, 0, 3], [1, 0, 3])
+
+
+@pytest.mark.filterwarnings("ignore:suppressed")
+def test_an_erasure_in_all_projects_covers_the_backup_of_a_deleted_one(
+    shell: Shell, client: covey.Client
+) -> None:
+    client.apply(covey.Project(name="risk"), covey.Project(name="other"))
+    assert (totals(shell, "risk"), totals(shell, "other")) == ([1, 2, 3], [1, 2, 3])
+    back_up(shell)
+    delete_project(shell, "risk")
+    erase(shell, "'*'", 2)
+    shell.run("covey restore backups --only project/risk --as again")
+    assert totals(shell, "again") == [1, 0, 3]
+    client.apply(covey.Project(name="risk"))
+    assert totals(shell, "risk") == [1, 2, 3]
+    assert "project `again`" not in erase(shell, "risk", 1)
 
 
 def test_an_incremental_backup_holds_only_the_changes_until_an_erasure(

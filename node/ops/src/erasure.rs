@@ -112,7 +112,7 @@ pub fn erase<'a>(
         if options.dry_run || !run.is_v3() {
             return erase_everywhere(&run).await;
         }
-        let hashes = suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?;
+        let hashes = suppression::record(ctx, caller, &catalog, &target, SuppressionLevel::Sources).await?;
         let reply = erase_everywhere(&run).await?;
         check_covered(caller)?;
         suppression::complete(ctx, caller, &hashes).await?;

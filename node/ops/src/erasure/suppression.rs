@@ -26,7 +26,7 @@ use covey_state::entity::{EntityKey, JoinKey, KeyPart};
 use covey_state::machine::output::CommandOutput;
 use covey_state::rows::suppression::{
     HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel, SuppressionList,
-    SuppressionScope,
+    SuppressionScope, snapshot_hash,
 };
 use covey_state::{
     Command, DataType, Digest, GroupId, Rejection, RequestId, StateReader as _, Timestamp, Value,
@@ -62,20 +62,33 @@ impl Cutoffs {
 pub(super) async fn record(
     ctx: &Context,
     caller: &Caller,
-    entities: &[(Entity, BTreeSet<EntityKey>)],
+    catalog: &ControlState,
+    target: &Target,
     level: SuppressionLevel,
 ) -> Result<Vec<Digest>, Failure> {
     let internal = internal(caller);
     let (key, mut hashes) = (own_key(ctx, &internal).await?, ProjectHashes::new());
     // An erasure is audited through the data that it erases.
     let caller = if level == SuppressionLevel::Pushes { caller } else { &internal };
-    for (entity, keys) in entities {
+    for (entity, keys) in &target.entities {
         let (project, names) = (project_of(&entity.name), key_names(entity));
         let hashes = hashes.entry(project).or_default();
         for parts in keys {
             let values: Vec<Value> = parts.0.iter().map(Value::from).collect();
             hashes.insert(key.hash(project, &names, &values));
         }
+    }
+    // A deleted project can be restored from a backup.
+    let deleted = catalog.access.rules.former_homes().keys();
+    for project in deleted.filter(|_| target.covers_all_projects) {
+        hashes.entry(project).or_insert_with(|| {
+            let values = |key: &Vec<String>| Vec::from_iter(key.iter().cloned().map(Value::String));
+            target
+                .given
+                .iter()
+                .map(|it| key.hash(project, &target.names, &values(it)))
+                .collect()
+        });
     }
     set(ctx, caller, &hashes, level).await?;
     Ok(hashes.into_values().flatten().collect())
@@ -101,7 +114,7 @@ pub async fn suppress_pushes(
     let project = erased_project(caller, visibility, &ALTERED_KINDS)?;
     let catalog = fresh_catalog(ctx, caller).await?;
     let target = Target::resolve(&catalog, entities, project)?;
-    record(ctx, caller, &target.entities, SuppressionLevel::Pushes)
+    record(ctx, caller, &catalog, &target, SuppressionLevel::Pushes)
         .await
         .map(drop)
 }
@@ -119,10 +132,7 @@ pub async fn remove(
         return Ok(0);
     };
     let catalog = fresh_catalog(ctx, caller).await?;
-    let mut projects = BTreeSet::from([project.unwrap_or(DEFAULT_PROJECT)]);
-    if project.is_none() {
-        projects.extend(catalog.access.rules.projects().map(|it| it.name.as_str()));
-    }
+    let projects: BTreeSet<&str> = project.map_or_else(|| all_projects(&catalog).collect(), |it| [it].into());
     let mut hashes = ProjectHashes::new();
     let row = |row: usize| {
         entities
@@ -249,6 +259,7 @@ async fn erase_entries(
         return Ok(reply);
     }
     let wanted = Arc::new(Wanted {
+        inherited: applied_by_restores(ctx, caller, &catalog, &pending).await?,
         list: pending,
         floors: floors(&catalog),
         layouts: catalog
@@ -375,6 +386,43 @@ async fn update_groups(ctx: &Context, caller: &Caller, hashes: &ProjectHashes<'_
         }
     }
     replicate(ctx, &internal(caller), created(&catalog, roots)).await
+}
+
+/// The names of the current and the deleted projects.
+fn all_projects(catalog: &ControlState) -> impl Iterator<Item = &str> {
+    let rules = &catalog.access.rules;
+    let names = rules
+        .projects()
+        .map(|it| &it.name)
+        .chain(rules.former_homes().keys());
+    names.map(String::as_str).chain([DEFAULT_PROJECT])
+}
+
+/// For each project that was restored under its original's name, those of these entries that its restore has applied already.
+async fn applied_by_restores(
+    ctx: &Context,
+    caller: &Caller,
+    catalog: &ControlState,
+    pending: &ListFile,
+) -> Result<BTreeMap<String, BTreeSet<Digest>>, Failure> {
+    let (mut applied, mut all) = (BTreeMap::<String, BTreeSet<Digest>>::new(), None);
+    for project in catalog.access.rules.projects() {
+        for origin in project.origins.iter().filter(|it| it.project == project.name) {
+            let all = match &all {
+                Some(all) => all,
+                None => &*all.insert(list(ctx, caller).await?),
+            };
+            let known = pending.entries.iter().filter(|(hash, entry)| {
+                let saved = all.entries.get(&snapshot_hash(hash, origin.restored_at));
+                saved.is_some_and(|saved| saved.at.plus_micros(1) >= entry.at)
+            });
+            applied
+                .entry(project.name.clone())
+                .or_default()
+                .extend(known.map(|(hash, _)| *hash));
+        }
+    }
+    Ok(applied)
 }
 
 /// The suppression floor of each project that has one.

@@ -37,7 +37,9 @@ pub(super) struct Target {
     /// The join keys of each entity as strings, in the order of the names, as given and as each declared entity stores them.
     pub(super) keys: Arc<KeyStrings>,
     /// Those that the request gives.
-    given: KeyStrings,
+    pub(super) given: KeyStrings,
+    /// Whether the request covers all projects.
+    pub(super) covers_all_projects: bool,
     spelling: Spelling,
     /// The declared entities, with the row keys.
     pub(super) entities: Vec<(Entity, BTreeSet<EntityKey>)>,
@@ -89,6 +91,7 @@ impl Target {
             names: table.names().to_vec(),
             keys: Arc::default(),
             given: (0..table.len()).map(key_strings).collect(),
+            covers_all_projects: project.is_none(),
             spelling,
             entities: Vec::new(),
             views: Vec::new(),

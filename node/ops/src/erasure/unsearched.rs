@@ -31,37 +31,43 @@ pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Fai
     Ok(())
 }
 
-/// Reports the projects that were restored from those of the entities, or from which those were restored. They hold separate copies.
+/// Reports the projects that restores have given the same rows as those of the entities.
 fn report_restored_projects(run: &Run<'_>, report: &mut Report) {
+    // An import covers every project that its entries name.
+    let Some(visibility) = run.visibility else {
+        return;
+    };
     let erased: BTreeSet<&str> = run
         .target
         .entities
         .iter()
         .map(|(it, _)| project_of(&it.name))
         .collect();
-    let rules = &run.catalog.access.rules;
-    let mut copies = BTreeSet::new();
-    for project in rules.projects() {
-        for origin in &project.origins {
-            let pair = [project.name.as_str(), origin.project.as_str()];
-            if pair.iter().any(|name| erased.contains(name)) {
-                copies.extend(
-                    pair.into_iter()
-                        .filter(|name| *name == DEFAULT_PROJECT || rules.project(name).is_some()),
-                );
-            }
-        }
+    // The floor distinguishes the projects that have had the same name.
+    let mut ancestors = BTreeMap::from([(DEFAULT_PROJECT, (DEFAULT_PROJECT, None))]);
+    for project in run.catalog.access.rules.projects() {
+        let (own, first) = (
+            (project.name.as_str(), project.suppression_floor),
+            project.origins.last(),
+        );
+        ancestors.insert(
+            &project.name,
+            first.map_or(own, |it| (it.project.as_str(), it.floor)),
+        );
     }
-    for name in copies.difference(&erased) {
-        if run
-            .visibility
-            .is_none_or(|it| it.knows(ObjectKind::Project, name))
-        {
-            report.unsearched.add_general(format!(
-                "project `{name}`, which has the same rows since a restore: erase the entities there too"
-            ));
-        } else {
-            report.unsearched.add_general("another project, which has the same rows since a restore: ask a cluster admin to erase the entities there too".to_owned());
+    let shared: BTreeSet<_> = erased.iter().filter_map(|name| ancestors.get(name)).collect();
+    for (name, ancestor) in &ancestors {
+        if shared.contains(ancestor) && !erased.contains(name) && !run.target.covers_all_projects {
+            let is_known = visibility.knows(ObjectKind::Project, name);
+            let project = if is_known {
+                format!("project `{name}`")
+            } else {
+                "another project".to_owned()
+            };
+            let line = format!(
+                "{project}, which has the same rows since a restore: the entities must be erased there too"
+            );
+            report.unsearched.add_general(line);
         }
     }
 }

@@ -57,6 +57,15 @@ impl<'a> SuppressionScope<'a> {
         keys
     }
 
+    /// Whether an entry under the project's name is its own. One that predates its restore under that name is the origin's.
+    fn owns(self, entry: &Suppression) -> bool {
+        let mut origins = self
+            .origins
+            .iter()
+            .filter(|origin| origin.project == self.project);
+        entry.is_after(self.floor) && !origins.any(|origin| entry.is_active() && predates(entry, origin))
+    }
+
     /// The entries that suppress an entity's writes, given the records under its [`Self::entry_keys`]. A removed entry overrides
     /// those of all earlier origins.
     pub fn active_entries(self, records: &[Option<Record>]) -> Result<Vec<Suppression>, Fault> {
@@ -65,7 +74,7 @@ impl<'a> SuppressionScope<'a> {
         let (own, inherited) = records.split_at(hash_keys);
         let mut found = Vec::new();
         for record in own {
-            found.extend(parse(record)?.filter(|entry| entry.is_after(self.floor)));
+            found.extend(parse(record)?.filter(|entry| self.owns(entry)));
         }
         for (origin, records) in self.origins.iter().zip(inherited.chunks((2 * hash_keys).max(1))) {
             if !found.iter().all(Suppression::is_active) {

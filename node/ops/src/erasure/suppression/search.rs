@@ -42,6 +42,8 @@ pub(super) struct Wanted {
     pub(super) list: ListFile,
     /// The suppression floor of each project that has one.
     pub(super) floors: BTreeMap<String, Timestamp>,
+    /// By project, the entries that were applied when it was restored.
+    pub(super) inherited: BTreeMap<String, BTreeSet<Digest>>,
     /// The kinds of entities that they may refer to.
     pub(super) layouts: Vec<KeyLayout>,
     /// The declared types of each layout's join keys.
@@ -64,6 +66,7 @@ impl Wanted {
         let values: Vec<Value> = strings.iter().cloned().map(Value::String).collect();
         let hashes = self.list.keys.iter().map(|key| key.hash(project, names, &values));
         hashes
+            .filter(|hash| self.inherited.get(project).is_none_or(|it| !it.contains(hash)))
             .filter_map(|hash| Some((hash, self.list.entries.get(&hash)?)))
             .filter(|(_, entry)| entry.is_after(self.floors.get(project).copied()))
             .map(|(hash, entry)| (hash, entry.at))
