@@ -196,8 +196,9 @@ def erase(shell: Shell, project: str, card: int) -> str:
 
 def delete_project(shell: Shell, project: str) -> None:
     with covey.connect(shell.environment["COVEY_ENDPOINT"], project=project, timeout=60) as client:
-        for kind, name in ("service", "payments"), ("view", "payments"), ("entity", "card"):
-            client.delete(kind, name)
+        client.delete("service", "payments")
+        client.delete("view", "payments")
+        client.delete("entity", "card")
     shell.run(f"covey project delete {project}")
 
 

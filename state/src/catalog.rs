@@ -168,7 +168,7 @@ pub struct FeatureView {
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
-    /// The [stream](crate::catalog::stream) that feeds it, since cluster version 3.
+    /// The [stream] that feeds it, since cluster version 3.
     #[n(11)]
     #[serde(skip)]
     pub stream: Option<String>,
