@@ -305,7 +305,8 @@ def test_an_erasure_stays_in_its_project_and_follows_shared_views(tmp_path: Path
                 "cards", {"card_id": ["c5"], "account_id": ["a5"], "amount": [1.0]}, event_time="2025-01-01"
             )
         removed = call_everywhere(root, "RemoveSuppressions", "c5")
-        assert features.RemoveSuppressionsReply.FromString(removed).removed == 2
+        # One entry for each of `risk`, `ads` and `default`.
+        assert features.RemoveSuppressionsReply.FromString(removed).removed == 3
         assert erase_everywhere(root, "c2") == {
             ("rows", "ads.cards"),
             ("rows", "risk.cards"),

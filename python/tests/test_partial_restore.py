@@ -287,6 +287,18 @@ def test_an_erasure_in_all_projects_covers_the_backup_of_a_deleted_one(
     assert "project `again`" not in erase(shell, "risk", 1)
 
 
+def test_an_erasure_in_all_projects_covers_a_deleted_entity(shell: Shell, client: covey.Client) -> None:
+    client.apply(CARD, PAYMENTS, covey.Project(name="other"))
+    client.push("payments", [row(card, 1, amount=card, note="a") for card in (1, 2)])
+    assert totals(shell, "other") == [1, 2, 3]
+    back_up(shell)
+    client.delete("view", "payments")
+    client.delete("entity", "card")
+    erase(shell, "'*'", 2)
+    shell.run("covey restore backups --only view/payments --as copy")
+    assert [read(client, "copy", card, 2) for card in (1, 2)] == [[(1, "a", 1)], [(None, None, 0)]]
+
+
 def test_an_incremental_backup_holds_only_the_changes_until_an_erasure(
     shell: Shell, client: covey.Client
 ) -> None:

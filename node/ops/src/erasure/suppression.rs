@@ -78,9 +78,8 @@ pub(super) async fn record(
             hashes.insert(key.hash(project, &names, &values));
         }
     }
-    // A deleted project can be restored from a backup.
-    let deleted = catalog.access.rules.former_homes().keys();
-    for project in deleted.filter(|_| target.covers_all_projects) {
+    // A backup may hold the entities of a project that no longer declares them, or that was deleted.
+    for project in all_projects(catalog).filter(|_| target.covers_all_projects) {
         hashes.entry(project).or_insert_with(|| {
             let values = |key: &Vec<String>| Vec::from_iter(key.iter().cloned().map(Value::String));
             target
