@@ -7,10 +7,12 @@ platform.
 from __future__ import annotations
 
 import os
+import tempfile
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from grpc_tools import protoc
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from packaging.tags import sys_tags
@@ -21,6 +23,8 @@ from .. import user_stubs
 
 __path__ = [*user_stubs.directories(), *__path__]
 '''
+# These only define the server's access rules. Generated code omits them, so it registers no extensions.
+OPTIONS = ("covey/v1/options.proto", "google/protobuf/descriptor.proto")
 ISOLATED_INIT = '"""Generated API messages in a separate descriptor pool; see `covey.wire`."""\n'
 
 
@@ -55,17 +59,34 @@ def write_wire_code(protos: Path, target: Path) -> None:
     sources = [str(path.relative_to(protos)) for path in sorted(protos.glob("covey/v1/*.proto"))]
     if not sources:
         raise FileNotFoundError(f"no .proto files in {protos}; build the package from a checkout of Covey")
-    known = files("grpc_tools") / "_proto"
-    options = [f"-I{protos}", f"-I{known}", f"--python_out={target}", f"--pyi_out={target}"]
-    if protoc.main(["protoc", *options, *sources]) != 0:
-        raise RuntimeError("protoc could not read the .proto files; its messages are above")
+    sources.remove(OPTIONS[0])
+    with tempfile.TemporaryDirectory() as directory:
+        descriptors = Path(directory) / "api.pb"
+        write_descriptors(protos, sources, descriptors)
+        run_protoc(f"--descriptor_set_in={descriptors}", f"--python_out={target}", f"--pyi_out={target}", *sources)
     public = target / "covey" / "v1"
     (public / "__init__.py").write_text(PUBLIC_INIT)
     isolated = target / "covey" / "_isolated"
     write_isolated_copy(public, isolated)
-    descriptors = ["--include_imports", f"--descriptor_set_out={isolated / 'inference.pb'}"]
-    if protoc.main(["protoc", f"-I{protos}", *descriptors, "inference/service.proto"]) != 0:
-        raise RuntimeError("protoc could not read the Open Inference Protocol; its messages are above")
+    write_descriptors(protos, ["inference/service.proto"], isolated / "inference.pb")
+
+
+def write_descriptors(protos: Path, sources: list[str], target: Path) -> None:
+    """Writes the descriptors of some files and of their imports, without custom options."""
+    known = files("grpc_tools") / "_proto"
+    run_protoc(f"-I{protos}", f"-I{known}", "--include_imports", f"--descriptor_set_out={target}", *sources)
+    compiled = FileDescriptorSet.FromString(target.read_bytes())
+    compiled.DiscardUnknownFields()
+    kept = [file for file in compiled.file if file.name not in OPTIONS]
+    for file in kept:
+        file.dependency[:] = [name for name in file.dependency if name not in OPTIONS]
+    target.write_bytes(FileDescriptorSet(file=kept).SerializeToString())
+
+
+def run_protoc(*arguments: str) -> None:
+    """Runs the compiler that `grpc_tools` bundles."""
+    if protoc.main(["protoc", *arguments]) != 0:
+        raise RuntimeError("protoc could not read the .proto files; its messages are above")
 
 
 def write_isolated_copy(public: Path, target: Path) -> None:

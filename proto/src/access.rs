@@ -1,7 +1,7 @@
 //! The permissions that each public API call requires, and the objects that a request names.
 //!
-//! A node's API layer consults this module before dispatching a request. One table lists every call, and object names are read
-//! from the encoded message, so a service checks only the objects that a definition uses, and those that it looks up.
+//! A node's API layer consults this module before dispatching a request. An RPC declares its rules as options in its `.proto` file.
+//! Object names are read from the encoded message, so a service checks only the objects that a definition uses, and those that it looks up.
 //!
 //! Invariants: a call without a row is denied; permission is required for every name that the decoder could read from the
 //! message, including duplicate fields; a request that names no object requires permission on all of them in the
@@ -9,7 +9,6 @@
 
 mod fields;
 pub mod names;
-mod pii;
 mod table;
 
 use std::borrow::Cow;
@@ -20,7 +19,7 @@ use covey_state::access::project::Scope;
 use covey_state::access::{Action, Object, ObjectKind};
 
 pub use fields::Malformed;
-pub use pii::{PII_HANDLING, PiiHandling};
+pub use table::PII_HANDLING;
 
 use fields::Messages;
 use names::NameFields;
@@ -52,7 +51,26 @@ pub enum Extent {
     /// At least one. The service filters its response, or checks the object once it has found it.
     Some,
     /// None. The service accepts this permission or an alternative.
-    Service,
+    ByService,
+}
+
+/// A property of an RPC. `RpcRule.Trait` in `options.proto` describes each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trait {
+    Erasure,
+    ReadOnly,
+    Display,
+    DataPath,
+    Delegates,
+}
+
+/// How PII columns are handled in a call's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PiiHandling {
+    /// The node omits values that the caller may not see.
+    Masked,
+    /// The values come from the given source instead of stored rows.
+    Elsewhere(&'static str),
 }
 
 impl RequiredPermission {
@@ -94,6 +112,7 @@ pub struct Call {
     pub request_names: NameFields,
     /// The fields of its response that name objects.
     pub response_names: NameFields,
+    traits: &'static [Trait],
     /// The field numbers of name and condition, for each permission.
     paths: Vec<[Vec<u32>; 2]>,
 }
@@ -126,13 +145,13 @@ impl Call {
             AccessRequirement::Permissions(permissions) => permissions,
             AccessRequirement::Public | AccessRequirement::Authenticated => &[],
         };
-        let [request_names, response_names] = NameFields::of_call(messages, row.call);
+        let [request_names, response_names] = NameFields::of_call(messages, row);
         let numbers = |path| messages.numbers(row.call, path).unwrap_or_default();
         Self {
             requirement: row.requirement,
-            alternative: table::ERASURES
-                .contains(&row.call)
+            alternative: row.traits.contains(&Trait::Erasure)
                 .then_some((Action::Erase, ObjectKind::Entity)),
+            traits: row.traits,
             request_names,
             response_names,
             paths: permissions
@@ -140,6 +159,11 @@ impl Call {
                 .map(|permission| [permission.name, permission.when].map(numbers))
                 .collect(),
         }
+    }
+
+    /// Whether its `.proto` definition declares this trait.
+    pub fn is(&self, property: Trait) -> bool {
+        self.traits.contains(&property)
     }
 
     /// Whether it requires only predict permissions.
@@ -225,7 +249,7 @@ impl Call {
             object.name.is_none()
                 && declared.any(|it| {
                     (it.action, it.kind) == (*action, object.kind)
-                        && (it.extent == Extent::Service
+                        && (it.extent == Extent::ByService
                             || it.extent == Extent::Some && holds_some(it.action, it.kind))
                 })
         };

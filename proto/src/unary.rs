@@ -1,6 +1,6 @@
 //! Runs unary RPCs on type-erased messages, so that tonic's request handling is compiled once instead of for every method.
 //!
-//! `build.rs` makes the generated clients and servers call this module. Erasure costs a few allocations per call, so the hot
+//! The build script makes the generated clients and servers call this module. Erasure costs a few allocations per call, so the hot
 //! methods keep tonic's own code.
 
 use std::any::Any;

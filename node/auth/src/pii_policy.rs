@@ -1,6 +1,6 @@
 //! PII policy: the only place that decides whether a caller may see a column marked `pii`.
 //!
-//! Every response that can contain stored values is checked here; `proto/src/access/pii.rs` lists those RPCs. A column is traced to its
+//! Every response that can contain stored values is checked here; those RPCs have the option `pii`. A column is traced to its
 //! sources by [`covey_state::governance::lineage`], and each source needs its own permission.
 //! Invariant: while authentication is on, reading such a column requires permission and is audited.
 

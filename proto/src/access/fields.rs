@@ -50,18 +50,8 @@ impl Messages {
         Self { messages, call_types }
     }
 
-    /// The names of the calls.
-    #[cfg(test)]
-    pub(super) fn calls(&self) -> impl Iterator<Item = &String> {
-        self.call_types.keys()
-    }
-
-    /// Every message, by its full name.
-    #[cfg(test)]
-    pub(super) const fn all(&self) -> &BTreeMap<String, DescriptorProto> {
-        &self.messages
-    }
-
+    
+    
     /// The message with this full name.
     pub(super) fn get(&self, name: &str) -> Option<&DescriptorProto> {
         self.messages.get(name)
@@ -92,7 +82,7 @@ impl Messages {
 }
 
 /// Collects the messages, nested ones included, by their full names.
-pub(super) fn collect(
+fn collect(
     scope: &str,
     declared: Vec<DescriptorProto>,
     messages: &mut BTreeMap<String, DescriptorProto>,

@@ -1,9 +1,9 @@
 //! Translates the object names in encoded messages between a project's names and stored names.
 //!
-//! One table lists the fields that hold names. Invariants: every occurrence of a field is translated, including duplicates; all
+//! The option `object_name` marks the fields that hold names.
+//! Invariants: every occurrence of a field is translated, including duplicates; all
 //! other bytes are preserved; a submessage that cannot hold a name is copied without being parsed.
 
-mod table;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +17,8 @@ use prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_va
 use prost_types::field_descriptor_proto::Type;
 
 use super::fields::{Malformed, Messages, take_content};
+use super::table::{NAMES, Row};
+use super::Trait;
 
 /// The maximum number of names in a request. Qualifying them enlarges it before its memory is reserved.
 const NAMES_MAX: usize = 100_000;
@@ -44,12 +46,7 @@ const KINDS: [(&str, ObjectKind); 19] = [
     ("experiment", ObjectKind::Experiment),
 ];
 
-static FORMS: LazyLock<BTreeMap<&'static str, Form>> = LazyLock::new(|| {
-    let entries = table::NAMES.iter();
-    entries
-        .flat_map(|(form, fields)| fields.iter().map(|field| (*field, *form)))
-        .collect()
-});
+static FORMS: LazyLock<BTreeMap<&'static str, Form>> = LazyLock::new(|| NAMES.iter().copied().collect());
 
 /// The fields of a message that hold names, directly or in submessages.
 #[derive(Debug, Clone, Default)]
@@ -63,7 +60,7 @@ enum Content {
 
 /// How a field names an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+pub(super) enum Form {
     /// `NAME` or `NAME@VERSION` of an object that permissions of this kind cover.
     Name(ObjectKind),
     /// A name that may contain dots: that of a job or an experiment.
@@ -84,17 +81,17 @@ pub fn kind_of(word: &str) -> Option<ObjectKind> {
 }
 
 impl NameFields {
-    /// The name fields of a call's request and of its response. An HTTP route has none.
-    pub(super) fn of_call(messages: &Messages, call: &str) -> [Self; 2] {
-        let Some(types) = messages.types(call) else {
+    /// The name fields of a call's request and of its response. An HTTP route has none, and neither has a call that delegates.
+    pub(super) fn of_call(messages: &Messages, row: &Row) -> [Self; 2] {
+        let Some(types) = messages.types(row.call).filter(|_| !row.traits.contains(&Trait::Delegates)) else {
             return Default::default();
         };
         let [mut request, response] = types.map(|message| Self::below(messages, message, &mut Vec::new()));
-        if let Some((_, form)) = table::DELETIONS.iter().find(|(known, _)| *known == call) {
-            let numbers = messages.numbers(call, "name").into_iter().flatten();
+        if let Some(form) = row.request_name {
+            let numbers = messages.numbers(row.call, "name").into_iter().flatten();
             request
                 .0
-                .extend(numbers.map(|number| (number, Content::Name(*form))));
+                .extend(numbers.map(|number| (number, Content::Name(form))));
         }
         [request, response]
     }
@@ -108,7 +105,7 @@ impl NameFields {
         for field in &descriptor.field {
             let content = match field.r#type() {
                 Type::String => {
-                    let form = FORMS.get(table_key(message, field.name()).as_str());
+                    let form = FORMS.get(format!("{message}.{}", field.name()).as_str());
                     form.map(|form| Content::Name(*form))
                 }
                 Type::Message => {
@@ -246,8 +243,3 @@ impl Form {
     }
 }
 
-/// A field as the table lists it.
-fn table_key(message: &str, field: &str) -> String {
-    let message = message.strip_prefix(".covey.v1").unwrap_or(message);
-    format!("{}.{field}", message.trim_start_matches('.'))
-}

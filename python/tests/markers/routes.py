@@ -14,6 +14,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 _ACCESS = Path(__file__).parents[3] / "proto" / "src" / "access"
 _ROW = re.compile(r'\b(?:row|public|authenticated)\(\s*"([^"]+)"')
+_RPC_WITH_RULES = re.compile(r"^  rpc (\w+)\([^;{]*{\n", re.MULTILINE)
 # The field numbers of a reflection request, and of its response.
 _FILE_NAME, _SYMBOL, _LIST = 3, 4, 7
 _FILES, _SERVICES = 4, 6
@@ -22,7 +23,13 @@ _FILES, _SERVICES = 4, 6
 def table() -> set[str]:
     """The rows of the permission table. An HTTP route may start with the only method that it applies to."""
     sources = [_ACCESS / "table.rs", *(_ACCESS / "table").rglob("*.rs")]
-    return {row for source in sources for row in _ROW.findall(source.read_text())}
+    rows = {row for source in sources for row in _ROW.findall(source.read_text())}
+    for file in (_ACCESS.parents[1] / "proto").rglob("*.proto"):
+        text = file.read_text()
+        package = re.findall(r"^package (.*);", text, re.MULTILINE)[0]
+        for service, body in re.findall(r"^service (\w+) {(.*?)^}", text, re.MULTILINE | re.DOTALL):
+            rows |= {f"{package}.{service}/{method}" for method in _RPC_WITH_RULES.findall(body)}
+    return rows
 
 
 def reflect(channel: grpc.Channel) -> dict[str, Any]:

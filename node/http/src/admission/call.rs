@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
-use covey_proto::access::{self, AccessRequirement};
+use covey_proto::access::{self, AccessRequirement, Trait};
 use covey_proto::online;
 use covey_runtime::metrics::PROBES;
 use covey_runtime::trace::Protocol;
@@ -23,29 +23,7 @@ const OPERATOR_SERVICES: [&str; 3] = [
     covey_proto::v1::access_server::SERVICE_NAME,
 ];
 
-/// Calls that need the permission to alter the cluster, but only read.
-const PRIVILEGED_READS: [&str; 5] = [
-    "covey.v1.Cluster/BackupGroup",
-    "covey.v1.Cluster/GetEvidence",
-    "covey.v1.Cluster/ReadLog",
-    "covey.v1.Cluster/VerifyGroup",
-    "covey.v1.Features/ExportSuppressionList",
-];
 
-/// Calls that need the permission to read, but have no consistency level and only display data.
-const DISPLAY_READS: [&str; 11] = [
-    "covey.v1.Audit/ListAudit",
-    "covey.v1.Audit/ListNewestAudit",
-    "covey.v1.Features/ListDeadLetters",
-    "covey.v1.Features/ProfileView",
-    "covey.v1.Monitoring/GetDriftDistribution",
-    "covey.v1.Monitoring/GetPerformance",
-    "covey.v1.Tracking/GetMetricHistory",
-    "covey.v1.Tracking/GetRun",
-    "covey.v1.Tracking/ListRunFiles",
-    "covey.v1.Tracking/SearchRuns",
-    "covey.v1.Training/GetJobLog",
-];
 
 /// The prefix of MLflow routes. Some of them share a path and differ only in the HTTP method.
 const MLFLOW_PREFIX: &str = "api/";
@@ -159,6 +137,11 @@ impl Call {
         )
     }
 
+    /// Whether it is an RPC with this trait.
+    pub(super) fn is(&self, property: Trait) -> bool {
+        self.rule.is_some_and(|rule| rule.is(property))
+    }
+
     /// Whether the call may change stored data, according to the permissions that it needs.
     pub(super) fn writes(&self) -> bool {
         let Some(AccessRequirement::Permissions(permissions)) = self.rule.map(|rule| rule.requirement) else {
@@ -166,7 +149,7 @@ impl Call {
         };
         let reads = |action| matches!(action, Action::Describe | Action::Read | Action::Predict);
         !permissions.iter().all(|permission| reads(permission.action))
-            && !PRIVILEGED_READS.contains(&self.method.as_str())
+            && !self.is(Trait::ReadOnly)
     }
 
     /// Whether the call only displays data, and so may return stale results on request.
@@ -175,7 +158,7 @@ impl Call {
             return false;
         };
         permissions.iter().all(|it| it.action == Action::Describe)
-            || DISPLAY_READS.contains(&self.method.as_str())
+            || self.is(Trait::Display)
     }
 
     /// Classifies a request by its path, HTTP method and matched route.

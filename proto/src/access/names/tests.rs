@@ -1,6 +1,4 @@
-//! Checks that the table covers the API, and that translation changes names only.
-
-use std::collections::BTreeSet;
+//! Checks that translation changes names only.
 
 use prost::Message as _;
 
@@ -8,48 +6,7 @@ use super::*;
 use crate::access::call;
 use crate::v1;
 
-/// A string field whose name ends with one of these words may name an object.
-const NAME_WORDS: &str = "name names id view views model models service services dataset datasets deployment deployments \
-    entity entities pipeline pipelines monitor monitors job jobs experiment experiments source stream object objects subject rule";
 
-/// The fields with such a name that are not translated. Formatted manually.
-#[rustfmt::skip]
-const EXEMPT: &[&str] = &[
-    // Parts of an object.
-    "TensorShape.name", "TypedSignature.Field.name",
-    "Aggregate.name", "Artifact.name", "ChangeRunRequest.name", "Column.name", "CreateRunRequest.name", "DeploymentOutput.name",
-    "DeploymentSignature.Input.name", "GetSourceReply.Part.name", "JoinKey.name", "Label.class_name", "Label.id",
-    "ListAlertRulesReply.Raised.id", "ModelReport.ClassQuality.name", "PackedFeature.name", "QualityMetric.name",
-    "RequestFeature.name", "Run.id", "Run.name", "RunDataset.name", "RunDataset.source", "SignatureField.name", "TableColumn.name",
-    "TextPair.name", "Transformation.name", "UploadArtifactRequest.name",
-    // Objects that belong to no project.
-    "BackupEnd.cluster_id", "BackupEnd.cluster_name", "BackupFile.name", "BackupSchedule.name", "ClusterStatus.id",
-    "ClusterStatus.name", "CreateTokenRequest.name", "GetNodeReply.cluster_id", "GetNodeReply.node_id", "Grant.names",
-    "Identity.name", "JoinReply.cluster_id", "JoinReply.node_id", "LogPage.cluster_id", "MeetReply.cluster_id",
-    "MeetRequest.cluster_id", "Namespace.name", "Node.id", "PutNamespaceRequest.name", "RemoveBackupScheduleRequest.name",
-    "RemoveRoleBindingRequest.name", "RemoveRoleRequest.name", "ReportRecoveryPointRequest.cluster_id", "RevokeTokenRequest.name",
-    "Role.name", "RoleBinding.name", "RunBackupScheduleRequest.name", "SetAutoSplitRequest.name", "SetFenceRequest.cluster_id",
-    "SplitNamespaceRequest.name", "Token.name", "DeleteProjectRequest.name", "Project.name",
-    "LoginIssuer.client_id", "LoginIssuer.name",
-    "Regions.names", "RecoveryPlan.cluster_id", "RecoveryPlan.origin_cluster_id",
-    // Reports about the whole cluster, which have stored names.
-    "ArtifactProblem.name", "AuditRecord.object", "AuditRecord.source", "Cost.name", "GetCostsReply.Idle.object",
-    "ListAuditRequest.object", "LostGroup.views", "ReclaimReply.Dropped.view", "Upgrade.Change.name",
-    // Requests and errors.
-    "AuditRecord.request_id", "PredictRequest.request_id", "RecommendReply.request_id", "RecommendRequest.request_id",
-    "RequestError.name",
-    // Translated per call, or by the service.
-    "AppliedObject.name", "DeleteRequest.name", "DeleteVersionedRequest.name",
-    // Tensors, shared memory and the server.
-    "inference.CudaSharedMemoryRegisterRequest.name", "inference.CudaSharedMemoryStatusRequest.name",
-    "inference.CudaSharedMemoryStatusResponse.RegionStatus.name", "inference.CudaSharedMemoryUnregisterRequest.name",
-    "inference.ModelInferRequest.InferInputTensor.name", "inference.ModelInferRequest.InferRequestedOutputTensor.name",
-    "inference.ModelInferRequest.id", "inference.ModelInferResponse.InferOutputTensor.name", "inference.ModelInferResponse.id",
-    "inference.ModelInput.name", "inference.ModelInstanceGroup.name", "inference.ModelMetadataResponse.TensorMetadata.name",
-    "inference.ModelOutput.name", "inference.RepositoryIndexRequest.repository_name", "inference.ServerMetadataResponse.name",
-    "inference.SystemSharedMemoryRegisterRequest.name", "inference.SystemSharedMemoryStatusRequest.name",
-    "inference.SystemSharedMemoryStatusResponse.RegionStatus.name", "inference.SystemSharedMemoryUnregisterRequest.name",
-];
 
 /// A request of project `risk` with stored names.
 fn resolved(name: &str, message: &[u8]) -> Result<Vec<u8>, Malformed> {
@@ -58,33 +15,6 @@ fn resolved(name: &str, message: &[u8]) -> Result<Vec<u8>, Malformed> {
     Ok(out)
 }
 
-#[test]
-fn every_field_that_may_name_an_object_is_listed_or_exempt() {
-    let messages = Messages::load();
-    let mut strings = BTreeSet::new();
-    for (name, message) in messages.all() {
-        if name.starts_with(".covey.v1.") || name.starts_with(".inference.") {
-            let fields = message
-                .field
-                .iter()
-                .filter(|field| field.r#type() == Type::String);
-            strings.extend(fields.map(|field| table_key(name, field.name())));
-        }
-    }
-    let listed: BTreeSet<&str> = FORMS.keys().chain(EXEMPT).copied().collect();
-    let entries: usize = table::NAMES.iter().map(|(_, fields)| fields.len()).sum();
-    assert_eq!(listed.len(), entries + EXEMPT.len(), "a field is listed twice");
-    let unknown: Vec<_> = listed.iter().filter(|field| !strings.contains(**field)).collect();
-    assert!(unknown.is_empty(), "these are not string fields: {unknown:?}");
-    strings.retain(|field| {
-        let last = field.rsplit(['.', '_']).next().unwrap();
-        NAME_WORDS.split(' ').any(|word| word == last) && !listed.contains(field.as_str())
-    });
-    assert!(
-        strings.is_empty(),
-        "add these fields to `names/table.rs`, or exempt them here: {strings:?}"
-    );
-}
 
 #[test]
 fn nested_names_are_resolved_and_other_fields_are_preserved() {

@@ -6,7 +6,7 @@ use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use covey_auth::Authorizer;
-use covey_proto::access::Malformed;
+use covey_proto::access::{Malformed, Trait};
 use covey_proto::access::names::NameFields;
 use covey_proto::metadata::PROJECT;
 use covey_runtime::error::Failure;
@@ -19,22 +19,13 @@ use hyper::body::Frame;
 use super::{Call, Guard};
 use crate::intake::HEADER_BYTES;
 
-/// Calls that are as frequent as online reads. The permission table covers every name in them.
-const DATA_CALLS: [&str; 6] = [
-    "covey.v1.Features/Push",
-    "covey.v1.Features/PushStream",
-    "covey.v1.Serving/Predict",
-    "covey.v1.Serving/Recommend",
-    "inference.GRPCInferenceService/ModelInfer",
-    "inference.GRPCInferenceService/ModelStreamInfer",
-];
 /// Spare capacity for the qualifiers in a message.
 const GROWTH_BYTES: usize = 128;
 
 /// Whether a request's messages are translated. In the default project, that only removes `default.` and checks references to
 /// other projects, so the data path does it on request only.
 pub(super) fn is_needed(authorizer: &Authorizer, call: &Call, headers: &HeaderMap, scope: &Scope) -> bool {
-    let is_data = || call.is_online_read || DATA_CALLS.contains(&call.method.as_str());
+    let is_data = || call.is_online_read || call.is(Trait::DataPath);
     !call.is_http
         && (!scope.is_default() || headers.contains_key(PROJECT) || !is_data() && authorizer.has_projects())
 }

@@ -1,5 +1,7 @@
 //! Generates the wire types from every `.proto` file under `proto/`, without protoc.
 
+mod rules;
+
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,6 +16,9 @@ const FOREIGN: &str = "etcdserverpb";
 
 /// Included in the descriptor set only: the `arrow-flight` crate provides its Rust code.
 const FLIGHT: &str = "arrow.flight.protocol";
+
+/// The files that only define options. Generated code and reflection omit them.
+const OPTIONS: [&str; 2] = ["covey/v1/options.proto", "google/protobuf/descriptor.proto"];
 
 /// The packages of the public services.
 const PUBLIC: [&str; 3] = ["covey.v1", "inference", FLIGHT];
@@ -57,12 +62,19 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
     collect(Path::new(ROOT), &mut files)?;
     files.sort();
-    let mut descriptors = protox::compile(files, [ROOT])?;
+    let mut compiler = protox::Compiler::new([ROOT])?;
+    compiler.include_source_info(true).include_imports(true).open_files(files)?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    fs::write(out.join("rules.rs"), rules::generate(&compiler.descriptor_pool())?)?;
+    let mut descriptors = compiler.file_descriptor_set();
+    descriptors.file.retain(|file| !OPTIONS.contains(&file.name()));
+    for file in &mut descriptors.file {
+        file.dependency.retain(|name| !OPTIONS.contains(&name.as_str()));
+    }
     // Exclude the benchmark-only API from reflection.
     let mut served = descriptors.clone();
     served.file.retain(|file| file.package() != FOREIGN);
     let bytes = prost::Message::encode_to_vec(&served);
-    let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("covey_descriptor.bin"), bytes)?;
     let lists = services(&served) + &streams(&served) + &boxed();
     fs::write(out.join("services.rs"), lists)?;
