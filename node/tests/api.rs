@@ -28,7 +28,7 @@ fn health_request(service: &str) -> HealthCheckRequest {
 async fn health_checks_report_each_service_and_shutdown() {
     let mut cluster = Nodes::start(1, 2).await;
     // This channel has no timeout, because a watch never ends.
-    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(0).api())).unwrap();
+    let endpoint = Endpoint::from_shared(cluster.node(0).endpoint()).unwrap();
     let mut health = HealthClient::new(endpoint.connect_lazy());
     for service in ["", "covey.v1.Features", "covey.v1.Serving", "covey.v1.Monitoring"] {
         let response = health.check(health_request(service)).await.unwrap().into_inner();
@@ -228,7 +228,7 @@ async fn saturate(node: &Node) -> (JoinSet<tonic::Status>, tonic::Status) {
     let mut in_flight = JoinSet::new();
     // A node admits 2,048 concurrent requests across all connections.
     for _ in 0..15 {
-        let endpoint = Endpoint::from_shared(format!("http://{}", node.api())).unwrap();
+        let endpoint = Endpoint::from_shared(node.endpoint()).unwrap();
         let channel = endpoint.connect().await.unwrap();
         for _ in 0..200 {
             let mut features = FeaturesClient::new(channel.clone());

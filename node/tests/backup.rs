@@ -6,12 +6,15 @@ mod writer;
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::spine::{Kind, ViewSpine};
+use covey_testkit::disk::any_file_contains;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::process::{assert_prints, assert_success};
+use covey_testkit::terminal::Terminal;
 use tonic::transport::Channel;
 
 use crate::features::definitions::{HOUR, NOON, catalog, flag, integer, push, table, text, timestamp, winds};
@@ -24,28 +27,15 @@ fn airport(number: usize) -> String {
 }
 
 fn covey(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    command.args(arguments).output().unwrap()
+    Terminal::without_endpoint().with_tables().run(arguments)
 }
 
-fn combined_output(output: &Output) -> String {
-    let both = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    both.concat()
-}
-
-/// Runs a command that has to succeed, and returns its output.
-fn succeeds(arguments: &[&str]) -> Vec<u8> {
-    let output = covey(arguments);
-    assert!(
-        output.status.success(),
-        "{arguments:?}: {}",
-        combined_output(&output)
-    );
-    output.stdout
+fn succeeds(arguments: &[&str]) {
+    assert_success(&covey(arguments));
 }
 
 fn json(arguments: &[&str]) -> serde_json::Value {
-    serde_json::from_slice(&succeeds(&[&["--output", "json"], arguments].concat())).unwrap()
+    Terminal::without_endpoint().json(arguments)
 }
 
 /// Reads every airport's wind and its window aggregates. Returns `None` until a starting node has the catalog.
@@ -127,21 +117,6 @@ fn restore(node: &Node, backups: &Path, options: &[&str]) -> Output {
     command.arg(backups).args(options).output().unwrap()
 }
 
-/// Whether any file under `directory` contains `text`.
-fn any_file_contains(directory: &Path, text: &str) -> bool {
-    let entries = fs::read_dir(directory).unwrap();
-    entries.map(|entry| entry.unwrap().path()).any(|path| {
-        if path.is_dir() {
-            any_file_contains(&path, text)
-        } else {
-            fs::read(&path)
-                .unwrap()
-                .windows(text.len())
-                .any(|window| window == text.as_bytes())
-        }
-    })
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_cluster_is_fully_restored_from_its_backup() {
     let mut lost = Nodes::start(3, 4).await;
@@ -149,33 +124,31 @@ async fn a_lost_cluster_is_fully_restored_from_its_backup() {
     let before = until("the winds can be read", || read(lost.node(0))).await;
     let backups = tempfile::tempdir().unwrap();
     let directory = backups.path().to_str().unwrap();
-    let endpoint = format!("http://{}", lost.node(1).api());
+    let endpoint = lost.node(1).endpoint();
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key");
     fs::write(&key, "5a".repeat(32)).unwrap();
     let with_key = ["--backup-key-file", key.to_str().unwrap()];
     let create = ["--endpoint", &endpoint, "backup", "create", directory];
     let created = covey(&[create.as_slice(), &with_key].concat());
-    assert!(created.status.success(), "{}", combined_output(&created));
+    assert_success(&created);
     assert!(
         !any_file_contains(backups.path(), lost.node(0).peer()),
         "the backup is encrypted"
     );
     let verify = ["backup", "verify", directory];
     let verified = covey(&[verify.as_slice(), &with_key].concat());
-    assert!(verified.status.success(), "{}", combined_output(&verified));
+    assert_success(&verified);
     // Two backups that start in the same second would have the same name.
     until("there is a second backup", || {
         let created = covey(&[create.as_slice(), &with_key].concat());
         std::future::ready(created.status.success().then_some(()))
     })
     .await;
-    let listed = covey(&["--output", "json", "backup", "list", directory]);
-    let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
+    let listed = json(&["backup", "list", directory]);
     let number = |field: &str| listed[1][field].as_u64().unwrap();
     assert!(number("bytes_added") < number("bytes"), "{listed}");
-    let message = combined_output(&covey(&verify));
-    assert!(message.contains("--backup-key-file"), "{message}");
+    assert_prints(&covey(&verify), "--backup-key-file");
     for position in 0..3 {
         lost.node_mut(position).kill();
     }
@@ -185,7 +158,7 @@ async fn a_lost_cluster_is_fully_restored_from_its_backup() {
     let mut cluster = Nodes::empty();
     let first = cluster.next_node();
     let restored = restore(&first, backups.path(), &with_key);
-    assert!(restored.status.success(), "{}", combined_output(&restored));
+    assert_success(&restored);
     cluster.resume(first);
     cluster.settled(1).await;
     let after = until("the winds can be read again", || read(cluster.node(0))).await;
@@ -218,12 +191,11 @@ async fn assert_recovers_from_one_node(lost: &mut Nodes, before: &v1::Table) {
         command.args(arguments).output().unwrap()
     };
     let dry_run = recover(lost, &[]);
-    let report = combined_output(&dry_run);
     for part in ["g0: up to entry", "g4: up to entry", "nothing has changed"] {
-        assert!(report.contains(part), "{report}");
+        assert_prints(&dry_run, part);
     }
     let recovered = recover(lost, &["--accept-loss"]);
-    assert!(recovered.status.success(), "{}", combined_output(&recovered));
+    assert_success(&recovered);
     lost.node_mut(1).start(None);
     let after = until("the winds can be read", || read(lost.node(1))).await;
     assert_eq!(&after, before);
@@ -235,9 +207,9 @@ async fn a_corrupt_backup_is_rejected_and_a_partially_restored_node_does_not_sta
     let nodes = Nodes::start(1, 1).await;
     let backups = tempfile::tempdir().unwrap();
     let directory = backups.path().to_str().unwrap();
-    let endpoint = format!("http://{}", nodes.node(0).api());
+    let endpoint = nodes.node(0).endpoint();
     let created = covey(&["--endpoint", &endpoint, "backup", "create", directory]);
-    assert!(created.status.success(), "{}", combined_output(&created));
+    assert_success(&created);
 
     assert!(
         any_file_contains(backups.path(), nodes.node(0).peer()),
@@ -252,28 +224,16 @@ async fn a_corrupt_backup_is_rejected_and_a_partially_restored_node_does_not_sta
     corrupt[intact.len() / 2] ^= 1;
     fs::write(&file, corrupt).unwrap();
     let verified = covey(&["backup", "verify", directory]);
-    assert!(
-        combined_output(&verified).contains("hashes to"),
-        "{}",
-        combined_output(&verified)
-    );
+    assert_prints(&verified, "hashes to");
 
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), 1);
     assert!(!restore(&node, backups.path(), &[]).status.success());
     let started = node.command("start").output().unwrap();
-    assert!(
-        combined_output(&started).contains("was interrupted"),
-        "{}",
-        combined_output(&started)
-    );
+    assert_prints(&started, "was interrupted");
     fs::write(&file, intact).unwrap();
     let restored = restore(&node, backups.path(), &[]);
-    assert!(restored.status.success(), "{}", combined_output(&restored));
+    assert_success(&restored);
     let again = restore(&node, backups.path(), &[]);
-    assert!(
-        combined_output(&again).contains("already exists"),
-        "{}",
-        combined_output(&again)
-    );
+    assert_prints(&again, "already exists");
 }

@@ -4,10 +4,9 @@ mod operations;
 mod regressions;
 
 use std::fmt::Write;
-use std::path::PathBuf;
-use std::process::{Command, Output};
 
 use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::{Arguments, Terminal};
 use serde_json::Value;
 
 const DEFINITIONS: &str = "\
@@ -35,80 +34,18 @@ views: [{view: sales, features: [amount_mean_1d]}]
 request: [{name: amount, type: float64}]
 ";
 
-/// Maximum number of attempts when polling with a command. Each attempt takes a while.
-const ATTEMPTS_MAX: usize = 200;
-
-/// Runs commands against one node.
-struct Session {
-    nodes: Nodes,
-    directory: tempfile::TempDir,
+/// Starts a cluster of `count` nodes, and a session of the user `ada`.
+async fn start_session(count: usize) -> (Nodes, Terminal) {
+    let nodes = Nodes::start(count, 2).await;
+    let session = Terminal::new(nodes.node(0)).with_variable("COVEY_USER", "ada");
+    (nodes, session)
 }
 
-impl Session {
-    async fn start(nodes: usize) -> Self {
-        let nodes = Nodes::start(nodes, 2).await;
-        Self {
-            nodes,
-            directory: tempfile::tempdir().unwrap(),
-        }
-    }
-
-    fn file(&self, name: &str, text: &str) -> String {
-        let path: PathBuf = self.directory.path().join(name);
-        std::fs::write(&path, text).unwrap();
-        path.to_str().unwrap().to_owned()
-    }
-
-    fn run(&self, arguments: &[&str]) -> Output {
-        let endpoint = format!("http://{}", self.nodes.node(0).api());
-        let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-        command
-            .args(arguments)
-            .args(["--endpoint", &endpoint, "--output", "json", "--user", "ada"]);
-        command.output().unwrap()
-    }
-
-    /// Runs a command that must succeed. Returns its standard output as JSON.
-    fn json(&self, arguments: &[&str]) -> Value {
-        let output = self.run(arguments);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
-        serde_json::from_slice(&output.stdout).unwrap()
-    }
-
-    /// Runs a command that must succeed. Returns its stdout and stderr.
-    fn succeeds(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        let combined = [output.stdout, output.stderr]
-            .map(|combined| String::from_utf8_lossy(&combined).into_owned())
-            .concat();
-        assert!(
-            output.status.success(),
-            "covey {}: {combined}",
-            arguments.join(" ")
-        );
-        combined
-    }
-
-    /// Runs a command until it succeeds. Returns its standard output as JSON.
-    fn eventually(&self, arguments: &[&str]) -> Value {
-        for _ in 0..ATTEMPTS_MAX {
-            let output = self.run(arguments);
-            if output.status.success() {
-                return serde_json::from_slice(&output.stdout).unwrap();
-            }
-        }
-        self.json(arguments)
-    }
-
-    /// Runs a command that must fail. Returns the error message.
-    fn fails(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        assert_eq!(output.status.code(), Some(1), "covey {}", arguments.join(" "));
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(stderr.contains("next:"), "{stderr}");
-        stderr
-    }
+/// Runs a command that must fail and suggest a next step. Returns the error message.
+fn fails(session: &Terminal, arguments: &(impl Arguments + ?Sized)) -> String {
+    let stderr = session.fails(arguments);
+    assert!(stderr.contains("next:"), "{stderr}");
+    stderr
 }
 
 /// Sales of 20 shops on 10 days; every third one is sold out. Two more rows are invalid, each in a different way.
@@ -122,7 +59,7 @@ fn sales() -> String {
     csv + "s1,2024-01-01T12:00:00Z,-5,true\ns2,2024-01-01T12:00:00Z,many,true\n"
 }
 
-fn declare_and_push(session: &Session) {
+fn declare_and_push(session: &Terminal) {
     let definitions = session.file("shop.yaml", DEFINITIONS);
     let planned = session.json(&["apply", "--dry-run", "-f", &definitions]);
     assert_eq!(planned[2]["change"], "create");
@@ -185,7 +122,7 @@ fn declare_and_push(session: &Session) {
     );
 }
 
-fn build_and_train(session: &Session) {
+fn build_and_train(session: &Terminal) {
     let built = session.json(&[
         "dataset",
         "build",
@@ -232,30 +169,13 @@ fn build_and_train(session: &Session) {
         "the alias did not exist yet"
     );
     assert_eq!(at("2100-01-01")[0]["version"], 1);
-    let stderr = session.fails(&[
-        "model",
-        "alias",
-        "set",
-        "demand",
-        "champion",
-        "1",
-        "--expected",
-        "7",
-    ]);
+    let stderr = fails(session, "model alias set demand champion 1 --expected 7");
     assert!(stderr.contains('7'), "{stderr}");
-    let stderr = session.fails(&[
-        "train",
-        "--dataset",
-        "demand",
-        "--algorithm",
-        "guess",
-        "--model",
-        "demand",
-    ]);
+    let stderr = fails(session, "train --dataset demand --algorithm guess --model demand");
     assert!(stderr.contains("`guess`"), "{stderr}");
 }
 
-fn serve_and_monitor(session: &Session) {
+fn serve_and_monitor(session: &Terminal) {
     let deploy = [
         "deploy",
         "demand",
@@ -296,12 +216,12 @@ fn serve_and_monitor(session: &Session) {
         (&joined["joined"], &joined["without_prediction"]),
         (&1.into(), &1.into())
     );
-    let stderr = session.fails(&["predict", "nobody", "--row", "shop=s1"]);
+    let stderr = fails(session, &["predict", "nobody", "--row", "shop=s1"]);
     assert!(stderr.contains("`nobody`"), "{stderr}");
 }
 
 /// Inspects the groups of a single-node cluster, and checks the commands that such a cluster rejects.
-fn manage_groups(session: &Session) {
+fn manage_groups(session: &Terminal) {
     let namespaces = session.json(&["namespace", "list"]);
     assert_eq!(
         (&namespaces[1]["namespace"], &namespaces[1]["groups"]),
@@ -317,24 +237,16 @@ fn manage_groups(session: &Session) {
         session.json(&["rebalance", "--dry-run"]),
         Value::Array(Vec::new())
     );
-    let stderr = session.fails(&["group", "move", "g3", "--from", "n1", "--to", "n2"]);
+    let stderr = fails(session, &["group", "move", "g3", "--from", "n1", "--to", "n2"]);
     assert!(stderr.contains("`n2` does not exist"), "{stderr}");
-    let stderr = session.fails(&["group", "transfer-leader", "g3", "--to", "n2"]);
+    let stderr = fails(session, &["group", "transfer-leader", "g3", "--to", "n2"]);
     assert!(stderr.contains("whose voters are n1"), "{stderr}");
-    let stderr = session.fails(&[
-        "namespace",
-        "set",
-        "shops",
-        "--home",
-        "local",
-        "--survive",
-        "zone",
-    ]);
+    let stderr = fails(session, "namespace set shops --home local --survive zone");
     assert!(
         stderr.contains("needs active nodes in 3 zones and has them in 1"),
         "{stderr}"
     );
-    let stderr = session.fails(&["namespace", "create", "shops"]);
+    let stderr = fails(session, &["namespace", "create", "shops"]);
     assert!(stderr.contains("namespace set"), "{stderr}");
     assert_eq!(session.json(&["namespace", "create", "scratch"])["made"], true);
     assert_eq!(session.json(&["namespace", "show", "scratch"])["groups"], "5-5");
@@ -342,7 +254,7 @@ fn manage_groups(session: &Session) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_runs_from_definitions_to_predictions_with_json_output() {
-    let session = Session::start(1).await;
+    let (_nodes, session) = start_session(1).await;
     declare_and_push(&session);
     regressions::another_file_from_the_same_producer_is_not_a_duplicate(&session);
     regressions::a_file_that_is_pushed_again_sends_only_what_is_missing(&session);

@@ -51,14 +51,7 @@ fn payment(card: &str) -> v1::PushRequest {
 async fn a_client_fails_over_when_one_of_three_nodes_dies() {
     let mut cluster = Nodes::start(NODES, 4).await;
     cluster.settled(NODES).await;
-    let endpoint = |position: usize| format!("http://{}", cluster.node(position).api());
-    let client = Client::builder(&endpoint(0))
-        .endpoint(&endpoint(1))
-        .endpoint(&endpoint(2))
-        .user("checkout")
-        .connect()
-        .await
-        .unwrap();
+    let client = cluster.client("checkout").await;
     client.features().apply_catalog(catalog()).await.unwrap();
     for round in 0..60 {
         if round == 20 {

@@ -5,18 +5,16 @@ mod containers;
 mod external;
 mod python;
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
 
 use covey_proto::v1;
+use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 use python::Python;
 use serde_json::json;
 
-use crate::serving::cluster::Cluster;
-use crate::serving::world;
 use crate::serving::world::{Trip, trips};
+use crate::serving::{GROUPS, world};
 
 const SCRIPTS: [&str; 4] = [
     "triton_grpc.py",
@@ -28,7 +26,7 @@ const SCRIPTS: [&str; 4] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn unmodified_triton_and_kserve_clients_work_with_a_node() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
-    let cluster = Cluster::start(1).await;
+    let cluster = Nodes::start(1, GROUPS).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..4, 0.0)).await;
     world::build(&cluster, 4).await;
@@ -38,7 +36,7 @@ async fn unmodified_triton_and_kserve_clients_work_with_a_node() {
 
     let sample = &trips(1..2, 0.0)[..5];
     let fixture = json!({
-        "address": cluster.address(0),
+        "address": cluster.node(0).api(),
         "trips": sample.iter().map(|trip| &trip.id).collect::<Vec<_>>(),
         "wind": sample.iter().map(|trip| trip.wind).collect::<Vec<_>>(),
         "origin": sample.iter().map(|trip| trip.origin).collect::<Vec<_>>(),
@@ -56,27 +54,19 @@ async fn unmodified_triton_and_kserve_clients_work_with_a_node() {
 }
 
 /// Registers a three-class LightGBM model for the clients to deploy.
-fn register_shapes(cluster: &Cluster) {
+fn register_shapes(cluster: &Nodes) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/shapes.lightgbm.txt");
-    let endpoint = format!("http://{}", cluster.address(0));
-    let import = |extra_args: &[&str]| {
-        let mut import = Command::new(env!("CARGO_BIN_EXE_covey"));
-        import.args(["model", "import", "shapes", "--file"]).arg(&file);
-        import.args(["--output", "json", "--endpoint", &endpoint]);
-        import.args(extra_args).output().unwrap()
-    };
-    let rejected = import(&["--alias", "no name"]);
+    let terminal = Terminal::new(cluster.node(0));
+    let import = ["model", "import", "shapes", "--file", file.to_str().unwrap()];
+    let rejected = terminal.run(&[&import[..], &["--alias", "no name"]].concat());
     let stderr = String::from_utf8_lossy(&rejected.stderr);
     assert!(!rejected.status.success() && stderr.contains("alias"), "{stderr}");
-    let output = import(&[]);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
-    let card: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let card = terminal.json(&import);
     assert_eq!(card["version"], 1, "the rejected import created no version");
 }
 
 /// Returns the native API's predictions for these trips.
-async fn predictions(cluster: &Cluster, trips: &[Trip]) -> Vec<f64> {
+async fn predictions(cluster: &Nodes, trips: &[Trip]) -> Vec<f64> {
     let request = v1::PredictRequest {
         deployment: "live".to_owned(),
         rows: Some(world::keys(trips)),
@@ -87,11 +77,8 @@ async fn predictions(cluster: &Cluster, trips: &[Trip]) -> Vec<f64> {
 }
 
 /// Checks the deployment's counters, with the labels that dashboards select on.
-fn assert_triton_metrics(cluster: &Cluster) {
-    let mut stream = TcpStream::connect(cluster.address(0)).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
+fn assert_triton_metrics(cluster: &Nodes) {
+    let text = cluster.node(0).metrics();
     let value = |name: &str| {
         let start = format!("{name}{{model=\"live\",version=\"1\"}} ");
         let found = text.lines().find_map(|line| line.strip_prefix(&start));

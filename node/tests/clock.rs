@@ -1,10 +1,9 @@
 //! Clock skew on real nodes: the skewed node rejects writes, and the others are unaffected.
 
-use std::process::Command;
-
 use covey_proto::v1;
-use covey_proto::v1::registry_client::RegistryClient;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::registry::create_model;
+use covey_testkit::terminal::Terminal;
 use tonic::{Code, Status};
 
 /// The number of data groups in these tests.
@@ -12,20 +11,10 @@ const GROUPS: u64 = 4;
 /// With this many models, almost certainly every group has at least one.
 const MODELS: usize = 16;
 
-/// Creates a model through a node.
-async fn create(node: &Node, name: &str) -> Result<(), Status> {
-    let request = v1::CreateModelRequest {
-        name: name.to_owned(),
-        description: String::new(),
-    };
-    let created = RegistryClient::new(node.channel()).create_model(request).await;
-    created.map(drop)
-}
-
 /// Creates enough models through a node that every group gets a write.
 async fn create_everywhere(node: &Node, prefix: &str) {
     for number in 0..MODELS {
-        create(node, &format!("{prefix}-{number}")).await.unwrap();
+        create_model(node, &format!("{prefix}-{number}")).await.unwrap();
     }
 }
 
@@ -58,7 +47,7 @@ async fn a_node_that_starts_a_day_ahead_rejects_writes_until_fixed_while_others_
     cluster.node_mut(2).start(None);
     until("the node responds", || cluster.node(2).status()).await;
     // Even the first write is rejected, because the node has already compared its clock with its peers.
-    let error = create(cluster.node(2), "of-tomorrow").await.unwrap_err();
+    let error = create_model(cluster.node(2), "of-tomorrow").await.unwrap_err();
     assert!(is_clock_skew_error(&error, &id), "{error:?}");
     create_everywhere(cluster.node(0), "first").await;
     create_everywhere(cluster.node(1), "second").await;
@@ -68,12 +57,7 @@ async fn a_node_that_starts_a_day_ahead_rejects_writes_until_fixed_while_others_
         (86_399_000..=86_401_000).contains(&skewed.clock_ahead_ms),
         "{skewed:?}"
     );
-    let listed = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(["node", "list", "--endpoint"])
-        .arg(format!("http://{}", cluster.node(0).api()))
-        .output()
-        .unwrap();
-    let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
+    let listed = Terminal::new(cluster.node(0)).with_tables().succeeds("node list");
     assert!(listed.contains("s, doubted"), "{listed}");
 
     cluster.node_mut(2).kill();
@@ -104,7 +88,7 @@ async fn a_leader_whose_clock_jumps_a_day_ahead_steps_down_and_no_request_expire
         let (node, first) = (cluster.node(0), number * 100);
         async move {
             for number in first..first + 100 {
-                if let Err(error) = create(node, &format!("before-{number}")).await {
+                if let Err(error) = create_model(node, &format!("before-{number}")).await {
                     return Some(error);
                 }
             }

@@ -22,4 +22,3 @@ mod release;
 mod responses;
 mod rollback;
 mod rolling_upgrade;
-mod terminal;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::leader::leader_of;
 use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -262,27 +263,6 @@ async fn the_same_push_through_several_nodes_while_the_leader_dies_counts_once()
         }
     }
     assert_all_nodes_have(&cluster, rounds).await;
-}
-
-async fn leader_of(cluster: &Nodes, group: u64) -> usize {
-    let leader = until("the group to have a leader", || async {
-        let request = v1::ListGroupsRequest { all_nodes: true };
-        let mut client = ClusterClient::new(cluster.node(0).channel());
-        let replicas = client.list_groups(request).await.ok()?.into_inner().replicas;
-        replicas
-            .into_iter()
-            .find(|replica| replica.group == group && replica.role == "leader")
-    })
-    .await;
-    let status = cluster.status().await.expect("the cluster's status");
-    let leader = status
-        .nodes
-        .into_iter()
-        .find(|node| node.id == leader.node)
-        .expect("the leader");
-    (0..3)
-        .find(|position| cluster.node(*position).api() == leader.api_addr)
-        .expect("its process")
 }
 
 fn survivors(cluster: &Nodes, dead: usize) -> Vec<&Node> {

@@ -4,11 +4,13 @@ use std::fs;
 use std::future::ready;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use covey_proto::v1;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::disk::any_file_contains;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::process::assert_success;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 use tonic::Code;
 
@@ -36,22 +38,6 @@ async fn create_models(node: &Node, numbers: Range<usize>) {
         })
         .await;
     }
-}
-
-/// Whether any file under `directory` contains the secret.
-fn contains_secret(directory: &Path) -> bool {
-    // The node is running, so files and directories may disappear.
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).any(|path| {
-        if path.is_dir() {
-            contains_secret(&path)
-        } else {
-            let bytes = fs::read(&path).unwrap_or_default();
-            bytes
-                .windows(SECRET.len())
-                .any(|window| window == SECRET.as_bytes())
-        }
-    })
 }
 
 /// Returns the user data files under `directory`, each with the ID of its data key.
@@ -84,17 +70,13 @@ fn newest_key(node: &Node) -> String {
 
 /// Waits until all replicas have caught up enough to be compared, and asserts that they are equal.
 async fn assert_replicas_equal(node: &Node) {
-    let endpoint = format!("http://{}", node.api());
+    let terminal = Terminal::new(node);
     let verified = until("all replicas can be compared", || {
-        let verified = Command::new(env!("CARGO_BIN_EXE_covey"))
-            .args(["verify", "--endpoint", &endpoint, "--output", "json"])
-            .output()
-            .unwrap();
+        let verified = terminal.run("verify");
         ready((verified.status.code() != Some(NOT_COMPARED)).then_some(verified))
     })
     .await;
-    let stderr = String::from_utf8_lossy(&verified.stderr);
-    assert!(verified.status.success(), "{stderr}");
+    assert_success(&verified);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,14 +89,14 @@ async fn a_node_encrypts_existing_data_exchanges_snapshots_and_does_not_start_wi
     let mut cluster = Nodes::start_with(3, 2, &SHORT_LOGS).await;
     create_models(cluster.node(0), 0..60).await;
     assert!(cluster.node_mut(1).stop().await);
-    assert!(contains_secret(cluster.node(1).dir()));
+    assert!(any_file_contains(cluster.node(1).dir(), SECRET));
     // The node falls behind the retained logs, so an unencrypted node sends it a snapshot.
     create_models(cluster.node(0), 60..220).await;
     cluster.node_mut(1).set_options(&with_key);
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
     assert_replicas_equal(cluster.node(1)).await;
-    assert!(!contains_secret(cluster.node(1).dir()));
+    assert!(!any_file_contains(cluster.node(1).dir(), SECRET));
 
     // The reverse direction: with one unencrypted node down, the encrypted node holds half of the data to send.
     cluster.node_mut(2).kill();
@@ -135,7 +117,7 @@ async fn a_node_encrypts_existing_data_exchanges_snapshots_and_does_not_start_wi
     cluster.node_mut(1).set_options(&with_key);
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
-    assert!(!contains_secret(cluster.node(1).dir()));
+    assert!(!any_file_contains(cluster.node(1).dir(), SECRET));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

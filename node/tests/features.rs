@@ -6,7 +6,6 @@ mod hot_entities;
 mod loads;
 mod retention;
 mod roles;
-mod server;
 mod training_serving_skew;
 mod training_sets;
 
@@ -14,21 +13,21 @@ use std::collections::BTreeSet;
 
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::Nodes;
 use futures::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use definitions::{HOUR, NOON, catalog, float, integer, null, push, table, text, timestamp, winds};
-use server::Server;
 
 type Features = FeaturesClient<Channel>;
 
 /// A node with the declared catalog.
-async fn start_with_catalog() -> (Server, Features) {
-    let server = Server::start(4);
-    let mut features = server.features().await;
+async fn start_with_catalog() -> (Nodes, Features) {
+    let nodes = Nodes::start(1, 4).await;
+    let mut features = nodes.features(0);
     features.apply_catalog(catalog()).await.unwrap();
-    (server, features)
+    (nodes, features)
 }
 
 /// Reads the service `delays` for some airports, each just after its own full hour, counted from noon.
@@ -96,7 +95,7 @@ fn code_and_message(status: &Status) -> (&str, &str) {
 
 #[tokio::test]
 async fn pushed_rows_are_read_with_their_windows_and_statuses() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let rows = winds(&[("JFK", -2, 2.0), ("JFK", -1, 4.0), ("LGA", -8, 1.0)]);
     let reply = features.push(push("weather", rows)).await.unwrap().into_inner();
     assert_eq!((reply.accepted, reply.refused.len()), (3, 0));
@@ -137,7 +136,7 @@ async fn pushed_rows_are_read_with_their_windows_and_statuses() {
 
 #[tokio::test]
 async fn a_push_with_a_mismatched_schema_is_rejected_entirely() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let at = || ("event_time", vec![timestamp(NOON)]);
     let bad = [
         (
@@ -171,7 +170,7 @@ async fn a_push_with_a_mismatched_schema_is_rejected_entirely() {
 
 #[tokio::test]
 async fn invalid_rows_become_dead_letters_and_valid_rows_are_accepted() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let future = 9_000_000_000_000_000;
     let rows = table([
         ("origin", vec![text("JFK"), text("LGA"), null(), text("EWR")]),
@@ -229,7 +228,7 @@ async fn invalid_rows_become_dead_letters_and_valid_rows_are_accepted() {
 
 #[tokio::test]
 async fn an_invalid_timestamp_or_nan_rejects_only_its_row() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let rows = table([
         ("origin", ["JFK", "LGA", "EWR"].map(text).to_vec()),
         (
@@ -252,7 +251,7 @@ async fn an_invalid_timestamp_or_nan_rejects_only_its_row() {
 
 #[tokio::test]
 async fn an_oversized_row_is_rejected_and_the_others_are_accepted() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let large = "x".repeat(17 << 20);
     let rows = winds(&[("JFK", 0, 1.0), (&large, 0, 1.0), ("LGA", 0, 2.0)]);
     let pushed = features.push(push("weather", rows)).await.unwrap().into_inner();
@@ -266,7 +265,7 @@ async fn an_oversized_row_is_rejected_and_the_others_are_accepted() {
 
 #[tokio::test]
 async fn a_repeated_push_counts_once() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let rows: Vec<(String, i64, f64)> = (0..2_500)
         .map(|n| (format!("A{}", n % 7), -(n % 3), f64::from(n as i32)))
         .collect();
@@ -299,7 +298,7 @@ async fn a_repeated_push_counts_once() {
 
 #[tokio::test]
 async fn a_push_stream_returns_its_totals() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let batch = |wind: f64| push("weather", winds(&[("JFK", 0, wind), ("LGA", 0, wind)]));
     let bad = push(
         "weather",
@@ -319,7 +318,7 @@ async fn a_push_stream_returns_its_totals() {
 
 #[tokio::test]
 async fn a_stream_of_small_messages_faster_than_the_node_keeps_its_connection() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let batch = push("weather", winds(&[("JFK", 0, 1.0)]));
     let batches = futures::stream::iter(0..2_000).then(move |_| {
         let batch = batch.clone();
@@ -335,7 +334,7 @@ async fn a_stream_of_small_messages_faster_than_the_node_keeps_its_connection() 
 
 #[tokio::test]
 async fn an_added_column_is_null_in_existing_rows() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     features
         .push(push("weather", winds(&[("JFK", 0, 1.0)])))
         .await

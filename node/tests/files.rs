@@ -10,4 +10,8 @@ mod loads;
 mod models;
 mod notations;
 mod spines;
-mod terminal;
+
+/// The path of an input file.
+fn input(name: &str) -> String {
+    format!("{}/tests/files/inputs/{name}", env!("CARGO_MANIFEST_DIR"))
+}

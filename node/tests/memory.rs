@@ -12,6 +12,7 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::http;
 use covey_testkit::nodes::{Nodes, until};
 use futures::future::join_all;
 use tonic::transport::{Channel, Endpoint};
@@ -39,7 +40,7 @@ impl Fixture {
     /// Starts a node with little memory and declares the catalog.
     async fn new() -> Self {
         let nodes = Nodes::start_with(1, 1, &["--memory", MEMORY]).await;
-        let endpoint = Endpoint::from_shared(format!("http://{}", nodes.node(0).api())).unwrap();
+        let endpoint = Endpoint::from_shared(nodes.node(0).endpoint()).unwrap();
         let channel = endpoint.timeout(REQUEST_TIMEOUT).connect().await.unwrap();
         let fixture = Self { nodes, channel };
         fixture.features().apply_catalog(catalog()).await.unwrap();
@@ -122,7 +123,8 @@ impl Fixture {
 
     /// Reads a metric from the node.
     async fn metric(&self, name: &str) -> Option<u64> {
-        let page = requests::http_get(self.nodes.node(0).api(), "/metrics").await;
+        let response = http::send(self.nodes.node(0).api(), "GET /metrics", "", b"").await;
+        let page = String::from_utf8(response.body).unwrap();
         let value = page.lines().find_map(|line| line.strip_prefix(name))?;
         value.trim().parse().ok()
     }

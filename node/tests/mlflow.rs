@@ -4,10 +4,12 @@ mod failover;
 mod python;
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use covey_client::{Client, TableBuilder, v1};
-use covey_testkit::nodes::Nodes;
+use covey_testkit::nodes::{Node, Nodes};
+use covey_testkit::process::assert_success;
+use covey_testkit::terminal::Terminal;
 use python::{Python, Release};
 use serde::Deserialize;
 
@@ -36,18 +38,22 @@ async fn run_script(python: &Python, release: Release, name: &'static str, node:
 }
 
 /// Serves version 1 of a model under its own name.
-fn deploy(node: &str, model: &str, wait: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(["--endpoint", &format!("http://{node}"), "deploy", model])
-        .args(["--model", model, "--version", "1", "--wait", wait])
-        .output()
-        .unwrap()
+fn deploy(node: &Node, model: &str, wait: &str) -> Output {
+    let terminal = Terminal::new(node).with_tables();
+    terminal.run(&[
+        "deploy",
+        model,
+        "--model",
+        model,
+        "--version",
+        "1",
+        "--wait",
+        wait,
+    ])
 }
 
-async fn assert_serves(node: &str, model: &str, logged: &LoggedModels, expected: &[f64]) {
-    let deployed = deploy(node, model, "60s");
-    let stderr = String::from_utf8_lossy(&deployed.stderr);
-    assert!(deployed.status.success(), "{stderr}");
+async fn assert_serves(node: &Node, model: &str, logged: &LoggedModels, expected: &[f64]) {
+    assert_success(&deploy(node, model, "60s"));
     let rows = TableBuilder::default()
         .numbers("amount", logged.amount.iter().copied().map(Some))
         .numbers("age", logged.age.iter().copied().map(Some));
@@ -57,7 +63,7 @@ async fn assert_serves(node: &str, model: &str, logged: &LoggedModels, expected:
         raw: true,
         ..v1::PredictRequest::default()
     };
-    let client = Client::connect(&format!("http://{node}")).await.unwrap();
+    let client = Client::connect(&node.endpoint()).await.unwrap();
     let predictions = client.serving().predict(request).await.unwrap();
     assert_eq!(predictions.into_inner().predictions, expected, "{model}");
 }
@@ -74,9 +80,9 @@ async fn unmodified_clients_track_runs_and_their_models_are_served() {
             run_script(&python, release, name, node, &file).await;
         }
         let logged: LoggedModels = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-        assert_serves(node, &logged.models.xgboost, &logged, &logged.xgboost).await;
-        assert_serves(node, &logged.models.lightgbm, &logged, &logged.lightgbm).await;
-        let rejected = deploy(node, &logged.models.python, "3s");
+        assert_serves(nodes.node(0), &logged.models.xgboost, &logged, &logged.xgboost).await;
+        assert_serves(nodes.node(0), &logged.models.lightgbm, &logged, &logged.lightgbm).await;
+        let rejected = deploy(nodes.node(0), &logged.models.python, "3s");
         let stderr = String::from_utf8_lossy(&rejected.stderr);
         assert!(
             !rejected.status.success() && stderr.contains("is a Python pickle"),

@@ -12,19 +12,9 @@ use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::registry::create_model;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-async fn create_model(node: &Node, name: &str) -> Result<(), Status> {
-    let request = v1::CreateModelRequest {
-        name: name.to_owned(),
-        description: String::new(),
-    };
-    RegistryClient::new(node.channel())
-        .create_model(request)
-        .await
-        .map(drop)
-}
 
 /// Creates a model. If it already exists, an earlier attempt succeeded.
 async fn write(node: &Node, name: &str) {

@@ -3,11 +3,11 @@
 use std::fs;
 use std::future::ready;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use covey_proto::v1;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::terminal::Terminal;
 
 /// Enough models that the middle of the log has their entries.
 const MODELS: usize = 200;
@@ -42,11 +42,7 @@ fn flip(path: &Path) {
 
 /// Whether all replicas of all groups are equal, according to `covey verify`.
 fn all_equal(node: &Node) -> bool {
-    let endpoint = format!("http://{}", node.api());
-    let verified = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(["verify", "--endpoint", &endpoint, "--output", "json"])
-        .output();
-    verified.unwrap().status.success()
+    Terminal::new(node).run("verify").status.success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

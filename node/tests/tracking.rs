@@ -4,12 +4,12 @@
 mod job_runs;
 
 use std::collections::BTreeMap;
-use std::process::{Command, Output};
 
 use covey_client::{Client, code_of, v1};
 use covey_state::slot::group_of_name;
 use covey_testkit::leader::leader_of;
 use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
 const NODES: usize = 3;
@@ -17,14 +17,6 @@ const GROUPS: u64 = 4;
 /// The number of logged batches, and the round in which the leader is killed.
 const ROUNDS: i64 = 60;
 const KILL_ROUND: i64 = 20;
-
-async fn client_of(cluster: &Nodes) -> Client {
-    let endpoint = |position: usize| format!("http://{}", cluster.node(position).api());
-    let builder = Client::builder(&endpoint(0))
-        .endpoint(&endpoint(1))
-        .endpoint(&endpoint(2));
-    builder.user("ada").connect().await.unwrap()
-}
 
 fn string_map(texts: &[(&str, &str)]) -> BTreeMap<String, String> {
     texts
@@ -60,28 +52,10 @@ async fn create(client: &Client, name: &str, params: &[(&str, &str)], tags: &[(&
     client.tracking().create_run(request).await.unwrap().into_inner()
 }
 
-/// Runs a command against a node and returns its output.
-fn covey(cluster: &Nodes, position: usize, arguments: &[&str]) -> Output {
-    let endpoint = format!("http://{}", cluster.node(position).api());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    command
-        .args(arguments)
-        .args(["--endpoint", &endpoint, "--output", "json", "--user", "ada"]);
-    command.output().unwrap()
-}
-
-/// Runs a command that must succeed, and returns its stdout as JSON.
-fn json(cluster: &Nodes, position: usize, arguments: &[&str]) -> Value {
-    let output = covey(cluster, position, arguments);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
-    serde_json::from_slice(&output.stdout).unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
     let mut cluster = Nodes::start(NODES, GROUPS).await;
-    let client = client_of(&cluster).await;
+    let client = cluster.client("ada").await;
     let experiment = v1::CreateExperimentRequest {
         name: "churn".to_owned(),
         tags: string_map(&[("team", "growth")]),
@@ -102,7 +76,7 @@ async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
         &[("mlflow.parentRunId", &parent.id)],
     )
     .await;
-    let dead = leader_of(&cluster, &client, group_of_name(&child.id, GROUPS).get()).await;
+    let dead = leader_of(&cluster, group_of_name(&child.id, GROUPS).get()).await;
     for round in 0..ROUNDS {
         if round == KILL_ROUND {
             cluster.node_mut(dead).kill();
@@ -134,42 +108,31 @@ async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
     let steps: Vec<i64> = history.iter().map(|point| point.step).collect();
     assert_eq!(steps, (0..ROUNDS).collect::<Vec<_>>());
 
-    let alive = (dead + 1) % NODES;
-    assert_cli_shows_runs(&cluster, alive, &parent.id, &child.id);
+    let terminal = Terminal::new(cluster.node((dead + 1) % NODES)).with_variable("COVEY_USER", "ada");
+    assert_cli_shows_runs(&terminal, &parent.id, &child.id);
     search_in_pages(&client).await;
-    assert_artifacts_round_trip(&cluster, alive, &child.id);
+    assert_artifacts_round_trip(&terminal, &child.id);
 }
 
 /// A run's artifacts round-trip unchanged.
-fn assert_artifacts_round_trip(cluster: &Nodes, node: usize, run: &str) {
-    let directory = tempfile::tempdir().unwrap();
-    let (file, downloaded) = (
-        directory.path().join("roc.bin"),
-        directory.path().join("back.bin"),
-    );
+fn assert_artifacts_round_trip(terminal: &Terminal, run: &str) {
     let content: Vec<u8> = (0..700_000_u32).map(|number| (number % 251) as u8).collect();
-    std::fs::write(&file, &content).unwrap();
-    let succeeds = |arguments: &[&str]| {
-        let output = covey(cluster, node, arguments);
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
-    };
-    let (file, to) = (file.to_str().unwrap(), downloaded.to_str().unwrap());
-    succeeds(&["run", "upload", run, file]);
-    succeeds(&["run", "upload", run, file, "--to", "plots/a/roc.bin"]);
-    let top = json(cluster, node, &["run", "files", run]);
+    let (file, to) = (terminal.file("roc.bin", &content), terminal.path("back.bin"));
+    terminal.succeeds(&["run", "upload", run, &file]);
+    terminal.succeeds(&["run", "upload", run, &file, "--to", "plots/a/roc.bin"]);
+    let top = terminal.json(&["run", "files", run]);
     let expected =
         serde_json::json!([{"path": "plots/", "bytes": null}, {"path": "roc.bin", "bytes": 700_000}]);
     assert_eq!(top, expected);
-    let inner = json(cluster, node, &["run", "files", run, "plots/a"]);
+    let inner = terminal.json(&["run", "files", run, "plots/a"]);
     assert_eq!(inner[0]["path"], "plots/a/roc.bin");
-    succeeds(&["run", "download", run, "plots/a/roc.bin", "--to", to]);
-    assert!(std::fs::read(downloaded).unwrap() == content);
+    terminal.succeeds(&["run", "download", run, "plots/a/roc.bin", "--to", &to]);
+    assert!(std::fs::read(to).unwrap() == content);
 }
 
 /// Checks how the CLI displays the runs.
-fn assert_cli_shows_runs(cluster: &Nodes, node: usize, parent: &str, child: &str) {
-    let experiments = json(cluster, node, &["experiment", "list"]);
+fn assert_cli_shows_runs(terminal: &Terminal, parent: &str, child: &str) {
+    let experiments = terminal.json(&["experiment", "list"]);
     let names: Vec<&Value> = experiments
         .as_array()
         .unwrap()
@@ -180,19 +143,19 @@ fn assert_cli_shows_runs(cluster: &Nodes, node: usize, parent: &str, child: &str
     assert_eq!(experiments[1]["tags"]["team"], "growth");
 
     let filter = format!("tags.`mlflow.parentRunId` = '{parent}'");
-    let children = json(cluster, node, &["run", "list", "churn", "--where", &filter]);
+    let children = terminal.json(&["run", "list", "churn", "--where", &filter]);
     assert_eq!(
         (children.as_array().unwrap().len(), &children[0]["run"]),
         (1, &child.into())
     );
     assert_eq!(children[0]["metrics"]["auc"], 0.59, "the newest point counts");
 
-    let shown = json(cluster, node, &["run", "show", child]);
+    let shown = terminal.json(&["run", "show", child]);
     assert_eq!(
         (&shown["params"]["lr"], &shown["status"]),
         (&"0.1".into(), &"running".into())
     );
-    let compared = json(cluster, node, &["run", "compare", parent, child]);
+    let compared = terminal.json(&["run", "compare", parent, child]);
     let values: Vec<&Value> = compared
         .as_array()
         .unwrap()
@@ -201,7 +164,7 @@ fn assert_cli_shows_runs(cluster: &Nodes, node: usize, parent: &str, child: &str
         .collect();
     assert_eq!(values, ["metrics.auc", "metrics.loss", "name", "params.lr"]);
 
-    let rejected = covey(cluster, node, &["run", "list", "--where", "metrics.auc > high"]);
+    let rejected = terminal.run(&["run", "list", "--where", "metrics.auc > high"]);
     let stderr = String::from_utf8_lossy(&rejected.stderr).into_owned();
     assert!(
         !rejected.status.success() && stderr.contains("filter is invalid"),

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
 
 use covey_cluster::{Identity, IdentityInterceptor};
 use covey_proto::node::v1::CondemnRequest;
@@ -13,6 +12,8 @@ use covey_proto::v1::registry_client::RegistryClient;
 use covey_state::{Change, GroupId, Key, NodeId, Record};
 use covey_storage::{StateDb, StateDbConfig};
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::registry::create_model;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 use tonic::transport::Endpoint;
 
@@ -24,18 +25,9 @@ const CATALOG_PERCENT: usize = 0;
 const RESPONSES_PERCENT: usize = 30;
 const AUDIT_LOG_PERCENT: usize = 75;
 
-fn covey(node: &Node, arguments: &[&str]) -> Output {
-    let endpoint = format!("http://{}", node.api());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    command
-        .args(arguments)
-        .args(["--endpoint", &endpoint, "--output", "json"]);
-    command.output().unwrap()
-}
-
 /// Runs `covey verify`. Returns its exit code, its rows and its standard error.
 fn verify(node: &Node, arguments: &[&str]) -> (Option<i32>, Value, String) {
-    let output = covey(node, &[&["verify"], arguments].concat());
+    let output = Terminal::new(node).run(&[&["verify"], arguments].concat());
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let rows = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     (output.status.code(), rows, stderr)
@@ -213,7 +205,7 @@ fn flip_in_largest(directory: &Path, percent: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_replica_is_not_erased_while_the_quorum_needs_it() {
     let mut cluster = Nodes::start(3, 1).await;
-    create_model(cluster.node(0), "before").await;
+    create_model_eventually(cluster.node(0), "before").await;
     // The corrupt replica must be kept even if it leads, because it cannot transfer leadership to the node that is down.
     transfer_leadership_to(cluster.node(1)).await;
     assert!(cluster.node_mut(2).stop().await);
@@ -245,7 +237,7 @@ async fn a_corrupt_replica_is_not_erased_while_the_quorum_needs_it() {
         std::future::ready(reported.then_some(()))
     })
     .await;
-    create_model(cluster.node(0), "while-damaged").await;
+    create_model_eventually(cluster.node(0), "while-damaged").await;
     assert!(!cluster.node(1).log().contains("erasing the corrupt replica"));
 
     cluster.node_mut(2).start(None);
@@ -258,16 +250,9 @@ async fn a_corrupt_replica_is_not_erased_while_the_quorum_needs_it() {
     wait_until_replicas_equal(cluster.node(0)).await;
 }
 
-async fn create_model(node: &Node, name: &str) {
+async fn create_model_eventually(node: &Node, name: &str) {
     until("a model is created", || async {
-        let request = v1::CreateModelRequest {
-            name: name.to_owned(),
-            description: String::new(),
-        };
-        RegistryClient::new(node.channel())
-            .create_model(request)
-            .await
-            .ok()
+        create_model(node, name).await.ok()
     })
     .await;
 }
@@ -280,7 +265,7 @@ async fn transfer_leadership_to(node: &Node) {
     let to = response.unwrap().into_inner().node_id;
     until("the node leads", || {
         let arguments = ["group", "transfer-leader", "g1", "--to", &to];
-        std::future::ready(covey(node, &arguments).status.success().then_some(()))
+        std::future::ready(Terminal::new(node).run(&arguments).status.success().then_some(()))
     })
     .await;
 }

@@ -1,10 +1,10 @@
 //! Erasing a person also erases the training sets and batch predictions that contain them.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use covey_client::{Client, TableBuilder, v1};
+use covey_testkit::disk::any_file_contains;
 use covey_testkit::nodes::{Nodes, until};
 
 use crate::access::people::run;
@@ -64,20 +64,6 @@ async fn erase(admin: &Client, person: &str, expected_left: &[&str]) -> Vec<(Str
     );
     let erased = reply.erased.into_iter();
     erased.map(|object| (object.kind, object.name)).collect()
-}
-
-/// Whether any file under `directory` contains `text`.
-pub(crate) fn any_file_contains(directory: &Path, text: &str) -> bool {
-    // The node is running, so files may disappear.
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).any(|path| {
-        if path.is_dir() {
-            any_file_contains(&path, text)
-        } else {
-            let bytes = std::fs::read(&path).unwrap_or_default();
-            bytes.windows(text.len()).any(|window| window == text.as_bytes())
-        }
-    })
 }
 
 /// Checks that erasure covers the affected jobs and leaves other jobs unchanged.

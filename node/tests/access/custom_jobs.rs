@@ -1,10 +1,11 @@
 //! Custom jobs on real nodes: permissions, the process environment, node failure and cancellation.
 
 use std::path::Path;
-use std::process::Command;
 
 use covey_client::{Client, v1};
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::process::combined_output;
+use covey_testkit::terminal::Terminal;
 use tonic::{Code, Status};
 
 use crate::access::fixture::{client, start_secured_with, valid_token};
@@ -101,16 +102,12 @@ async fn a_command_runs_within_its_limits_and_its_token_expires_on_exit() {
         tempfile::tempdir().unwrap(),
         valid_token(&admin, "ada", "admin").await,
     );
+    let terminal = Terminal::new(nodes.node(0))
+        .with_tables()
+        .with_variable("COVEY_TOKEN", &ada);
     let covey = |arguments: &[&str]| {
-        let mut command = Command::new(COVEY);
-        command
-            .args(arguments)
-            .current_dir(directory.path())
-            .env("COVEY_TOKEN", &ada);
-        let output = command
-            .env("COVEY_ENDPOINT", format!("http://{}", nodes.node(0).api()))
-            .output()
-            .unwrap();
+        let mut command = terminal.command(arguments);
+        let output = command.current_dir(directory.path()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
@@ -291,17 +288,11 @@ async fn a_pipeline_gates_and_promotes_the_version_that_its_custom_job_registers
         valid_token(&admin, "bob", "engineer").await,
     );
     let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+    let terminal = Terminal::new(nodes.node(0)).with_tables();
     let covey = |token: &str, line: &str| {
-        let mut command = Command::new(COVEY);
-        command
-            .args(line.split(' '))
-            .current_dir(directory.path())
-            .env("COVEY_TOKEN", token);
-        let output = command
-            .env("COVEY_ENDPOINT", format!("http://{}", nodes.node(0).api()))
-            .output()
-            .unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        let mut command = terminal.command(line);
+        command.current_dir(directory.path()).env("COVEY_TOKEN", token);
+        combined_output(&command.output().unwrap())
     };
     let sale = |id: u32| {
         format!(

@@ -1,21 +1,17 @@
 //! A TLS cluster, set up with the CLI alone, whose certificates are rotated while it serves requests.
 
 use std::path::Path;
-use std::process::{Command, Output};
 
 use covey_client::{Client, Files, Identity, v1};
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 use tonic::Code;
 
-/// Runs a command on files, without a cluster.
-pub(crate) fn covey(arguments: &[&str]) -> Output {
-    let output = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(arguments)
-        .output()
-        .unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
-    output
+/// Runs a command that must succeed, without a default endpoint. Returns its stdout and stderr.
+pub(crate) fn covey(arguments: &[&str]) -> (String, String) {
+    Terminal::without_endpoint()
+        .with_tables()
+        .exits_with(0, arguments)
 }
 
 /// The certificates of a cluster in a directory.

@@ -1,13 +1,11 @@
 //! Data erased with the CLI remains in no file, log or backup of a three-node cluster.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use covey_testkit::disk::any_file_contains;
 use covey_testkit::nodes::{Nodes, until};
-
-use crate::access::cascading_erasure::any_file_contains;
-use crate::access::operator::User;
+use covey_testkit::terminal::Terminal;
 
 /// Random strings, which compression stores verbatim.
 const ERASED: [&str; 3] = ["Zk3vQx9TqLw8RbY1", "hV4nXe8LoA2yKc6S", "W9rBf5MtG1zUj7Dq"];
@@ -36,18 +34,21 @@ async fn until_gone(directories: &[PathBuf], strings: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn erased_entity_leaves_no_bytes_on_nodes_or_in_backups() {
     let mut nodes = Nodes::start(3, 2).await;
-    let user = User::new(&nodes);
-    user.succeeds(&["login", "--endpoint", &user.endpoint]);
-    let path = |name: &str| user.directory.path().join(name).to_str().unwrap().to_owned();
+    let user = Terminal::without_endpoint();
+    user.succeeds(&["login", "--endpoint", &nodes.node(0).endpoint()]);
     let [card, former, owner] = ERASED;
     let rows = format!(
         "card,event_time,owner\n{card},2024-01-01,{former}\n{card},2024-02-01,{owner}\nc2,2024-01-01,{KEPT}\n"
     );
-    fs::write(path("rows.csv"), rows).unwrap();
-    fs::write(path("all.yaml"), DEFINITIONS).unwrap();
-    user.succeeds(&["apply", "-f", &path("all.yaml")]);
-    user.succeeds(&["feature", "push", "owners", "--file", &path("rows.csv")]);
-    let backups = path("backups");
+    user.apply(DEFINITIONS);
+    user.succeeds(&[
+        "feature",
+        "push",
+        "owners",
+        "--file",
+        &user.file("rows.csv", &rows),
+    ]);
+    let backups = user.path("backups");
     let first = user.json(&["backup", "create", &backups]);
     // Backup names have one-second resolution.
     let created = Instant::now();

@@ -11,7 +11,7 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// Creates a client that connects to a node with `token`.
 pub(crate) fn client(nodes: &Nodes, position: usize, token: &str) -> Client {
-    let endpoint = format!("http://{}", nodes.node(position).api());
+    let endpoint = nodes.node(position).endpoint();
     Client::builder(&endpoint).token(token).connect_lazy().unwrap()
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 
 use covey_client::{Client, v1};
 use covey_proto::metadata::REQUEST_ID;
@@ -49,7 +48,7 @@ fn run_node_add(nodes: &Nodes, certificates: &Certificates, directory: &str) -> 
         format!("https://{}", nodes.node(0).api()),
         certificates.path("ca.crt"),
     );
-    let output = covey(&[
+    covey(&[
         "node",
         "add",
         "--endpoint",
@@ -58,10 +57,7 @@ fn run_node_add(nodes: &Nodes, certificates: &Certificates, directory: &str) -> 
         &ca,
         "--dir",
         directory,
-    ]);
-    [output.stdout, output.stderr]
-        .map(|bytes| String::from_utf8(bytes).unwrap())
-        .into()
+    ])
 }
 
 fn invitation(nodes: &Nodes, certificates: &Certificates) -> String {
@@ -73,12 +69,9 @@ fn invitation(nodes: &Nodes, certificates: &Certificates) -> String {
 /// Starts a node with `token` in a new directory and returns its error output.
 fn join_error(seed: &Node, token: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    command
-        .args(["start", "--join", seed.api(), "--data-dir"])
-        .arg(directory.path());
-    let output = command.env("COVEY_TOKEN", token).output().unwrap();
-    assert!(!output.status.success() && !directory.path().join("tls/node.key").exists());
+    let node = Node::new(directory.path(), 1).with(&["--join", seed.api()]);
+    let output = node.command("start").env("COVEY_TOKEN", token).output().unwrap();
+    assert!(!output.status.success() && !node.dir().join("tls/node.key").exists());
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(!stderr.contains(token), "{stderr}");
     stderr

@@ -16,7 +16,7 @@ use crate::access::people::declare;
 
 /// Creates a client with its own connection and no retries.
 fn client_without_retries(nodes: &Nodes, token: &str) -> Client {
-    let builder = Client::builder(&format!("http://{}", nodes.node(0).api()));
+    let builder = Client::builder(&nodes.node(0).endpoint());
     builder.token(token).without_retries().connect_lazy().unwrap()
 }
 

@@ -1,8 +1,6 @@
 //! Operator CLI workflows: tokens, roles, authentication, joining a node, and the audit log.
 
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,6 +8,7 @@ use covey_client::v1;
 use covey_state::{Change, GroupId, Key, Record, StateReader as _};
 use covey_storage::{StateDb, StateDbConfig};
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 use serde_json::Value as Json;
 use tonic::Code;
 use tonic::body::Body;
@@ -30,62 +29,12 @@ role: shop
 subjects: [user:alice]
 ";
 
-/// A CLI user with a contexts file.
-pub(crate) struct User {
-    pub(crate) directory: tempfile::TempDir,
-    pub(crate) endpoint: String,
-}
-
-impl User {
-    pub(crate) fn new(nodes: &Nodes) -> Self {
-        Self {
-            directory: tempfile::tempdir().unwrap(),
-            endpoint: format!("http://{}", nodes.node(0).api()),
-        }
-    }
-
-    fn contexts(&self) -> PathBuf {
-        self.directory.path().join("covey/contexts.json")
-    }
-
-    fn run(&self, arguments: &[&str]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-        command
-            .args(arguments)
-            .args(["--output", "json"])
-            .env("COVEY_CONTEXTS", self.contexts())
-            .stdin(Stdio::null());
-        for variable in ["COVEY_ENDPOINT", "COVEY_TOKEN", "COVEY_CONTEXT"] {
-            command.env_remove(variable);
-        }
-        command.output().unwrap()
-    }
-
-    /// Runs a command that must succeed. Returns its stdout.
-    pub(crate) fn succeeds(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    pub(crate) fn json(&self, arguments: &[&str]) -> Json {
-        serde_json::from_str(&self.succeeds(arguments)).unwrap()
-    }
-
-    /// Runs a command that must fail. Returns its stderr.
-    pub(crate) fn fails(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        assert_eq!(output.status.code(), Some(1), "covey {}", arguments.join(" "));
-        String::from_utf8(output.stderr).unwrap()
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_secures_a_cluster_and_audits_its_users() {
     let nodes = Nodes::start(1, 2).await;
-    let user = User::new(&nodes);
-    let endpoint_args = ["--endpoint", &user.endpoint];
+    let user = Terminal::without_endpoint();
+    let endpoint = nodes.node(0).endpoint();
+    let endpoint_args = ["--endpoint", &endpoint];
     let open = |arguments: &[&'static str]| [arguments, &endpoint_args[..]].concat();
 
     assert_eq!(
@@ -105,11 +54,12 @@ async fn an_operator_secures_a_cluster_and_audits_its_users() {
     assert_eq!(mode & 0o777, 0o600);
     assert_eq!(user.json(&["status"])["nodes"].as_array().unwrap().len(), 1);
 
-    let definitions = user.directory.path().join("roles.yaml");
-    std::fs::write(&definitions, ROLE).unwrap();
-    let definitions = definitions.to_str().unwrap();
-    user.succeeds(&["apply", "-f", definitions]);
-    assert_eq!(user.json(&["apply", "-f", definitions])[0]["change"], "unchanged");
+    let definitions = user.file("roles.yaml", ROLE);
+    user.succeeds(&["apply", "-f", &definitions]);
+    assert_eq!(
+        user.json(&["apply", "-f", &definitions])[0]["change"],
+        "unchanged"
+    );
     let decision = user.json(&["auth", "can-i", "predict", "deployment/shop-1", "--as", "alice"]);
     assert!(
         decision["reason"].as_str().unwrap().contains("`shop-team`"),
@@ -153,9 +103,9 @@ async fn an_operator_secures_a_cluster_and_audits_its_users() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_use_the_current_context() {
     let clusters = [Nodes::start(1, 1).await, Nodes::start(1, 1).await];
-    let user = User::new(&clusters[0]);
+    let user = Terminal::without_endpoint();
     for (name, nodes) in ["prod", "test"].into_iter().zip(&clusters) {
-        user.succeeds(&["login", name, "--endpoint", &User::new(nodes).endpoint]);
+        user.succeeds(&["login", name, "--endpoint", &nodes.node(0).endpoint()]);
     }
     let current_api = || user.json(&["status"])["nodes"][0]["api"].clone();
     assert_eq!(current_api(), clusters[1].node(0).api());
@@ -168,8 +118,8 @@ async fn commands_use_the_current_context() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn verification_identifies_an_audit_record_with_a_flipped_bit() {
     let mut nodes = Nodes::start(1, 1).await;
-    let user = User::new(&nodes);
-    user.succeeds(&["login", "--endpoint", &user.endpoint]);
+    let user = Terminal::without_endpoint();
+    user.succeeds(&["login", "--endpoint", &nodes.node(0).endpoint()]);
     for days in ["500d", "600d", "700d"] {
         user.succeeds(&["audit", "keep", days]);
     }
@@ -214,10 +164,10 @@ async fn a_revoked_token_is_rejected_by_every_node_and_a_join_token_is_single_us
         (Code::Unauthenticated, "token `ci` is revoked")
     );
 
-    let user = User::new(&nodes);
+    let user = Terminal::new(nodes.node(0));
     let root = valid_token(&admin, "second", "admin").await;
     let create = ["token", "create", "join-3", "--role", "node", "--once"];
-    let created = user.json(&[&create[..], &["--token", &root, "--endpoint", &user.endpoint]].concat());
+    let created = user.json(&[&create[..], &["--token", &root]].concat());
     let once = created["token"].as_str().unwrap();
     for (number, joins) in [(3, true), (4, false)] {
         let position = nodes.join_as(nodes.next_node().with(&["--token", once]));

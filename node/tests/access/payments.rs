@@ -1,13 +1,11 @@
 //! A secured cluster with a model that was trained on card payments. The feature view and the spine view both have PII columns.
 
-use std::fs;
-
 use covey_client::{Client, v1};
 use covey_testkit::http::{self, HttpResponse};
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 
 use crate::access::fixture::{client, start_secured, valid_token};
-use crate::access::operator::User;
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -66,7 +64,7 @@ grants:
 pub(crate) struct Account {
     pub(crate) token: String,
     pub(crate) client: Client,
-    user: User,
+    user: Terminal,
 }
 
 impl Account {
@@ -74,25 +72,23 @@ impl Account {
         let token = valid_token(admin, name, role).await;
         Self {
             client: client(nodes, 0, &token),
-            user: User::new(nodes),
+            user: Terminal::new(nodes.node(0)),
             token,
         }
     }
 
     /// Runs a command that must succeed, and returns its output. `~` is the account's directory.
     pub(crate) fn succeeds(&self, line: &str) -> String {
-        self.user
-            .succeeds(&self.complete(line).split(' ').collect::<Vec<_>>())
+        self.user.succeeds(&self.complete(line))
     }
 
     /// Runs a command that must fail, and returns its error.
     pub(crate) fn fails(&self, line: &str) -> String {
-        self.user
-            .fails(&self.complete(line).split(' ').collect::<Vec<_>>())
+        self.user.fails(&self.complete(line))
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) {
-        fs::write(self.user.directory.path().join(name), text).unwrap();
+        self.user.file(name, text);
     }
 
     /// Sends an HTTP request such as `GET /version`.
@@ -101,7 +97,7 @@ impl Account {
             "Authorization: Bearer {}\nContent-Type: application/json",
             self.token
         );
-        let address = self.user.endpoint.trim_start_matches("http://");
+        let address = self.user.endpoint().trim_start_matches("http://");
         http::send(address, request, &headers, json.as_bytes()).await
     }
 
@@ -164,8 +160,8 @@ impl Account {
     }
 
     fn complete(&self, line: &str) -> String {
-        let line = line.replace('~', self.user.directory.path().to_str().unwrap());
-        format!("{line} --endpoint {} --token {}", self.user.endpoint, self.token)
+        let line = line.replace('~', self.user.directory().to_str().unwrap());
+        format!("{line} --token {}", self.token)
     }
 }
 

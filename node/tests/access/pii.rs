@@ -9,6 +9,7 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
 use crate::access::cascading_erasure;
+use crate::access::files::download;
 use crate::access::fixture::{client, valid_token};
 use crate::access::people::{INCOME, TRADE, build, prediction, scores, start_with_people, view};
 
@@ -27,23 +28,6 @@ fn file_has_income(file: Vec<u8>) -> bool {
         let column = batch.column_by_name(INCOME).unwrap();
         column.null_count() < column.len()
     })
-}
-
-async fn download(caller: &Client, artifact: v1::Artifact) -> Vec<u8> {
-    let request = v1::DownloadArtifactRequest {
-        artifact: Some(artifact),
-    };
-    let mut parts = caller
-        .registry()
-        .download_artifact(request)
-        .await
-        .unwrap()
-        .into_inner();
-    let mut file = Vec::new();
-    while let Some(part) = parts.message().await.unwrap() {
-        file.extend_from_slice(&part.data);
-    }
-    file
 }
 
 /// Whether a job over a training set exposes its input or output file.
@@ -140,7 +124,7 @@ async fn features_expose_pii(caller: &Client, call: &str) -> bool {
         }
         "covey.v1.Features/BuildDataset" => {
             let manifest = build(caller, "own").await;
-            file_has_income(download(caller, manifest.artifact.unwrap()).await)
+            file_has_income(download(caller, &manifest.artifact.unwrap()).await.unwrap())
         }
         "covey.v1.Features/ListDatasets" => {
             let request = v1::ListDatasetsRequest {

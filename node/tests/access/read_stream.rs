@@ -41,7 +41,7 @@ async fn each_request_on_a_stream_is_authorized_and_rate_limited() {
     let apply = v1::ApplyRoleRequest { role: Some(role) };
     admin.access().apply_role(apply).await.unwrap();
     let token = valid_token(&admin, "till", "reader").await;
-    let builder = Client::builder(&format!("http://{}", nodes.node(0).api()));
+    let builder = Client::builder(&nodes.node(0).endpoint());
     let reader = builder.token(&token).without_retries().connect_lazy().unwrap();
     let stream = reader.feature_stream().await.unwrap();
 

@@ -2,19 +2,17 @@
 
 use covey_files::parse_timestamp;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::disk::any_file_contains;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::process::assert_prints;
 use tokio::process::{Child, Command};
 
 use crate::backup::writer::{Writer, row};
-use crate::backup::{any_file_contains, combined_output, covey, json, populate, succeeds};
+use crate::backup::{covey, json, populate, succeeds};
 use crate::features::definitions::{NOON, integer, push, table, text, timestamp};
 
 /// A value that is erased.
 const SECRET: &str = "Q7ZK4W9XJ2";
-
-fn endpoint(node: &Node) -> String {
-    format!("http://{}", node.api())
-}
 
 /// Returns the arguments of a `covey mirror` subcommand for the data directory of `node`.
 fn mirror_args<'a>(subcommand: &'a str, node: &'a Node, endpoint: &'a str) -> [&'a str; 6] {
@@ -59,7 +57,7 @@ async fn caught_up(node: &Node) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_source() {
     let (old, mut new) = (Nodes::start(3, 4).await, Nodes::empty());
-    let (source, first) = (endpoint(old.node(1)), new.next_node());
+    let (source, first) = (old.node(1).endpoint(), new.next_node());
     let mut follower = follow(&first, &source);
     caught_up(&first).await;
     succeeds(&["--endpoint", &source, "namespace", "create", "later"]);
@@ -69,19 +67,11 @@ async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_so
     caught_up(&first).await;
     follower.kill().await.unwrap();
     let started = first.command("start").output().unwrap();
-    assert!(
-        combined_output(&started).contains("is a mirror"),
-        "{}",
-        combined_output(&started)
-    );
+    assert_prints(&started, "is a mirror");
 
     let other = Nodes::start(1, 1).await;
-    let rejected = covey(&mirror_args("promote", &first, &endpoint(other.node(0))));
-    assert!(
-        combined_output(&rejected).contains("is not this cluster"),
-        "{}",
-        combined_output(&rejected)
-    );
+    let rejected = covey(&mirror_args("promote", &first, &other.node(0).endpoint()));
+    assert_prints(&rejected, "is not this cluster");
     writer.wait_for_progress().await;
     assert_eq!(json(&mirror_args("promote", &first, &source))["complete"], true);
     let written = writer.wait_for_rejection().await;
@@ -95,7 +85,7 @@ async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_so
     );
     succeeds(&[
         "--endpoint",
-        &endpoint(new.node(0)),
+        &new.node(0).endpoint(),
         "dataset",
         "verify",
         "late_flights",
@@ -120,7 +110,7 @@ async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_so
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_survives_log_truncation_applies_erasures_and_replaces_a_lost_cluster() {
     let (mut old, mut new) = (Nodes::start(1, 2).await, Nodes::empty());
-    let (source, first) = (endpoint(old.node(0)), new.next_node());
+    let (source, first) = (old.node(0).endpoint(), new.next_node());
     populate(&mut FeaturesClient::new(old.node(0).channel())).await;
     let secret = table([
         ("flight_id", vec![text("F1")]),
@@ -157,11 +147,7 @@ async fn a_mirror_survives_log_truncation_applies_erasures_and_replaces_a_lost_c
 
     let promote = mirror_args("promote", &first, &source);
     let rejected = covey(&promote);
-    assert!(
-        combined_output(&rejected).contains("--accept-loss"),
-        "{}",
-        combined_output(&rejected)
-    );
+    assert_prints(&rejected, "--accept-loss");
     assert_eq!(
         json(&[&promote[..], &["--accept-loss"]].concat())["complete"],
         false

@@ -5,16 +5,17 @@ use std::path::Path;
 use covey_files::{format_timestamp, parse_timestamp};
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::process::{assert_prints, assert_success};
 
 use crate::backup::writer::Writer;
-use crate::backup::{combined_output, json, populate, restore, succeeds};
+use crate::backup::{json, populate, restore, succeeds};
 
 /// Restores a single-node cluster.
 async fn restore_cluster(backups: &Path, options: &[&str]) -> Nodes {
     let mut cluster = Nodes::empty();
     let first = cluster.next_node();
     let restored = restore(&first, backups, options);
-    assert!(restored.status.success(), "{}", combined_output(&restored));
+    assert_success(&restored);
     cluster.resume(first);
     cluster.settled(1).await;
     cluster
@@ -23,10 +24,7 @@ async fn restore_cluster(backups: &Path, options: &[&str]) -> Nodes {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() {
     let mut lost = Nodes::start(3, 4).await;
-    let (backups, endpoint) = (
-        tempfile::tempdir().unwrap(),
-        format!("http://{}", lost.node(1).api()),
-    );
+    let (backups, endpoint) = (tempfile::tempdir().unwrap(), lost.node(1).endpoint());
     let directory = backups.path().to_str().unwrap();
     let create = ["--endpoint", &endpoint, "backup", "create", directory];
     succeeds(&create);
@@ -63,7 +61,7 @@ async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() 
         writer.acknowledged_before(restore_point),
     );
     assert!((written..=written + 1).contains(&found), "{found} of {written}");
-    let endpoint = format!("http://{}", cluster.node(0).api());
+    let endpoint = cluster.node(0).endpoint();
     succeeds(&["--endpoint", &endpoint, "dataset", "verify", "late_flights"]);
     succeeds(&["--endpoint", &endpoint, "namespace", "show", "later"]);
 
@@ -72,9 +70,5 @@ async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() 
         backups.path(),
         &["--as-of", "2020-01-01T00:00:00Z"],
     );
-    assert!(
-        combined_output(&rejected).contains("no two backups"),
-        "{}",
-        combined_output(&rejected)
-    );
+    assert_prints(&rejected, "no two backups");
 }

@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 
 use covey_testkit::nodes::until;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
-use crate::cli_session::{Session, build_and_train, declare_and_push};
+use crate::cli_session::{build_and_train, declare_and_push, fails, start_session};
 
 const OPERATIONS: &str = "\
 kind: Deployment
@@ -38,16 +39,16 @@ pipeline: demand-again
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_declares_monitors_retrains_and_cancels_from_the_cli() {
-    let session = Session::start(1).await;
+    let (_nodes, session) = start_session(1).await;
     declare_and_push(&session);
     build_and_train(&session);
     operations_are_declared_from_a_file(&session);
     jobs_are_listed_shown_watched_and_cancelled(&session);
     drift_is_listed(&session);
-    a_pipeline_is_started_manually(&session);
+    a_pipeline_is_started_manually(&session).await;
 }
 
-fn operations_are_declared_from_a_file(session: &Session) {
+fn operations_are_declared_from_a_file(session: &Terminal) {
     let file = session.file("operations.yaml", OPERATIONS);
     let changes = |applied: &Value| -> Vec<String> {
         let objects = applied.as_array().unwrap().iter();
@@ -90,11 +91,11 @@ fn operations_are_declared_from_a_file(session: &Session) {
             .replace("demand-live", "nobody")
             .replacen("nobody", "x", 1),
     );
-    let stderr = session.fails(&["apply", "-f", &dangling]);
+    let stderr = fails(session, &["apply", "-f", &dangling]);
     assert!(stderr.contains("`nobody`"), "{stderr}");
 }
 
-fn jobs_are_listed_shown_watched_and_cancelled(session: &Session) {
+fn jobs_are_listed_shown_watched_and_cancelled(session: &Terminal) {
     let jobs = session.json(&["job", "list"]);
     assert_eq!(
         (&jobs[0]["job"], &jobs[0]["dataset"]),
@@ -106,13 +107,13 @@ fn jobs_are_listed_shown_watched_and_cancelled(session: &Session) {
         (&"succeeded".into(), &1.into())
     );
     assert_eq!(session.json(&["job", "watch", "first"]), shown);
-    let stderr = session.fails(&["job", "cancel", "first"]);
+    let stderr = fails(session, &["job", "cancel", "first"]);
     assert!(stderr.contains("finished with version 1"), "{stderr}");
-    let stderr = session.fails(&["job", "show", "second"]);
+    let stderr = fails(session, &["job", "show", "second"]);
     assert!(stderr.contains("`second`"), "{stderr}");
 }
 
-fn drift_is_listed(session: &Session) {
+fn drift_is_listed(session: &Terminal) {
     // All amounts are greater than any in the training set.
     let rows = "id,shop,amount\na,s1,900\nb,s2,901\nc,s3,902\n";
     let input = session.file("far.csv", rows);
@@ -162,7 +163,7 @@ fn drift_is_listed(session: &Session) {
     );
 }
 
-fn a_pipeline_is_started_manually(session: &Session) {
+async fn a_pipeline_is_started_manually(session: &Terminal) {
     let pipelines = session.json(&["pipeline", "list"]);
     assert_eq!(pipelines[0]["pipeline"], "demand-again");
     // The drift alert has already started a run; this one can start only after the first has ended.
@@ -176,7 +177,7 @@ fn a_pipeline_is_started_manually(session: &Session) {
         "60s",
         "--as-of",
     ];
-    let stderr = session.fails(&[&start[..], &["2024-01-06"]].concat());
+    let stderr = fails(session, &[&start[..], &["2024-01-06"]].concat());
     assert!(stderr.contains("demand-again"), "{stderr}");
     // The champion was trained on the first ten days, so only later days can be used to compare it with a candidate.
     let mut newer = "shop,event_time,amount,sold_out\n".to_owned();
@@ -187,7 +188,8 @@ fn a_pipeline_is_started_manually(session: &Session) {
     }
     let newer = session.file("newer.csv", &newer);
     session.json(&["feature", "push", "sales", "--file", &newer]);
-    let run = session.eventually(&[&start[..], &["2024-01-14"]].concat());
+    let later = [&start[..], &["2024-01-14"]].concat();
+    let run = session.eventually(&later, |_| true).await;
     assert_eq!(
         (&run["stage"], &run["trigger"]),
         (&"promoted".into(), &"a test".into())
@@ -196,13 +198,13 @@ fn a_pipeline_is_started_manually(session: &Session) {
     assert_eq!(runs[0]["run"], run["run"]);
     let first = runs.as_array().unwrap().last().unwrap();
     assert_eq!((&first["run"], &first["stage"]), (&1.into(), &"failed".into()));
-    let stderr = session.fails(&["pipeline", "start", "nothing"]);
+    let stderr = fails(session, &["pipeline", "start", "nothing"]);
     assert!(stderr.contains("`nothing`"), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_line() {
-    let session = Session::start(4).await;
+    let (_nodes, session) = start_session(4).await;
     let ids = |nodes: &Value| -> Vec<String> {
         let nodes = nodes.as_array().unwrap().iter();
         nodes
@@ -227,7 +229,7 @@ async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_li
     session.succeeds(&["node", "undrain", "n3"]);
     assert_eq!(third()["state"], "active");
 
-    let stderr = session.fails(&["node", "remove", "n3"]);
+    let stderr = fails(&session, &["node", "remove", "n3"]);
     assert!(stderr.contains("n3"), "{stderr}");
     session.succeeds(&["node", "decommission", "n3", "--wait", "90s"]);
     until("the decommissioned node can be removed", || async {
@@ -239,8 +241,8 @@ async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_li
     })
     .await;
     assert_eq!(third()["state"], "removed");
-    let stderr = session.fails(&["node", "undrain", "n3"]);
+    let stderr = fails(&session, &["node", "undrain", "n3"]);
     assert!(stderr.contains("removed"), "{stderr}");
-    let stderr = session.fails(&["node", "drain", "n9"]);
+    let stderr = fails(&session, &["node", "drain", "n9"]);
     assert!(stderr.contains("n9"), "{stderr}");
 }

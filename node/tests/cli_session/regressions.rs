@@ -1,8 +1,8 @@
 //! Regression tests for behaviour that surprised users.
 
-use super::Session;
+use covey_testkit::terminal::Terminal;
 
-pub(super) fn another_file_from_the_same_producer_is_not_a_duplicate(session: &Session) {
+pub(super) fn another_file_from_the_same_producer_is_not_a_duplicate(session: &Terminal) {
     let march = session.file(
         "march.csv",
         "shop,event_time,amount,sold_out\ns0,2024-03-01T12:00:00Z,50,false\n",
@@ -27,7 +27,7 @@ pub(super) fn another_file_from_the_same_producer_is_not_a_duplicate(session: &S
     );
 }
 
-pub(super) fn a_file_that_is_pushed_again_sends_only_what_is_missing(session: &Session) {
+pub(super) fn a_file_that_is_pushed_again_sends_only_what_is_missing(session: &Terminal) {
     let april =
         "shop,event_time,amount,sold_out\ns0,2024-04-01T12:00:00Z,5,false\ns0,2024-04-01T12:00:00Z,5,false\n";
     let pushed = |rows: &str, extra_args: &[&str]| {
@@ -51,7 +51,7 @@ pub(super) fn a_file_that_is_pushed_again_sends_only_what_is_missing(session: &S
     assert_eq!(pushed(april, &["--count-again"]), (2.into(), 0.into()));
 }
 
-pub(super) fn a_training_set_with_a_changed_definition_is_rebuilt(session: &Session) {
+pub(super) fn a_training_set_with_a_changed_definition_is_rebuilt(session: &Terminal) {
     let planned = |until: &str| {
         let definition = format!(
             "kind: Dataset\nname: demand\nservice: demand\nlabel: sold_out\nspine: {{view: sales, from: \"2024-01-01T00:00:00Z\", \
@@ -67,7 +67,7 @@ pub(super) fn a_training_set_with_a_changed_definition_is_rebuilt(session: &Sess
     );
 }
 
-pub(super) fn numeric_looking_ids_stay_strings(session: &Session) {
+pub(super) fn numeric_looking_ids_stay_strings(session: &Terminal) {
     let input = session.file("numbered.csv", "id,shop,amount\n007,s3,12\n");
     let predict = ["predict", "demand", "--file", input.as_str(), "--id-column", "id"];
     session.json(&predict);
@@ -81,7 +81,7 @@ pub(super) fn numeric_looking_ids_stay_strings(session: &Session) {
     );
 }
 
-pub(super) fn a_deployment_is_ready_only_when_it_serves_the_requested_version(session: &Session) {
+pub(super) fn a_deployment_is_ready_only_when_it_serves_the_requested_version(session: &Terminal) {
     let stale = [
         "deploy", "demand", "--model", "demand", "--alias", "nobody", "--wait", "1s",
     ];

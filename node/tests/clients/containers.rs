@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::process::assert_success;
 
-use crate::clients::external::{
-    SERVER_SCRIPT, WIND_EXIT, assert_success, import, predict_wind, program, replica,
-};
+use crate::clients::external::{SERVER_SCRIPT, WIND_EXIT, import, predict_wind, program, replica};
 use crate::clients::python::Python;
-use crate::serving::cluster::{Cluster, until};
+use crate::serving::GROUPS;
 use crate::serving::world::{self, trips};
 
 /// The script that writes the image.
@@ -101,7 +101,7 @@ impl Drop for Image {
 async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let image = Image::build(&python).expect("a running Docker or Podman");
-    let mut cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
+    let mut cluster = Nodes::start_with(1, GROUPS, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..1, 0.0)).await;
     let program = program();
@@ -154,7 +154,7 @@ async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node
     assert_success(&import_at("0.0.0.0:{port}"));
     world::wait_until_ready(&cluster, "outside", 1, 2).await;
     predict_wind(&cluster, 1.0).await.unwrap();
-    cluster.kill(0).await;
+    cluster.node_mut(0).kill();
     until("the containers to be removed", async || {
         image.containers("{{.Id}}").is_empty().then_some(())
     })

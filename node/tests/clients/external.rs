@@ -4,9 +4,12 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::process::assert_success;
+use covey_testkit::terminal::Terminal;
 
 use crate::clients::python::Python;
-use crate::serving::cluster::{Cluster, until};
+use crate::serving::GROUPS;
 use crate::serving::world::{self, Trip, trips};
 
 /// The model server script, which documents its responses.
@@ -22,30 +25,14 @@ pub(crate) fn program() -> String {
 }
 
 /// Runs `covey model import wind` with these arguments.
-pub(crate) fn import(cluster: &Cluster, arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(["--endpoint", &format!("http://{}", cluster.address(0))])
-        .args([
-            "model",
-            "import",
-            "wind",
-            "--alias",
-            "champion",
-            "--service",
-            "delay",
-        ])
-        .args(arguments)
-        .output()
-        .unwrap()
-}
-
-pub(crate) fn assert_success(output: &Output) {
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
+pub(crate) fn import(cluster: &Nodes, arguments: &[&str]) -> Output {
+    let terminal = Terminal::new(cluster.node(0)).with_tables();
+    let mut command = terminal.command("model import wind --alias champion --service delay");
+    command.args(arguments).output().unwrap()
 }
 
 /// Requests a prediction with `wind` as a raw input.
-pub(crate) async fn predict_wind(cluster: &Cluster, wind: f64) -> Result<f64, tonic::Status> {
+pub(crate) async fn predict_wind(cluster: &Nodes, wind: f64) -> Result<f64, tonic::Status> {
     let trip = Trip {
         wind,
         ..trips(0..1, 0.0)[0].clone()
@@ -61,7 +48,7 @@ pub(crate) async fn predict_wind(cluster: &Cluster, wind: f64) -> Result<f64, to
 }
 
 /// Returns the model server's PID.
-async fn server_pid(cluster: &Cluster) -> String {
+async fn server_pid(cluster: &Nodes) -> String {
     let pid = until("the model server to respond", async || {
         predict_wind(cluster, WIND_RETURN_PID).await.ok()
     })
@@ -95,7 +82,7 @@ async fn wait_for_exit(pid: &str) {
 async fn an_external_model_receives_features_and_runs_while_its_version_is_served() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let python = python.command().get_program().to_str().unwrap().to_owned();
-    let mut cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
+    let mut cluster = Nodes::start_with(1, GROUPS, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..1, 0.0)).await;
     let program = program();
@@ -151,12 +138,12 @@ async fn an_external_model_receives_features_and_runs_while_its_version_is_serve
     world::wait_until_ready(&cluster, "outside", 1, 2).await;
     wait_for_exit(&third).await;
     let fourth = server_pid(&cluster).await;
-    cluster.kill(0).await;
+    cluster.node_mut(0).kill();
     wait_for_exit(&fourth).await;
 }
 
 /// The first replica of the deployment.
-pub(crate) async fn replica(cluster: &Cluster) -> v1::Replica {
+pub(crate) async fn replica(cluster: &Nodes) -> v1::Replica {
     let name = "outside".to_owned();
     let request = v1::ListDeploymentsRequest { name };
     let listed = cluster.serving(0).list_deployments(request).await.unwrap();
@@ -167,7 +154,7 @@ pub(crate) async fn replica(cluster: &Cluster) -> v1::Replica {
 async fn a_version_that_fails_to_start_and_its_predecessor_are_retried_with_backoff() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let python = python.command().get_program().to_str().unwrap().to_owned();
-    let cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
+    let cluster = Nodes::start_with(1, GROUPS, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
     let directory = tempfile::tempdir().unwrap();
     let (allowed, attempt_log) = (directory.path().join("allowed"), directory.path().join("tries"));
@@ -206,7 +193,7 @@ async fn a_version_that_fails_to_start_and_its_predecessor_are_retried_with_back
 
 #[tokio::test(flavor = "multi_thread")]
 async fn external_models_require_operator_opt_in() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Nodes::start(1, GROUPS).await;
     world::declare(&cluster).await;
     let inputs = ["--inputs", "trips__wind,trips__origin:text"];
     let rejected = import(

@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use covey_testkit::process::succeed;
+
 const REQUIREMENTS: &str = include_str!("requirements.txt");
 
 /// The environment's interpreter.
@@ -62,13 +64,4 @@ impl Python {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
         succeed(self.command().arg(directory.join(script)).arg(fixture));
     }
-}
-
-/// Runs a command that must succeed; otherwise the test fails with its output.
-fn succeed(command: &mut Command) {
-    let output = command
-        .output()
-        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let captured = [&output.stdout, &output.stderr].map(|captured| String::from_utf8_lossy(captured));
-    assert!(output.status.success(), "{command:?}\n{}", captured.concat());
 }

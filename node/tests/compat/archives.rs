@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use covey_state::rows::suppression::{HashKey, ListFile, Suppression, SuppressionLevel};
 use covey_testkit::nodes::{Node, until};
+use covey_testkit::process::succeed;
+use covey_testkit::terminal::Terminal;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::compat::release::{self, QuerySet, Release};
 use crate::compat::responses::assert_compatible;
-use crate::compat::terminal::Terminal;
 
 const BACKUP: &str = "backup.tar.zst";
 const ENCRYPTED: &str = "encrypted.tar.zst";
@@ -53,16 +54,8 @@ async fn the_encrypted_incremental_backup_of_a_release_restores_completely() {
         release.extract(BACKUP, &backup);
         let mut node = Node::new(root.path(), 1);
         let mut restore = node.command("restore");
-        restore
-            .arg(&backup)
-            .arg("--backup-key-file")
-            .arg(release.key(root.path()));
-        let output = restore.output().unwrap();
-        assert!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr)
-        );
+        restore.arg(&backup).arg("--backup-key-file");
+        succeed(restore.arg(release.key(root.path())));
         node.start(None);
         let terminal = Terminal::new(&node);
         wait_for_deployments(&release, &terminal, &[]).await;

@@ -2,14 +2,13 @@
 //! reads them.
 
 use std::fmt::Write;
-use std::path::Path;
 
 use covey_proto::v1;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_testkit::nodes::{Node, until};
+use covey_testkit::terminal::Terminal;
 
 use crate::compat::responses::CliResponse;
-use crate::compat::terminal::Terminal;
 
 /// Names of the deployment and of its feature view.
 pub(crate) const MACHINES: &str = "machines";
@@ -97,10 +96,9 @@ const QUERIES: [&str; 12] = [
 
 /// Creates the objects with `replicas` model replicas, and waits until they serve.
 pub(crate) async fn create(terminal: &Terminal, node: &Node, replicas: usize) {
-    let directory = tempfile::tempdir().unwrap();
     let model_definitions = MODEL_DEFINITIONS.replace("REPLICAS", &replicas.to_string());
-    apply(terminal, directory.path(), DEFINITIONS);
-    let rows = file(directory.path(), "rows.csv", &readings());
+    terminal.apply(DEFINITIONS);
+    let rows = terminal.file("rows.csv", &readings());
     let pushed = terminal.json(&[
         "feature",
         "push",
@@ -114,14 +112,14 @@ pub(crate) async fn create(terminal: &Terminal, node: &Node, replicas: usize) {
         (&pushed["accepted"], &pushed["refused"]),
         (&400.into(), &1.into())
     );
-    apply(terminal, directory.path(), &model_definitions);
+    terminal.apply(&model_definitions);
     wait_until_serving(node).await;
-    predict_and_label(terminal, directory.path());
+    predict_and_label(terminal);
 }
 
 /// Logs some predictions, and reports the outcome of one of them.
-fn predict_and_label(terminal: &Terminal, directory: &Path) {
-    let input = file(directory, "asked.csv", "id,machine\na,m1\nb,m2\n");
+fn predict_and_label(terminal: &Terminal) {
+    let input = terminal.file("asked.csv", "id,machine\na,m1\nb,m2\n");
     let predict = [
         "predict",
         MACHINES,
@@ -133,17 +131,16 @@ fn predict_and_label(terminal: &Terminal, directory: &Path) {
         "2026-01-05",
     ];
     assert_eq!(terminal.json(&predict).as_array().unwrap().len(), 2);
-    terminal.json(&["drift", "flush", MACHINES]);
-    let labels = file(directory, "labels.jsonl", "{\"id\": \"a\", \"label\": true}\n");
+    terminal.succeeds(&["drift", "flush", MACHINES]);
+    let labels = terminal.file("labels.jsonl", "{\"id\": \"a\", \"label\": true}\n");
     let joined = terminal.json(&["label", "push", MACHINES, "--file", &labels]);
     assert_eq!(joined["joined"], 1);
 }
 
 /// Labels the predictions of [`create`] again. Both must be found where the release stored them.
 pub(crate) fn label_after_upgrade(terminal: &Terminal) {
-    let directory = tempfile::tempdir().unwrap();
     let lines = "{\"id\": \"a\", \"label\": true}\n{\"id\": \"b\", \"label\": false}\n";
-    let labels = file(directory.path(), "labels.jsonl", lines);
+    let labels = terminal.file("labels.jsonl", lines);
     let counts = terminal.json(&["label", "push", MACHINES, "--file", &labels]);
     assert_eq!(counts["joined"], 1, "{counts}");
     assert_eq!(counts["without_prediction"], 0, "{counts}");
@@ -151,7 +148,12 @@ pub(crate) fn label_after_upgrade(terminal: &Terminal) {
 
 /// Runs the queries and returns their responses.
 pub(crate) fn query(terminal: &Terminal) -> Vec<CliResponse> {
-    terminal.query(&QUERIES)
+    let run_query = |query: &str| CliResponse {
+        query: query.to_owned(),
+        output: serde_json::from_str(&terminal.succeeds(query)).unwrap_or_default(),
+        exit: "exit 0".to_owned(),
+    };
+    QUERIES.map(run_query).into()
 }
 
 /// Waits until this node reports all desired replicas of every deployment as ready.
@@ -173,17 +175,6 @@ pub(crate) async fn wait_until_serving(node: &Node) {
         (!all.is_empty() && all.iter().all(is_ready)).then_some(())
     })
     .await;
-}
-
-fn apply(terminal: &Terminal, directory: &Path, definitions: &str) {
-    let definitions = file(directory, "definitions.yaml", definitions);
-    terminal.json(&["apply", "--file", &definitions]);
-}
-
-fn file(directory: &Path, name: &str, text: &str) -> String {
-    let path = directory.join(name);
-    std::fs::write(&path, text).unwrap();
-    path.to_str().unwrap().to_owned()
 }
 
 /// Readings of 20 machines on 20 days; every third one is hot and followed by a failure. One more row has an impossible

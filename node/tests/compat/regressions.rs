@@ -7,10 +7,10 @@ use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 use serde_json::{Value, json};
 
 use crate::compat::release;
-use crate::compat::terminal::Terminal;
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -40,25 +40,15 @@ request: [{name: months, type: int64}]
 const BUILD: &str = "dataset build loans --service loans --spine-view loans --label failed --from 2024-01-01 --until 2024-02-01";
 const TRAIN: &str = "train --dataset loans --algorithm logistic_regression --model loans --wait";
 
-/// Runs a command that must succeed. Returns its output and its standard error.
-fn run(terminal: &Terminal, command: &str) -> (Value, String) {
-    let output = terminal.run(&command.split_whitespace().collect::<Vec<_>>());
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "covey {command}: {stderr}");
-    (serde_json::from_slice(&output.stdout).unwrap_or_default(), stderr)
-}
-
-/// Runs a command on a temporary file.
-fn run_on(terminal: &Terminal, command: &str, name: &str, content: &str) -> (Value, String) {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join(name);
-    std::fs::write(&path, content).unwrap();
-    run(terminal, &format!("{command} --file {}", path.display()))
+/// Pushes CSV rows. `target` is the view, followed by any options.
+fn push(terminal: &Terminal, target: &str, rows: &str) {
+    let file = terminal.file("rows.csv", rows);
+    terminal.succeeds(&format!("feature push {target} --file {file}"));
 }
 
 /// Applies the definitions and pushes one row per loan.
 fn prepare(terminal: &Terminal) {
-    run_on(terminal, "apply", "definitions.yaml", DEFINITIONS);
+    terminal.apply(DEFINITIONS);
     let mut rows = "item,event_time,debt,failed,months\n".to_owned();
     for loan in 0..100 {
         writeln!(
@@ -69,7 +59,7 @@ fn prepare(terminal: &Terminal) {
         )
         .unwrap();
     }
-    run_on(terminal, "feature push loans", "loans.csv", &rows);
+    push(terminal, "loans", &rows);
 }
 
 /// Pushes one sale per item, always at the same time and price. Returns the window count of the first item.
@@ -79,17 +69,12 @@ fn sell(terminal: &Terminal, items: &[&str], options: &str) -> Value {
         .map(|item| format!("{item},2024-03-01T00:00:00Z,3\n"))
         .collect();
     let rows = format!("item,event_time,price\n{}", rows.concat());
-    run_on(
-        terminal,
-        &format!("feature push sales {options}"),
-        "sales.csv",
-        &rows,
-    );
+    push(terminal, &format!("sales {options}"), &rows);
     let read = format!(
         "feature get sales --row item={} --as-of 2024-03-02T00:00:00Z --consistency linearizable",
         items[0]
     );
-    run(terminal, &read).0[0]["value"].clone()
+    terminal.json(&read)[0]["value"].clone()
 }
 
 async fn new_cluster() -> (Nodes, Terminal) {
@@ -149,19 +134,19 @@ async fn reads_accept_any_request_id_and_writes_require_a_uuid() {
 async fn building_and_training_warn_about_an_all_null_feature_and_name_the_cause() {
     let (_cluster, terminal) = new_cluster().await;
     for command in [BUILD, TRAIN] {
-        let (_, stderr) = run(&terminal, command);
+        let (_, stderr) = terminal.exits_with(0, command);
         assert!(
             stderr.contains("WARNING: feature `loans__debt` is null in every example"),
             "{stderr}"
         );
         assert!(stderr.contains("view `loans` is also the spine"), "{stderr}");
     }
-    let (_, stderr) = run(&terminal, &format!("{TRAIN} --exclude loans__debt"));
+    let (_, stderr) = terminal.exits_with(0, &format!("{TRAIN} --exclude loans__debt"));
     assert!(!stderr.contains("WARNING"), "{stderr}");
 
     let earlier = "item,event_time,debt,failed,months\nloan1,2023-12-01T00:00:00Z,5,false,12\n";
-    run_on(&terminal, "feature push loans", "earlier.csv", earlier);
-    let (_, stderr) = run(&terminal, BUILD);
+    push(&terminal, "loans", earlier);
+    let (_, stderr) = terminal.exits_with(0, BUILD);
     assert!(!stderr.contains("WARNING"), "one value is enough: {stderr}");
 }
 
@@ -177,12 +162,12 @@ async fn an_upgrade_lists_changing_definitions_and_keeps_old_rows_deduplicated()
         cluster.settled(1).await;
         let old = Terminal::with_binary(&released, cluster.node(0));
         prepare(&old);
-        run(&old, BUILD);
+        old.succeeds(BUILD);
         assert_eq!(sell(&old, &["tea"], "--producer north"), 1);
 
         restart(&mut cluster).await;
         let new = Terminal::new(cluster.node(0));
-        let (status, _) = run(&new, "upgrade status");
+        let status = new.json("upgrade status");
         let changes = status["changes"].as_array().unwrap();
         let was_first_version = status["cluster_version"] == 1;
         if was_first_version {
@@ -203,13 +188,13 @@ async fn an_upgrade_lists_changing_definitions_and_keeps_old_rows_deduplicated()
             assert!(changes.is_empty(), "{status}");
         }
         // Only a training set that was built at version 1 has values for the feature.
-        assert_eq!(run(&new, TRAIN).1.contains("WARNING"), !was_first_version);
+        assert_eq!(new.exits_with(0, TRAIN).1.contains("WARNING"), !was_first_version);
 
         until("the upgrade to be finalized", async || {
             new.run(&["upgrade", "finalize"]).status.success().then_some(())
         })
         .await;
-        assert_eq!(run(&new, "upgrade status").0["changes"], json!([]));
+        assert_eq!(new.json("upgrade status")["changes"], json!([]));
         assert_eq!(sell(&new, &["tea"], ""), 1);
         assert_eq!(sell(&new, &["tea", "bun"], "--producer north"), 1);
         assert_eq!(sell(&old, &["pie"], "--producer north"), 1);

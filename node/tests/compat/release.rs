@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use covey_testkit::nodes::until;
+use covey_testkit::terminal::Terminal;
 use jiff::Timestamp;
 
 use crate::compat::record;
 use crate::compat::responses::{self, CliResponse};
-use crate::compat::terminal::Terminal;
 
 /// The directory of the releases, relative to the package.
 const RELEASES_DIR: &str = "../../shared/compat";

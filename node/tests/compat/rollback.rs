@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use covey_testkit::nodes::{Node, until};
+use covey_testkit::terminal::Terminal;
 
 use crate::compat::fixture;
 use crate::compat::release::{self, QuerySet, Release};
 use crate::compat::responses::{CliResponse, assert_compatible};
-use crate::compat::terminal::Terminal;
 
 /// A node on a copy of a release's data directory, and the two binaries that run it in turn.
 struct RollbackFixture<'a> {

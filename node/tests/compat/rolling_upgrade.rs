@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use covey_state::ClusterVersion;
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 
 use crate::compat::fixture;
 use crate::compat::load::{Fleet, Load};
 use crate::compat::release::{self, QuerySet, Release};
 use crate::compat::responses::{CliResponse, assert_compatible};
-use crate::compat::terminal::Terminal;
 
 /// The number of nodes.
 const NODES: usize = 3;
@@ -93,14 +93,14 @@ fn query_all(release: &Release, terminal: &Terminal) -> Vec<CliResponse> {
 async fn replace(cluster: &mut Nodes, position: usize, fleet: &Fleet) {
     let id = id_of(cluster, position).await;
     let other = Terminal::new(cluster.node((position + 1) % NODES));
-    other.json(&["node", "drain", &id]);
+    other.succeeds(&["node", "drain", &id]);
 
     fleet.begin_replacement(position);
     restart_with(cluster, position, Path::new(env!("CARGO_BIN_EXE_covey"))).await;
-    other.json(&["node", "wait", &id]);
+    other.succeeds(&["node", "wait", &id]);
     fleet.end_replacement(position);
 
-    other.json(&["node", "undrain", &id]);
+    other.succeeds(&["node", "undrain", &id]);
     until("the node to lead groups again", || async {
         let status = cluster.settled(NODES).await;
         let node = status.nodes.into_iter().find(|node| node.id == id)?;

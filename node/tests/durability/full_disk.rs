@@ -8,12 +8,13 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::leader::leader_of;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::registry::create_model;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::leader_of;
 use super::receiver::{self, Receiver};
 
 /// A small tmpfs that is unmounted on drop.
@@ -50,15 +51,6 @@ impl Drop for SmallDisk {
     }
 }
 
-async fn create(node: &Node, name: &str) -> Result<(), Status> {
-    let request = v1::CreateModelRequest {
-        name: name.to_owned(),
-        description: String::new(),
-    };
-    let created = RegistryClient::new(node.channel()).create_model(request).await;
-    created.map(drop)
-}
-
 async fn models(node: &Node) -> Vec<String> {
     let mut registry = RegistryClient::new(node.channel());
     let listed = registry.list_models(v1::ListModelsRequest::default()).await;
@@ -87,21 +79,21 @@ async fn a_node_with_a_full_disk_rejects_writes_serves_reads_and_recovers_when_s
     cluster.bootstrap(node, 1, 1);
     cluster.settled(1).await;
     let node = cluster.node(0);
-    create(node, "before").await.unwrap();
+    create_model(node, "before").await.unwrap();
     let ballast = disk.fill();
     // The node notices within half a second. Each attempt needs a new model name.
     let mut number = 0;
     let error = until("writes are rejected", || {
         number += 1;
         let (node, name) = (cluster.node(0), format!("late-{number}"));
-        async move { create(node, &name).await.err() }
+        async move { create_model(node, &name).await.err() }
     })
     .await;
     assert_disk_full(&error, "node n1");
     assert!(models(node).await.contains(&"before".to_owned()));
     fs::remove_file(ballast).unwrap();
     until("writes are accepted again", || async {
-        create(node, "after").await.ok()
+        create_model(node, "after").await.ok()
     })
     .await;
     let models = models(node).await;
@@ -165,7 +157,7 @@ async fn a_cluster_tolerates_one_full_disk_rejects_writes_at_two_and_alerts_with
     assert!(first[0].is_signed, "{first:?}");
     for position in 0..3 {
         let name = format!("one-{position}");
-        create(cluster.node(position), &name).await.unwrap();
+        create_model(cluster.node(position), &name).await.unwrap();
     }
 
     // The next leader resends the notifications with the same ID.
@@ -183,7 +175,7 @@ async fn a_cluster_tolerates_one_full_disk_rejects_writes_at_two_and_alerts_with
     })
     .await;
     let error = until("writes are rejected", || async {
-        let error = create(cluster.node(other), "late").await.err();
+        let error = create_model(cluster.node(other), "late").await.err();
         error.filter(|error| error.code() != Code::Unavailable)
     });
     let mut full = [second.id.clone(), third.id];
@@ -193,7 +185,7 @@ async fn a_cluster_tolerates_one_full_disk_rejects_writes_at_two_and_alerts_with
 
     restart(&mut cluster, leader, NOT_FULL);
     until("writes are accepted again", || async {
-        create(cluster.node(leader), "after").await.ok()
+        create_model(cluster.node(leader), "after").await.ok()
     })
     .await;
     let models = models(cluster.node(other)).await;

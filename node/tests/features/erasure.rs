@@ -1,8 +1,7 @@
 //! An erased entity appears in no response, training set or file on the node.
 
-use std::path::{Path, PathBuf};
-
 use covey_proto::v1;
+use covey_testkit::disk::any_file_contains;
 use tonic::Code;
 
 use crate::features::definitions::{
@@ -10,22 +9,6 @@ use crate::features::definitions::{
 };
 use crate::features::training_sets::{build, flights, training_set};
 use crate::features::{code_and_message, column, dead_letters, read, start_with_catalog};
-
-/// Returns the files under `directory` that contain `bytes`.
-fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            found.extend(files_with(bytes, &path));
-        } else if let Ok(contents) = std::fs::read(&path)
-            && contents.windows(bytes.len()).any(|window| window == bytes)
-        {
-            found.push(path);
-        }
-    }
-    found
-}
 
 pub(crate) fn erase(origin: v1::Value) -> v1::EraseEntitiesRequest {
     v1::EraseEntitiesRequest {
@@ -35,7 +18,7 @@ pub(crate) fn erase(origin: v1::Value) -> v1::EraseEntitiesRequest {
 
 #[tokio::test]
 async fn an_erased_entity_is_removed_from_features_dead_letters_and_training_sets() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let rows = winds(&[("JFK", -2, 2.0), ("JFK", -1, 4.0), ("LGA", -1, 3.0)]);
     features.push(push("weather", rows)).await.unwrap();
     let invalid = table([
@@ -108,7 +91,8 @@ async fn an_erased_entity_is_removed_from_features_dead_letters_and_training_set
 async fn no_file_of_the_node_holds_an_erased_value() {
     // Compression leaves the first occurrence of a string intact.
     let (secret, other) = ("Zk3vQx9TqLw8RbY1", "mP7dHs2JcUf5GnE4");
-    let (server, mut features) = start_with_catalog().await;
+    let (nodes, mut features) = start_with_catalog().await;
+    let directory = nodes.node(0).dir();
     let flight = |number: &str, origin: &str| {
         table([
             ("flight_id", vec![text(number)]),
@@ -121,7 +105,7 @@ async fn no_file_of_the_node_holds_an_erased_value() {
     };
     features.push(push("flights", flight("a", secret))).await.unwrap();
     features.push(push("flights", flight("b", other))).await.unwrap();
-    assert!(!files_with(secret.as_bytes(), server.data()).is_empty());
+    assert!(any_file_contains(directory, secret));
 
     let request = v1::EraseEntitiesRequest {
         entities: Some(table([("flight_id", vec![text("a")])])),
@@ -130,20 +114,18 @@ async fn no_file_of_the_node_holds_an_erased_value() {
     assert!(reply.nodes[0].obstacle.is_empty(), "{:?}", reply.nodes);
     // RocksDB deletes replaced files in the background.
     covey_testkit::nodes::until("files without the value", || async {
-        files_with(secret.as_bytes(), server.data())
-            .is_empty()
-            .then_some(())
+        (!any_file_contains(directory, secret)).then_some(())
     })
     .await;
     assert!(
-        !files_with(other.as_bytes(), server.data()).is_empty(),
+        any_file_contains(directory, other),
         "the search finds a value that was not erased"
     );
 }
 
 #[tokio::test]
 async fn an_erasure_without_valid_join_keys_is_rejected() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let status = features.erase_entities(erase(integer(3))).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     assert_eq!(

@@ -5,7 +5,7 @@ use crate::features::{column, read, start_with_catalog};
 
 #[tokio::test]
 async fn repeated_reads_include_both_on_time_and_late_rows() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     for (count, (hours, wind, mean)) in (1..).zip([(-1, 2.0, 2.0), (0, 4.0, 3.0), (-2, 9.0, 5.0)]) {
         features
             .push(push("weather", winds(&[("JFK", hours, wind)])))

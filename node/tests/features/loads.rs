@@ -46,7 +46,7 @@ async fn current_values(features: &mut Features, feature: &str) -> Vec<v1::Value
 
 #[tokio::test]
 async fn a_load_is_invisible_until_it_ends_and_then_replaces_all_rows() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     push_rows(&mut features, 0, &[("JFK", -1, 2.0), ("LGA", -1, 3.0)])
         .await
         .unwrap();
@@ -103,7 +103,7 @@ async fn a_load_is_invisible_until_it_ends_and_then_replaces_all_rows() {
 
 #[tokio::test]
 async fn only_the_later_of_two_loads_can_complete() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let first = begin(&mut features).await;
     push_rows(&mut features, first, &[("JFK", -1, 1.0)])
         .await
@@ -125,7 +125,7 @@ async fn only_the_later_of_two_loads_can_complete() {
 
 #[tokio::test]
 async fn an_erasure_covers_the_rows_of_an_open_load() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let load = begin(&mut features).await;
     push_rows(&mut features, load, &[("JFK", -1, 1.0), ("LGA", -1, 2.0)])
         .await
@@ -140,7 +140,7 @@ async fn an_erasure_covers_the_rows_of_an_open_load() {
 
 #[tokio::test]
 async fn a_load_rejects_pushes_with_a_producer() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let request = v1::PushRequest {
         load: begin(&mut features).await,
         producer: "nightly".to_owned(),
@@ -158,7 +158,7 @@ async fn no_read_mixes_rows_from_two_loads() {
     const LOADS: u32 = 5;
     let nodes = Nodes::start(3, 4).await;
     let connect = async |node| {
-        FeaturesClient::connect(format!("http://{}", nodes.node(node).api()))
+        FeaturesClient::connect(nodes.node(node).endpoint())
             .await
             .unwrap()
     };

@@ -4,9 +4,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use covey_proto::v1;
 use covey_proto::v1::spine::Kind;
+use covey_testkit::nodes::Nodes;
 
 use crate::features::definitions::{HOUR, NOON, catalog, push, table, text, weather, winds};
-use crate::features::server::Server;
 use crate::features::training_sets::{build, flights, training_set};
 
 /// The retention, counted from now, that reaches back to this many hours before noon.
@@ -24,8 +24,8 @@ fn spine_start(manifest: &v1::DatasetManifest) -> i64 {
 
 #[tokio::test]
 async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
-    let server = Server::start(2);
-    let mut features = server.features().await;
+    let nodes = Nodes::start(1, 2).await;
+    let mut features = nodes.features(0);
     let mut declared = catalog();
     declared.views[0] = v1::FeatureView {
         retention_micros: retention_back_to(12),

@@ -8,16 +8,13 @@ use arrow_array::types::Float64Type;
 use covey_proto::inference::ModelMetadataRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
 use covey_proto::v1;
-use covey_proto::v1::monitoring_client::MonitoringClient;
-use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::spine::{Kind, ServedSpine, ViewSpine};
-use covey_proto::v1::training_client::TrainingClient;
-use covey_testkit::nodes::until;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::registry::download;
 
 use crate::features::Features;
 use crate::features::definitions::{HOUR, NOON, column, entity, flag, float, push, table, text, timestamp};
-use crate::features::server::Server;
-use crate::features::training_sets::{build, download};
+use crate::features::training_sets::build;
 
 const FEATURES: [&str; 2] = [
     "buyer__payments__amount_sum_1h",
@@ -73,8 +70,8 @@ fn trades() -> v1::ApplyCatalogRequest {
 
 #[tokio::test]
 async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
-    let server = Server::start(4);
-    let mut features = server.features().await;
+    let nodes = Nodes::start(1, 4).await;
+    let mut features = nodes.features(0);
     features.apply_catalog(trades()).await.unwrap();
     let (users, amounts) = (["ann", "bob", "cid"], [1.0, 20.0, 300.0]);
     let payments = table([
@@ -130,7 +127,7 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
         "{error:?}"
     );
 
-    let batch = build_and_read(&server, &mut features, Kind::View(every_trade()), "cheated").await;
+    let batch = build_and_read(&nodes, &mut features, Kind::View(every_trade()), "cheated").await;
     for (name, expected) in FEATURES.into_iter().zip(expected) {
         assert_eq!(floats(&batch, name), expected, "{name}");
     }
@@ -145,7 +142,7 @@ fn every_trade() -> ViewSpine {
 }
 
 /// Builds the training set `trades` from these examples, and reads it.
-async fn build_and_read(server: &Server, features: &mut Features, spine: Kind, label: &str) -> RecordBatch {
+async fn build_and_read(nodes: &Nodes, features: &mut Features, spine: Kind, label: &str) -> RecordBatch {
     let spec = v1::DatasetSpec {
         negative_sampling: None,
         name: "trades".to_owned(),
@@ -154,7 +151,7 @@ async fn build_and_read(server: &Server, features: &mut Features, spine: Kind, l
         label: label.to_owned(),
     };
     let manifest = build(features, spec).await.unwrap();
-    let file = download(server.registry().await, manifest.artifact.unwrap()).await;
+    let file = download(nodes.registry(0), manifest.artifact.unwrap()).await;
     let reader =
         parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder::try_new(bytes::Bytes::from(file));
     reader.unwrap().build().unwrap().next().unwrap().unwrap()
@@ -167,7 +164,7 @@ fn floats(batch: &RecordBatch, name: &str) -> Vec<f64> {
 
 /// Stores one payment for each of ten users, with the user's number as the amount, and trades between them. Then deploys a model
 /// trained on the trades.
-async fn deploy(server: &Server, features: &mut Features) {
+async fn deploy(nodes: &Nodes, features: &mut Features) {
     features.apply_catalog(trades()).await.unwrap();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros();
     let (paid, traded) = (now as i64 - HOUR / 4, now as i64 - HOUR / 8);
@@ -192,7 +189,7 @@ async fn deploy(server: &Server, features: &mut Features) {
         ("cheated", (0..40).map(|number| flag(number % 10 > 4)).collect()),
     ]);
     features.push(push("trades", trades)).await.unwrap();
-    build_and_read(server, features, Kind::View(every_trade()), "cheated").await;
+    build_and_read(nodes, features, Kind::View(every_trade()), "cheated").await;
     let job = v1::SubmitJobRequest {
         id: "first".to_owned(),
         spec: Some(v1::JobSpec {
@@ -203,7 +200,7 @@ async fn deploy(server: &Server, features: &mut Features) {
             ..v1::JobSpec::default()
         }),
     };
-    let mut training = TrainingClient::new(server.channel().await);
+    let mut training = nodes.training(0);
     training.submit_job(job).await.unwrap();
     let deployment = v1::DeploymentSpec {
         name: "live".to_owned(),
@@ -213,7 +210,7 @@ async fn deploy(server: &Server, features: &mut Features) {
         log_predictions: true,
         ..v1::DeploymentSpec::default()
     };
-    let serving = ServingClient::new(server.channel().await);
+    let serving = nodes.serving(0);
     until("the model to be trained", async || {
         let spec = Some(deployment.clone());
         let request = v1::ApplyDeploymentRequest { spec };
@@ -224,9 +221,9 @@ async fn deploy(server: &Server, features: &mut Features) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn predictions_take_and_log_the_keys_of_each_role() {
-    let server = Server::start(1);
-    let mut features = server.features().await;
-    deploy(&server, &mut features).await;
+    let nodes = Nodes::start(1, 1).await;
+    let mut features = nodes.features(0);
+    deploy(&nodes, &mut features).await;
     let parties = || {
         table([
             ("buyer_id", vec![text("user2"), text("user3")]),
@@ -240,7 +237,7 @@ async fn predictions_take_and_log_the_keys_of_each_role() {
         return_features: true,
         ..v1::PredictRequest::default()
     };
-    let serving = ServingClient::new(server.channel().await);
+    let serving = nodes.serving(0);
     let reply = until("the model to be ready", async || {
         serving.clone().predict(request.clone()).await.ok()
     })
@@ -252,7 +249,7 @@ async fn predictions_take_and_log_the_keys_of_each_role() {
         assert_eq!(column.values, expected.map(float), "{name}");
     }
 
-    let mut inference = GrpcInferenceServiceClient::new(server.channel().await);
+    let mut inference = GrpcInferenceServiceClient::new(nodes.channel_without_timeout(0));
     let metadata_request = ModelMetadataRequest {
         name: "live".to_owned(),
         version: String::new(),
@@ -269,13 +266,13 @@ async fn predictions_take_and_log_the_keys_of_each_role() {
     let flush = v1::FlushDriftRequest {
         deployment: "live".to_owned(),
     };
-    let mut monitoring = MonitoringClient::new(server.channel().await);
+    let mut monitoring = nodes.monitoring(0);
     monitoring.flush_drift(flush).await.unwrap();
     let served = ServedSpine {
         deployment: "live".to_owned(),
         ..ServedSpine::default()
     };
-    let batch = build_and_read(&server, &mut features, Kind::Served(served), "").await;
+    let batch = build_and_read(&nodes, &mut features, Kind::Served(served), "").await;
     for (name, expected) in FEATURES.into_iter().zip(expected) {
         assert_eq!(floats(&batch, name), expected, "{name}");
     }
@@ -286,8 +283,8 @@ async fn predictions_take_and_log_the_keys_of_each_role() {
 
 #[tokio::test]
 async fn a_role_with_an_unknown_join_key_is_rejected() {
-    let server = Server::start(1);
-    let mut features = server.features().await;
+    let nodes = Nodes::start(1, 1).await;
+    let mut features = nodes.features(0);
     let mut declared = trades();
     declared.services[0].views[0].keys = [("card_id".to_owned(), "buyer_id".to_owned())].into();
     let error = features.apply_catalog(declared).await.unwrap_err();

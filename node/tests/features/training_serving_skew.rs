@@ -11,6 +11,7 @@ use covey_proto::v1;
 use covey_proto::v1::spine::{Kind, ViewSpine};
 use covey_proto::v1::value::Kind as ValueKind;
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::registry::download;
 
 use covey_proto::v1::registry_client::RegistryClient;
 use tonic::transport::Channel;
@@ -20,7 +21,7 @@ use crate::features::Features;
 use crate::features::definitions::{
     HOUR, NOON, aggregate, catalog, flag, float, integer, null, push, table, text, timestamp, winds,
 };
-use crate::features::training_sets::{build, download, read_request, training_set};
+use crate::features::training_sets::{build, read_request, training_set};
 
 const MINUTE: i64 = HOUR / 60;
 const FEATURES: [&str; 8] = [

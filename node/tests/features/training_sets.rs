@@ -1,10 +1,9 @@
 //! Training sets: the same values as online reads, identical bytes when built again, and clear errors.
 
 use covey_proto::v1;
-use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::spine::{Kind, ViewSpine};
+use covey_testkit::registry::download;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use crate::features::definitions::{HOUR, NOON, flag, integer, null, push, table, text, timestamp, winds};
 use crate::features::{Features, column, start_with_catalog};
@@ -72,7 +71,7 @@ pub(crate) async fn build(
 
 #[tokio::test]
 async fn a_training_set_matches_online_reads_and_rebuilds_to_identical_bytes() {
-    let (server, mut features) = start_with_catalog().await;
+    let (nodes, mut features) = start_with_catalog().await;
     let rows = winds(&[
         ("JFK", -2, 2.0),
         ("JFK", -1, 4.5),
@@ -116,7 +115,7 @@ async fn a_training_set_matches_online_reads_and_rebuilds_to_identical_bytes() {
         .unwrap();
     assert_eq!(listed.into_inner().datasets, [first, second.clone(), third]);
 
-    let file = download(server.registry().await, second.artifact.unwrap()).await;
+    let file = download(nodes.registry(0), second.artifact.unwrap()).await;
     let frame = parquet_floats(file, &["weather__wind", "weather__wind_mean_3h"]);
     for (name, trained) in frame {
         for (row, (origin, minutes)) in [("JFK", 0), ("LGA", 30), ("JFK", 61)].into_iter().enumerate() {
@@ -153,18 +152,6 @@ async fn read_at(features: &mut Features, origin: &str, at: i64) -> v1::GetOnlin
         .into_inner()
 }
 
-pub(crate) async fn download(mut registry: RegistryClient<Channel>, artifact: v1::Artifact) -> Vec<u8> {
-    let request = v1::DownloadArtifactRequest {
-        artifact: Some(artifact),
-    };
-    let mut parts = registry.download_artifact(request).await.unwrap().into_inner();
-    let mut bytes = Vec::new();
-    while let Some(part) = parts.message().await.unwrap() {
-        bytes.extend_from_slice(&part.data);
-    }
-    bytes
-}
-
 fn parquet_floats(file: Vec<u8>, names: &[&str]) -> Vec<(String, Vec<f64>)> {
     use arrow_array::cast::AsArray;
     let reader =
@@ -185,7 +172,7 @@ fn parquet_floats(file: Vec<u8>, names: &[&str]) -> Vec<(String, Vec<f64>)> {
 
 #[tokio::test]
 async fn an_invalid_training_set_is_rejected_with_the_offending_name() {
-    let (_server, mut features) = start_with_catalog().await;
+    let (_nodes, mut features) = start_with_catalog().await;
     let label = v1::DatasetSpec {
         label: "early".to_owned(),
         ..training_set()

@@ -5,17 +5,19 @@ use std::path::Path;
 
 use covey_files::{ColumnSelection, ColumnTypes, TableFile};
 use covey_state::Value as Cell;
+use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
-use super::terminal::{Terminal, input};
+use super::input;
 
 fn definitions(name: &str) -> String {
     std::fs::read_to_string(input(&format!("branches/{name}.yaml"))).unwrap()
 }
 
 /// Starts a node with a model that predicts returning customers.
-async fn with_model() -> Terminal {
-    let terminal = Terminal::start(&definitions("definitions")).await;
+async fn with_model() -> (Nodes, Terminal) {
+    let (nodes, terminal) = Terminal::start(&definitions("definitions")).await;
     let mut visits = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
     for number in 0..300 {
         let (day, hour, branch) = (1 + number / 24, number % 24, ["001", "002"][number % 2]);
@@ -30,8 +32,10 @@ async fn with_model() -> Terminal {
     let visits = terminal.file("visits.csv", visits.as_bytes());
     assert_eq!(terminal.push("visits", &visits).0, 300);
     terminal.apply(&definitions("training"));
-    terminal.eventually(&["predict", "comes-back", "--row", "branch=001", "minutes=20"]);
     terminal
+        .eventually("predict comes-back --row branch=001 minutes=20", |_| true)
+        .await;
+    (nodes, terminal)
 }
 
 /// Reads a column from a Parquet file.
@@ -51,7 +55,7 @@ fn column(file: &str, name: &str) -> Vec<Cell> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batch_predictions_match_online_ones_and_a_repeated_command_reuses_its_job() {
-    let terminal = with_model().await;
+    let (_nodes, terminal) = with_model().await;
     let rows = "branch,minutes,id\n001,20,1\n002,n/a,2\n002,20,3\n";
     let rows = terminal.file("ask.csv", rows.as_bytes());
     let to = terminal.file("scores.parquet", b"");
@@ -123,7 +127,7 @@ const SCORES: &str = "kind: Entity\nname: branch\njoin_keys: [{name: branch, typ
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn predictions_are_written_to_a_view_once_with_their_row_timestamps() {
-    let terminal = with_model().await;
+    let (_nodes, terminal) = with_model().await;
     terminal.apply(SCORES);
     let rows =
         "branch,minutes,asked,event_time\n001,20,2024-02-01,2020-01-01\n001,50,2024-03-01,2020-01-01\n";
@@ -179,7 +183,7 @@ const TREE: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlab
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_model_in_yaml_is_registered_once_and_its_alias_follows_the_file() {
-    let terminal = Terminal::start(&definitions("definitions")).await;
+    let (_nodes, terminal) = Terminal::start(&definitions("definitions")).await;
     terminal.file("model.txt", TREE.as_bytes());
     let rows = terminal.file("rows.csv", b"branch,minutes\n001,20\n001,21\n");
     let model = "kind: Model\nname: stay\nfile: model.txt\nservice: comes_back\nalias: champion\n---\n\

@@ -1,8 +1,9 @@
 //! Small files, one for each format that was once misread or rejected.
 
+use covey_testkit::terminal::Terminal;
 use serde_json::{Value, json};
 
-use super::terminal::{Terminal, input};
+use super::input;
 
 const SHOPS: &str = "\
 kind: Entity
@@ -36,7 +37,7 @@ type ExpectedFeature = (&'static str, &'static str, Value);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_csv_variant_is_stored_correctly() {
-    let terminal = Terminal::start(SHOPS).await;
+    let (_nodes, terminal) = Terminal::start(SHOPS).await;
     let cases: Vec<(&str, u64, Vec<ExpectedFeature>)> = vec![
         (
             "05_zone_name.csv",
@@ -87,7 +88,7 @@ async fn every_csv_variant_is_stored_correctly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn third_party_parquet_files_are_read_correctly_or_rejected() {
-    let terminal = Terminal::start(SHOPS).await;
+    let (_nodes, terminal) = Terminal::start(SHOPS).await;
     let push = |name: &str| terminal.push("shops", &input(&format!("cases/{name}")));
     for name in [
         "03_int96_year_9999.parquet",
@@ -112,8 +113,8 @@ async fn third_party_parquet_files_are_read_correctly_or_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
-    let terminal = Terminal::start(SHOPS).await;
-    let count = |shop: &str, at: &str| {
+    let (_nodes, terminal) = Terminal::start(SHOPS).await;
+    let count = async |shop: &str, at: &str| {
         terminal.apply("kind: FeatureService\nname: counted\nviews: [{view: counted}]\n");
         let get = [
             "feature",
@@ -126,7 +127,7 @@ async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
             "--consistency",
             "linearizable",
         ];
-        let found = terminal.eventually(&get);
+        let found = terminal.eventually(&get, |_| true).await;
         let mut features = found.as_array().unwrap().iter();
         features
             .find(|found| found["feature"] == "counted__visits_count_1h")
@@ -149,7 +150,7 @@ async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
         b"shop_id,event_time,visits\nS001,2025-03-04T08:10:00Z,1\n",
     );
     assert_eq!(terminal.push("counted", &corrected).0, 1);
-    assert_eq!(count("shop_id=S001", "2025-03-04T08:30:00Z"), 11);
+    assert_eq!(count("shop_id=S001", "2025-03-04T08:30:00Z").await, 11);
 
     let (accepted, rejected, output) = terminal.push("counted", &input("cases/02_one_row_refused.csv"));
     assert_eq!((accepted, rejected), (2, 1));
@@ -160,7 +161,7 @@ async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_padded_key_is_stored_as_given_with_a_warning_and_a_row_without_a_key_is_skipped() {
-    let terminal = Terminal::start(SHOPS).await;
+    let (_nodes, terminal) = Terminal::start(SHOPS).await;
     let rows = "\u{feff}Visits of March\n\nShop_ID ;Event_Time;VISITS\nS001;2024-03-01;1\n S001;2024-03-02;99\n;;100\nTotal;;100\n";
     let file = terminal.file("report.csv", rows.as_bytes());
     let (accepted, rejected, output) = terminal.push("shops", &file);
@@ -177,7 +178,7 @@ async fn a_padded_key_is_stored_as_given_with_a_warning_and_a_row_without_a_key_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_description_is_accepted_and_errors_are_human_readable() {
-    let terminal = Terminal::start(SHOPS).await;
+    let (_nodes, terminal) = Terminal::start(SHOPS).await;
     terminal.json(&["apply", "-f", &input("cases/20_empty_description.yaml")]);
     let future = terminal.file("future.csv", b"shop_id,event_time,visits\nS001,2999-01-01,1\n");
     let (_, rejected, output) = terminal.push("shops", &future);

@@ -1,8 +1,9 @@
 //! The same rows as exported by several tools.
 
+use covey_testkit::terminal::Terminal;
 use serde_json::{Value, json};
 
-use super::terminal::{Terminal, input};
+use super::input;
 
 fn definitions(directory: &str) -> String {
     std::fs::read_to_string(input(&format!("{directory}/definitions.yaml"))).unwrap()
@@ -10,7 +11,7 @@ fn definitions(directory: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_shops_are_the_same_from_pandas_r_a_spreadsheet_and_postgres() {
-    let terminal = Terminal::start(&definitions("programs")).await;
+    let (_nodes, terminal) = Terminal::start(&definitions("programs")).await;
     for (file, first) in [
         ("pandas.csv", 1),
         ("r.csv", 11),
@@ -35,7 +36,7 @@ async fn two_shops_are_the_same_from_pandas_r_a_spreadsheet_and_postgres() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn warehouse_decimals_and_pandas_floats_keep_their_values() {
-    let terminal = Terminal::start(&definitions("warehouse")).await;
+    let (_nodes, terminal) = Terminal::start(&definitions("warehouse")).await;
     let balance = |account: i32| terminal.feature("accounts", &format!("account_id={account}"), "balance");
     for file in ["warehouse.parquet", "money.parquet"] {
         let (accepted, rejected, output) = terminal.push("accounts", &input(&format!("warehouse/{file}")));

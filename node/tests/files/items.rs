@@ -2,9 +2,8 @@
 
 use std::fmt::Write as _;
 
+use covey_testkit::terminal::Terminal;
 use serde_json::{Value, json};
-
-use super::terminal::Terminal;
 
 const ITEMS: &str = "\
 kind: Entity
@@ -71,7 +70,7 @@ fn features(terminal: &Terminal, item: i32) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn items_from_a_directory_are_stored_once_searched_by_similarity_and_trained_on() {
-    let terminal = Terminal::start(ITEMS).await;
+    let (_nodes, terminal) = Terminal::start(ITEMS).await;
     let object = json!({
         "item_id": 1, "event_time": "2024-06-01", "embedding": [1, 0, 0], "labels": ["red", "wool"],
         "stock": 3, "weight": 0.1, "listed": "2024-05-01", "digest": "aGk=",
@@ -124,11 +123,11 @@ async fn items_from_a_directory_are_stored_once_searched_by_similarity_and_train
 
     let sales = terminal.file("sales.csv", sales.as_bytes());
     assert_eq!(terminal.push("sales", &sales).0, 60);
-    train_and_serve(&terminal);
+    train_and_serve(&terminal).await;
 }
 
 /// Trains a model on the supported feature types, serves it, and queries feature usage.
-fn train_and_serve(terminal: &Terminal) {
+async fn train_and_serve(terminal: &Terminal) {
     let dataset = "kind: Dataset\nname: returns\nservice: items\nlabel: returned\n\
         spine: {view: sales, from: \"2024-06-01\", until: \"2024-07-01\"}\n";
     terminal.apply(dataset);
@@ -137,7 +136,7 @@ fn train_and_serve(terminal: &Terminal) {
         true
     );
     let train = "train --dataset returns --algorithm logistic_regression --model returns";
-    let error = terminal.fails(&train.split(' ').collect::<Vec<_>>());
+    let error = terminal.fails(train);
     assert!(
         error.contains("models accept only numbers, strings, booleans and vectors; exclude it"),
         "{error}"
@@ -147,7 +146,9 @@ fn train_and_serve(terminal: &Terminal) {
         exclude: [items__embedding, items__labels, items__digest, items__stock_last2_1d, items__stock_top1_1d]\n---\n\
         kind: Deployment\nname: returns\nmodel: returns\nalias: champion\n";
     terminal.apply(training);
-    let predicted = terminal.eventually(&["predict", "returns", "--row", "item_id=11"]);
+    let predicted = terminal
+        .eventually(&["predict", "returns", "--row", "item_id=11"], |_| true)
+        .await;
     assert!(predicted[0]["prediction"].as_f64().unwrap() > 0.5, "{predicted}");
 
     let usage = terminal.json(&["feature", "usage", "items"]);

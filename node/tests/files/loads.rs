@@ -1,9 +1,8 @@
 //! `covey feature push --replace`: a file atomically replaces a view's rows, and the old rows are deleted from disk.
 
 use covey_testkit::nodes::until;
+use covey_testkit::terminal::Terminal;
 use serde_json::json;
-
-use super::terminal::Terminal;
 
 const SHOPS: &str = "\
 kind: Entity
@@ -23,7 +22,7 @@ views: [{view: shops}]
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_replaces_all_rows_atomically_and_the_old_rows_are_deleted() {
-    let terminal = Terminal::start(SHOPS).await;
+    let (_nodes, terminal) = Terminal::start(SHOPS).await;
     let file = |rows: &str| {
         terminal.file(
             "shops.csv",

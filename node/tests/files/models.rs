@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
-use super::terminal::{Terminal, input};
+use super::input;
 
 fn definitions(directory: &str, name: &str) -> String {
     std::fs::read_to_string(input(&format!("{directory}/{name}.yaml"))).unwrap()
@@ -33,12 +34,12 @@ fn scores(predicted: &Value) -> Vec<f64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_gets_the_same_score_in_every_input_format() {
-    let terminal = Terminal::start(&definitions("branches", "definitions")).await;
+    let (_nodes, terminal) = Terminal::start(&definitions("branches", "definitions")).await;
     let visits = terminal.file("visits.csv", visits().as_bytes());
     assert_eq!(terminal.push("visits", &visits).0, 300);
     terminal.apply(&definitions("branches", "training"));
     let row = ["predict", "comes-back", "--row", "branch=001", "minutes=20"];
-    let first = scores(&terminal.eventually(&row))[0];
+    let first = scores(&terminal.eventually(&row, |_| true).await)[0];
     assert!(first > 0.7, "{first}");
     let (csv, jsonl) = (input("branches/ask.csv"), input("branches/ask.jsonl"));
     let predict = |file: &str, extra_args: &[&str]| {
@@ -111,7 +112,7 @@ fn orders() -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
-    let terminal = Terminal::start(&definitions("orders", "definitions")).await;
+    let (_nodes, terminal) = Terminal::start(&definitions("orders", "definitions")).await;
     let mut customers = "customer_id,event_time,orders_so_far\nk1,2024-02-10,50\n".to_owned();
     (0..40).for_each(|number| writeln!(customers, "k{number},2024-01-01,{number}").unwrap());
     assert_eq!(
@@ -128,7 +129,9 @@ async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
     );
     terminal.apply(&definitions("orders", "training"));
     let file = input("orders/ask.csv");
-    let predictions = terminal.eventually(&["predict", "returns", "--file", &file]);
+    let predictions = terminal
+        .eventually(&["predict", "returns", "--file", &file], |_| true)
+        .await;
     let rows = predictions.as_array().unwrap();
     let is_unscored = |row: &&Value| row["prediction"].is_null();
     assert_eq!(
@@ -154,15 +157,8 @@ async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
         "{output}"
     );
 
-    let output = terminal.fails(&[
-        "predict",
-        "returns",
-        "--row",
-        "customer_id=k1",
-        "amount=n/a",
-        "channel=shop",
-    ]);
-    assert!(output.contains("`n/a` is not a number"), "{output}");
+    let (stdout, _) = terminal.exits_with(1, "predict returns --row customer_id=k1 amount=n/a channel=shop");
+    assert!(stdout.contains("`n/a` is not a number"), "{stdout}");
     each_row_uses_its_own_timestamp(&terminal);
 }
 

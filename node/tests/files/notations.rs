@@ -3,11 +3,10 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 
+use covey_testkit::terminal::Terminal;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-
-use super::terminal::Terminal;
 
 const THINGS: &str = "\
 kind: Entity
@@ -113,7 +112,7 @@ fn utf16(text: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_notation_is_misread_in_any_file_format() {
-    let terminal = Terminal::start(THINGS).await;
+    let (_nodes, terminal) = Terminal::start(THINGS).await;
     let cases = notations();
     let objects = objects(&cases);
     let lines: Vec<String> = objects.iter().map(Value::to_string).collect();
@@ -162,7 +161,7 @@ async fn no_notation_is_misread_in_any_file_format() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_on_the_command_line_is_read_as_in_a_file() {
-    let terminal = Terminal::start(THINGS).await;
+    let (_nodes, terminal) = Terminal::start(THINGS).await;
     for (column, notation, value) in notations() {
         let mut row = ["flag", "count", "amount", "code", "seen"].map(|name| format!("{name}="));
         row.iter_mut()

@@ -1,8 +1,9 @@
 //! Spine files for training sets. A node must parse them the same way that the CLI parses rows.
 
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
-use super::terminal::{Terminal, input};
+use super::input;
 
 const BASKETS: &str = "\
 kind: Entity
@@ -39,7 +40,7 @@ fn options(file: &str) -> [&str; 8] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_are_read_as_their_service_declares_them() {
-    let terminal = Terminal::start(BASKETS).await;
+    let (_nodes, terminal) = Terminal::start(BASKETS).await;
     let shops = terminal.file(
         "shops.csv",
         b"shop_id,event_time,visits\nS001,2024-01-01,12\nS002,2024-01-01,13\n",

@@ -1,9 +1,9 @@
 //! Boosted trees on the command line: trained, served, and exported to LightGBM.
 
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
 use crate::jobs::merchant_ids::with_orders;
-use crate::jobs::terminal::Terminal;
 
 /// An order at a merchant whose orders are returned if they are expensive.
 const ROW: &str = "merchant=m900 device=d1 postcode=p1";
@@ -16,7 +16,7 @@ fn predict(terminal: &Terminal, deployment: &str, amount: u32) -> f64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn boosted_trees_predict_the_same_after_a_lightgbm_round_trip() {
-    let terminal = with_orders().await;
+    let (_nodes, terminal) = with_orders().await;
     let train =
         "train --dataset returns --algorithm gradient_boosting --model returns --alias champion --wait";
     let trained = terminal.json(&format!("{train} --set num_iterations=40 --set eta=0.2"));
@@ -24,12 +24,12 @@ async fn boosted_trees_predict_the_same_after_a_lightgbm_round_trip() {
     assert_eq!(trained["metrics"]["trees"], 40.0, "{trained}");
     assert_eq!(trained["cut_features"]["merchant"], 255, "{trained}");
     let file = terminal.file("model.txt", "");
-    terminal.json(&format!("model export returns --format lightgbm --to {file}"));
-    terminal.json(&format!(
+    terminal.succeeds(&format!("model export returns --format lightgbm --to {file}"));
+    terminal.succeeds(&format!(
         "model import copy --file {file} --service returns --alias champion"
     ));
     for model in ["returns", "copy"] {
-        terminal.json(&format!("deploy {model} --model {model} --alias champion"));
+        terminal.succeeds(&format!("deploy {model} --model {model} --alias champion"));
     }
     assert!(
         predict(&terminal, "returns", 190) > predict(&terminal, "returns", 10) + 0.02,
@@ -47,7 +47,7 @@ async fn boosted_trees_predict_the_same_after_a_lightgbm_round_trip() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calibrated_trees_predict_the_same_after_an_onnx_round_trip_and_invalid_options_are_rejected() {
-    let terminal = with_orders().await;
+    let (_nodes, terminal) = with_orders().await;
     let train =
         "train --dataset returns --algorithm gradient_boosting --model returns --alias champion --wait";
     let error = terminal.fails(&format!("{train} --set objective=binari"));
@@ -55,16 +55,16 @@ async fn calibrated_trees_predict_the_same_after_an_onnx_round_trip_and_invalid_
         error.contains("objective is binari: must be one of binary"),
         "{error}"
     );
-    terminal.json(&format!(
+    terminal.succeeds(&format!(
         "{train} --set objective=binary --set calibration=isotonic"
     ));
     let file = terminal.file("model.onnx", "");
-    terminal.json(&format!("model export returns --format onnx --to {file}"));
-    terminal.json(&format!(
+    terminal.succeeds(&format!("model export returns --format onnx --to {file}"));
+    terminal.succeeds(&format!(
         "model import copy --file {file} --service returns --alias champion"
     ));
     for model in ["returns", "copy"] {
-        terminal.json(&format!("deploy {model} --model {model} --alias champion"));
+        terminal.succeeds(&format!("deploy {model} --model {model} --alias champion"));
     }
     for amount in [10, 60, 110, 190] {
         let (original, copied) = (

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use covey_testkit::nodes::until;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::jobs::merchant_ids::with_orders;
-use crate::jobs::terminal::Terminal;
 
 /// Jobs that take many minutes with [`SLOW`].
 const BOOSTED: &str =
@@ -20,18 +20,18 @@ const SLOW: &str = "training::round=sleep(100)";
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Starts a node with the training set `returns` and slowed-down training.
-async fn with_slow_training() -> Terminal {
-    let mut terminal = with_orders().await;
-    assert!(terminal.node().stop().await, "the node exits cleanly");
-    terminal.node().set_fail_points(SLOW);
-    terminal.node().start(None);
-    terminal.nodes.settled(1).await;
-    terminal
+async fn with_slow_training() -> (Nodes, Terminal) {
+    let (mut nodes, terminal) = with_orders().await;
+    assert!(nodes.node_mut(0).stop().await, "the node exits cleanly");
+    nodes.node_mut(0).set_fail_points(SLOW);
+    nodes.node_mut(0).start(None);
+    nodes.settled(1).await;
+    (nodes, terminal)
 }
 
 /// Submits a job and waits until it is training.
 async fn start_job(terminal: &Terminal, job: &str, id: &str) {
-    terminal.json(&format!("{job} --id {id}"));
+    terminal.succeeds(&format!("{job} --id {id}"));
     terminal.eventually(&format!("job show {id}"), is_training).await;
 }
 
@@ -54,8 +54,8 @@ fn training_threads(pid: u32) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_forest_stops_training() {
-    let mut terminal = with_slow_training().await;
-    let pid = terminal.node().pid().unwrap();
+    let (nodes, terminal) = with_slow_training().await;
+    let pid = nodes.node(0).pid().unwrap();
     start_job(&terminal, FOREST, "endless").await;
     until("training threads start", || async {
         (training_threads(pid) > 0).then_some(())
@@ -73,16 +73,16 @@ async fn a_cancelled_forest_stops_training() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_does_not_wait_for_jobs_and_they_resume_after_a_restart() {
-    let mut terminal = with_slow_training().await;
+    let (mut nodes, terminal) = with_slow_training().await;
     start_job(&terminal, BOOSTED, "boosted").await;
     start_job(&terminal, FOREST, "forest").await;
     let started = Instant::now();
-    assert!(terminal.node().stop().await, "the node exits cleanly");
+    assert!(nodes.node_mut(0).stop().await, "the node exits cleanly");
     assert!(started.elapsed() < CANCEL_TIMEOUT, "{:?}", started.elapsed());
-    terminal.node().start(None);
-    terminal.nodes.settled(1).await;
+    nodes.node_mut(0).start(None);
+    nodes.settled(1).await;
     for job in ["boosted", "forest"] {
         terminal.eventually(&format!("job show {job}"), is_training).await;
-        terminal.json(&format!("job cancel {job}"));
+        terminal.succeeds(&format!("job cancel {job}"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::jobs::terminal::Terminal;
+use crate::jobs::start_node;
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -39,12 +39,10 @@ fn payments() -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
-    let terminal = Terminal::start().await;
-    let definitions = terminal.file("definitions.yaml", DEFINITIONS);
+    let (_nodes, terminal) = start_node(DEFINITIONS).await;
     let rows = terminal.file("payments.csv", &payments());
-    terminal.json(&format!("apply -f {definitions}"));
-    terminal.json(&format!("feature push payments --file {rows}"));
-    terminal.json(
+    terminal.succeeds(&format!("feature push payments --file {rows}"));
+    terminal.succeeds(
         "dataset build payments --service outcome --spine-view payments --label outcome --from 2024-01-01 --until 2024-02-01",
     );
     let trained = terminal.json(
@@ -60,7 +58,7 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
         serde_json::json!(names)
     );
 
-    terminal.json("deploy outcome --model outcome --alias champion");
+    terminal.succeeds("deploy outcome --model outcome --alias champion");
     for (amount, country, outcome) in [(90, "de", "fraud"), (70, "fr", "chargeback"), (70, "nl", "none")] {
         let response = terminal.json(&format!(
             "predict outcome --row amount={amount} country={country}"
@@ -80,8 +78,8 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
 
     // ONNX Runtime would return the class names, and so does Covey after importing the file.
     let file = terminal.file("model.onnx", "");
-    terminal.json(&format!("model export outcome --format onnx --to {file}"));
-    terminal.json(&format!(
+    terminal.succeeds(&format!("model export outcome --format onnx --to {file}"));
+    terminal.succeeds(&format!(
         "model import copy --file {file} --service outcome --alias champion"
     ));
     assert_eq!(

@@ -35,7 +35,7 @@ views: [{view: nowhere}]
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_reports_every_rejection_and_changes_nothing() {
-    let terminal = with_orders().await;
+    let (_nodes, terminal) = with_orders().await;
     let (new, invalid) = (
         terminal.file("new.yaml", NEW),
         terminal.file("wrong.yaml", INVALID),

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
-use crate::jobs::terminal::Terminal;
+use crate::jobs::start_node;
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -71,16 +73,14 @@ fn frequent(column: usize, rows_min: u64) -> u64 {
 }
 
 /// A node with the training set `returns`.
-pub(crate) async fn with_orders() -> Terminal {
-    let terminal = Terminal::start().await;
-    let definitions = terminal.file("definitions.yaml", DEFINITIONS);
+pub(crate) async fn with_orders() -> (Nodes, Terminal) {
+    let (nodes, terminal) = start_node(DEFINITIONS).await;
     let rows = terminal.file("orders.csv", &orders());
-    terminal.json(&format!("apply -f {definitions}"));
-    terminal.json(&format!("feature push orders --file {rows}"));
-    terminal.json(
+    terminal.succeeds(&format!("feature push orders --file {rows}"));
+    terminal.succeeds(
         "dataset build returns --service returns --spine-view orders --label returned --from 2024-01-01 --until 2025-01-01",
     );
-    terminal
+    (nodes, terminal)
 }
 
 fn prediction(response: &Value) -> f64 {
@@ -89,7 +89,7 @@ fn prediction(response: &Value) -> f64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn high_cardinality_ids_are_truncated_to_frequent_values_and_the_job_reports_the_count() {
-    let terminal = with_orders().await;
+    let (_nodes, terminal) = with_orders().await;
     // Trees distinguish the 255 most frequent values, however rare, plus every value with at least four rows.
     let tree_counts = [2, 3, 4].map(|column| frequent(column, 4).max(255));
     for (algorithm, settings, expected) in [
@@ -112,7 +112,7 @@ async fn high_cardinality_ids_are_truncated_to_frequent_values_and_the_job_repor
             "{cut:?}"
         );
     }
-    terminal.json("deploy returns --model logistic_regression --alias champion");
+    terminal.succeeds("deploy returns --model logistic_regression --alias champion");
     let predict = |merchant: &str| {
         let row = format!("predict returns --row merchant={merchant} device=d1 postcode=p1 amount=20");
         prediction(&terminal.json(&row))
@@ -130,10 +130,10 @@ async fn high_cardinality_ids_are_truncated_to_frequent_values_and_the_job_repor
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn excluded_features_are_not_required_for_prediction() {
-    let terminal = with_orders().await;
+    let (_nodes, terminal) = with_orders().await;
     let train = "train --dataset returns --algorithm logistic_regression --model returns --wait --alias";
-    terminal.json(&format!("{train} champion --exclude device --exclude postcode"));
-    terminal.json("deploy returns --model returns --alias champion");
+    terminal.succeeds(&format!("{train} champion --exclude device --exclude postcode"));
+    terminal.succeeds("deploy returns --model returns --alias champion");
     let minimal = terminal.json("predict returns --row merchant=m3 amount=20");
     let full = terminal.json("predict returns --row merchant=m3 device=d1 postcode=p1 amount=20");
     assert_eq!(prediction(&minimal), prediction(&full));
@@ -143,7 +143,7 @@ async fn excluded_features_are_not_required_for_prediction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resubmitting_a_job_is_idempotent_and_a_different_job_with_its_id_is_rejected() {
-    let terminal = with_orders().await;
+    let (_nodes, terminal) = with_orders().await;
     let train = |extra_args: &str| {
         format!(
             "train --dataset returns --model returns --exclude device --exclude postcode --id first {extra_args}"
@@ -153,8 +153,5 @@ async fn resubmitting_a_job_is_idempotent_and_a_different_job_with_its_id_is_rej
     assert_eq!(terminal.json(&train("--algorithm naive_bayes --wait")), first);
     let error = terminal.fails(&train("--algorithm linear_regression"));
     assert!(error.contains("another job `first` exists already"), "{error}");
-    assert_eq!(
-        terminal.json("model versions returns").as_array().unwrap().len(),
-        1
-    );
+    assert_eq!(terminal.list("model versions returns").len(), 1);
 }

@@ -3,6 +3,8 @@
 use std::process::Command;
 
 use covey_testkit::nodes::Nodes;
+use covey_testkit::process::succeed;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
 use crate::jobs::alias::{PREDICT, with_deployment};
@@ -10,22 +12,36 @@ use crate::jobs::merchant_ids::with_orders;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_skips_an_erased_training_set_and_the_restored_model_predicts_identically() {
-    let mut terminal = with_deployment().await;
+    let (lost, mut terminal) = with_deployment().await;
     let before = terminal.json(PREDICT);
-    terminal.json("feature erase --entity order_id=7");
+    terminal.succeeds("feature erase --entity order_id=7");
     terminal.fails(&format!(
         "dataset download returns --to {}",
         terminal.file("gone.parquet", "")
     ));
     let backups = tempfile::tempdir().unwrap();
-    terminal.json(&format!("backup create {}", backups.path().display()));
-    terminal.nodes = Nodes::empty();
-    let first = terminal.nodes.next_node();
-    let restored = first.command("restore").arg(backups.path()).output().unwrap();
-    assert!(restored.status.success(), "{restored:?}");
-    terminal.nodes.resume(first);
+    terminal.succeeds(&format!("backup create {}", backups.path().display()));
+    drop(lost);
+    let mut nodes = Nodes::empty();
+    let first = nodes.next_node();
+    succeed(first.command("restore").arg(backups.path()));
+    terminal.connect(&first);
+    nodes.resume(first);
     let after = terminal.eventually(PREDICT, |_| true).await;
     assert_eq!(after[0]["prediction"], before[0]["prediction"]);
+}
+
+/// The findings of `covey doctor`, which must all be notices, apart from those about the host that runs the test.
+fn notices(terminal: &Terminal) -> Value {
+    let findings: Vec<Value> = serde_json::from_slice(&terminal.run("doctor").stdout).unwrap();
+    let is_about_host = |finding: &Value| {
+        ["disk", "limits", "memory"]
+            .iter()
+            .any(|it| finding["topic"] == *it)
+    };
+    let own: Vec<Value> = findings.into_iter().filter(|it| !is_about_host(it)).collect();
+    assert!(own.iter().all(|it| it["severity"] == "notice"), "{own:?}");
+    own.into()
 }
 
 const UNATTENDED: &str = "\
@@ -48,21 +64,17 @@ above: 1h
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_schedule_starts_a_run_an_alert_can_be_silenced_and_a_bundle_holds_no_rows() {
-    let terminal = with_orders().await;
-    terminal.json(&format!(
-        "apply -f {}",
-        terminal.file("unattended.yaml", UNATTENDED)
-    ));
+    let (_nodes, terminal) = with_orders().await;
+    terminal.apply(UNATTENDED);
     let mentions = |part: &'static str| move |listed: &Value| listed.to_string().contains(part);
     terminal.eventually("alert list", mentions("view/orders")).await;
     assert!(terminal.json("alert rules")[0]["silent_until"].is_null());
-    terminal.json("alert silence stale --for 2h");
+    terminal.succeeds("alert silence stale --for 2h");
     assert!(terminal.json("alert rules")[0]["silent_until"].is_string());
 
-    assert!(mentions("1 of 3 nodes")(&terminal.notices()));
-    let directory = tempfile::tempdir().unwrap();
-    let bundle = directory.path().join("bundle.tar").display().to_string();
-    terminal.json(&format!("debug bundle --file {bundle}"));
+    assert!(mentions("1 of 3 nodes")(&notices(&terminal)));
+    let bundle = terminal.path("bundle.tar");
+    terminal.succeeds(&format!("debug bundle --file {bundle}"));
     let unpacked = Command::new("tar").args(["-xOf", &bundle]).output().unwrap();
     let text = String::from_utf8_lossy(&unpacked.stdout);
     assert!(text.contains("covey_requests_total") && text.contains("dead-after") && !text.contains("m1499"));

@@ -4,9 +4,11 @@
 
 use std::fmt::Write;
 
+use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
-use crate::jobs::terminal::Terminal;
+use crate::jobs::start_node;
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -67,15 +69,12 @@ fn checks() -> String {
 }
 
 /// A node with checks from January to May 2024, and a pipeline over them.
-pub(crate) async fn with_checks() -> Terminal {
-    let terminal = Terminal::start().await;
-    let definitions = terminal.file("definitions.yaml", DEFINITIONS);
-    let pipeline = terminal.file("pipeline.yaml", PIPELINE);
+pub(crate) async fn with_checks() -> (Nodes, Terminal) {
+    let (nodes, terminal) = start_node(DEFINITIONS).await;
     let rows = terminal.file("checks.csv", &checks());
-    terminal.json(&format!("apply -f {definitions}"));
-    terminal.json(&format!("feature push checks --file {rows}"));
-    terminal.json(&format!("apply -f {pipeline}"));
-    terminal
+    terminal.succeeds(&format!("feature push checks --file {rows}"));
+    terminal.apply(PIPELINE);
+    (nodes, terminal)
 }
 
 /// Starts the pipeline as of a day.
@@ -89,7 +88,7 @@ fn serves(version: u64) -> impl Fn(&Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_class_week_is_reported_changes_nothing_and_starts_no_cooldown() {
-    let terminal = with_checks().await;
+    let (_nodes, terminal) = with_checks().await;
     assert_eq!(
         terminal.json(&start("2024-02-20"))["stage"],
         "promoted",
@@ -108,7 +107,7 @@ async fn a_single_class_week_is_reported_changes_nothing_and_starts_no_cooldown(
         error.contains("one class only: all 252 rows have the label 0"),
         "{error}"
     );
-    terminal.json("predict failure --row vibration=8 age=5");
+    terminal.succeeds("predict failure --row vibration=8 age=5");
     assert_eq!(
         terminal.json("deploy show failure")["replicas"][0]["version"],
         1,
@@ -138,9 +137,9 @@ async fn a_single_class_week_is_reported_changes_nothing_and_starts_no_cooldown(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_champion_is_not_evaluated_on_its_training_days() {
-    let terminal = with_checks().await;
+    let (_nodes, terminal) = with_checks().await;
     let train = |until: &str| {
-        terminal.json(&format!(
+        terminal.succeeds(&format!(
             "dataset build until --service failure --label failed --spine-view checks --from 2024-01-01 --until {until}"
         ));
         let trained = terminal.json(
@@ -154,14 +153,7 @@ async fn a_champion_is_not_evaluated_on_its_training_days() {
         error.contains("no rows are unseen by both it and version 2"),
         "{error}"
     );
-    assert_eq!(
-        terminal
-            .json("model alias history failure champion")
-            .as_array()
-            .unwrap()
-            .len(),
-        1
-    );
+    assert_eq!(terminal.list("model alias history failure champion").len(), 1);
 
     // Two days remain, which is enough to compare the models.
     let run = terminal.json(&start("2024-02-22"));

@@ -13,7 +13,6 @@ use covey_proto::v1::value::Kind as ValueKind;
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// The names of the views and of their services: with 20 numbers, with 1,000 numbers, and with a long string.
 pub(crate) const NARROW: &str = "narrow";
@@ -219,14 +218,4 @@ fn spec(name: &str, service: &str, kind: Kind) -> v1::DatasetSpec {
         spine: Some(v1::Spine { kind: Some(kind) }),
         label: String::new(),
     }
-}
-
-/// Sends a GET request to the node and returns the raw response.
-pub(crate) async fn http_get(address: &str, path: &str) -> String {
-    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
-    response
 }

@@ -17,9 +17,7 @@ const GROUPS: u64 = 4;
 async fn logging_during_leader_failure_loses_and_duplicates_nothing() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let mut cluster = Nodes::start(NODES, GROUPS).await;
-    let client = Client::connect(&format!("http://{}", cluster.node(0).api()))
-        .await
-        .unwrap();
+    let client = Client::connect(&cluster.node(0).endpoint()).await.unwrap();
     let request = v1::CreateRunRequest::default();
     let run = client
         .tracking()
@@ -28,7 +26,7 @@ async fn logging_during_leader_failure_loses_and_duplicates_nothing() {
         .unwrap()
         .into_inner()
         .id;
-    let leader = leader_of(&cluster, &client, group_of_name(&run, GROUPS).get()).await;
+    let leader = leader_of(&cluster, group_of_name(&run, GROUPS).get()).await;
 
     // The client knows only one address, so that node must stay up.
     let node = cluster.node((leader + 1) % NODES).api().to_owned();

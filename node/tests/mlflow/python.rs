@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use covey_testkit::process::succeed;
+
 const REQUIREMENTS: &str = include_str!("requirements.txt");
 /// The last MLflow 2 client release.
 const MLFLOW_2: &str = "mlflow-skinny==2.22.5";
@@ -114,13 +116,4 @@ impl Python {
         }
         succeed(command.arg(directory.join(script)).arg(file));
     }
-}
-
-/// Runs a command that must succeed; otherwise the test fails with its output.
-fn succeed(command: &mut Command) {
-    let output = command
-        .output()
-        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let captured = [&output.stdout, &output.stderr].map(|captured| String::from_utf8_lossy(captured));
-    assert!(output.status.success(), "{command:?}\n{}", captured.concat());
 }

@@ -3,11 +3,11 @@
 use std::fs;
 use std::future::ready;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use covey_state::Digest;
 use covey_testkit::http;
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::terminal::Terminal;
 use serde_json::Value as Json;
 use tempfile::TempDir;
 
@@ -50,10 +50,9 @@ impl User {
 
     /// Runs a command, checks its exit code, and returns its JSON output and its messages.
     fn run(&self, node: &Node, line: &str, exit_code: i32) -> (Json, String) {
-        let output = Command::new(env!("CARGO_BIN_EXE_covey"))
-            .args(line.split(' '))
-            .env("COVEY_ENDPOINT", format!("http://{}", node.api()))
-            .env("COVEY_OUTPUT", "json")
+        let terminal = Terminal::new(node);
+        let output = terminal
+            .command(line)
             .current_dir(self.0.path())
             .output()
             .unwrap();

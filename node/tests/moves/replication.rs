@@ -4,17 +4,20 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::process::combined_output;
+use covey_testkit::terminal::Terminal;
 use tokio::process::Command;
 
 use crate::moves::{models, settled, write};
 
 /// Runs a command, retrying during leader changes. Returns its exit code and combined output.
 async fn covey(node: &Node, line: &str) -> (i32, String) {
+    let terminal = Terminal::new(node)
+        .with_tables()
+        .with_variable("COVEY_USER", "ada");
     until(line, || async {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-        command.args(["--endpoint", &format!("http://{}", node.api()), "--user", "ada"]);
-        let output = command.args(line.split(' ')).output().await.unwrap();
-        let combined = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let output = Command::from(terminal.command(line)).output().await.unwrap();
+        let combined = combined_output(&output);
         Some((output.status.code().unwrap(), combined)).filter(|(code, _)| *code != 3)
     })
     .await

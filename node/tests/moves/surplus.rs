@@ -6,6 +6,8 @@ use std::future::ready;
 use covey_proto::v1;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::registry::download;
+use covey_testkit::terminal::Terminal;
 
 const NODES: usize = 5;
 const MODEL: &str = concat!(
@@ -23,19 +25,6 @@ fn holders(cluster: &Nodes, chunk: &str) -> BTreeSet<String> {
         .filter(stores)
         .map(|position| format!("n{}", position + 1))
         .collect()
-}
-
-async fn download(cluster: &Nodes, position: usize, file: &v1::Artifact) -> Vec<u8> {
-    let request = v1::DownloadArtifactRequest {
-        artifact: Some(file.clone()),
-    };
-    let mut registry = RegistryClient::new(cluster.node(position).channel());
-    let mut chunks = registry.download_artifact(request).await.unwrap().into_inner();
-    let mut content = Vec::new();
-    while let Some(chunk) = chunks.message().await.unwrap() {
-        content.extend_from_slice(&chunk.data);
-    }
-    content
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,22 +58,9 @@ async fn five_nodes_keep_three_copies_of_an_artifact() {
     })
     .await;
 
-    let endpoint = format!("http://{}", cluster.node(0).api());
-    let import = std::process::Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args([
-            "model",
-            "import",
-            "delay",
-            "--file",
-            MODEL,
-            "--endpoint",
-            &endpoint,
-        ])
-        .output()
-        .unwrap();
-    assert!(import.status.success(), "{import:?}");
+    Terminal::new(cluster.node(0)).succeeds(&["model", "import", "delay", "--file", MODEL]);
     for position in 0..NODES {
-        assert_eq!(download(&cluster, position, &file).await, content);
+        assert_eq!(download(cluster.registry(position), file.clone()).await, content);
     }
     assert_eq!(copies().len(), NODES, "readers cache the chunk");
 
@@ -95,6 +71,6 @@ async fn five_nodes_keep_three_copies_of_an_artifact() {
     })
     .await;
     for position in 0..NODES {
-        assert_eq!(download(&cluster, position, &file).await, content);
+        assert_eq!(download(cluster.registry(position), file.clone()).await, content);
     }
 }

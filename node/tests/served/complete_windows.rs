@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::served::shop::{Shop, user_of};
+use crate::served::shop::{open, user_of, visit};
 
 /// The pipeline has all the rows it needs, so a run would show up immediately.
 const MONITORING: &str = "\
@@ -35,9 +35,9 @@ fn known_user(visit: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_window_raises_no_alert_and_starts_no_training() {
-    let shop = Shop::open().await;
+    let (_nodes, shop) = open().await;
     shop.apply(MONITORING);
-    shop.visit("now", 100, None, unknown_user);
+    visit(&shop, "now", 100, None, unknown_user);
     for _ in 0..2 {
         shop.json(&["drift", "flush", "buys"]);
         let windows = shop.json(&["drift", "list", "buys"]);
@@ -54,7 +54,7 @@ async fn an_open_window_raises_no_alert_and_starts_no_training() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_alert_on_a_partial_window_clears_when_the_full_window_has_no_drift() {
-    let shop = Shop::open().await;
+    let (_nodes, shop) = open().await;
     shop.apply(
         &MONITORING
             .replace("pipeline: again\n", "")
@@ -71,8 +71,8 @@ async fn an_alert_on_a_partial_window_clears_when_the_full_window_has_no_drift()
         );
         assert_eq!(windows[0]["preliminary"], false, "the window closed long ago");
     };
-    shop.visit("first", 20, Some("2024-07-01"), unknown_user);
+    visit(&shop, "first", 20, Some("2024-07-01"), unknown_user);
     flushed((20, 1));
-    shop.visit("rest", 4_000, Some("2024-07-01T12:00:00Z"), known_user);
+    visit(&shop, "rest", 4_000, Some("2024-07-01T12:00:00Z"), known_user);
     flushed((4_020, 0));
 }

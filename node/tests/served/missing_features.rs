@@ -1,6 +1,6 @@
 //! A feature that becomes missing counts as drifted; a feature that was always missing does not.
 
-use crate::served::shop::{Shop, user_of};
+use crate::served::shop::{open, user_of, visit};
 
 const MONITOR: &str = "\
 kind: Monitor
@@ -13,15 +13,15 @@ watch: [spending__monthly, spending__plan]
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn features_of_unknown_users_drift_and_an_always_null_column_does_not() {
-    let shop = Shop::open().await;
+    let (_nodes, shop) = open().await;
     shop.apply(MONITOR);
     let known = |visit| format!("u{}", user_of(visit + 5_000));
     let unknown = |visit| format!("eu-{}", known(visit));
-    shop.visit("usual", 400, Some("2024-07-01T10:30:00Z"), known);
-    shop.visit("half", 400, Some("2024-07-01T11:30:00Z"), |visit| {
+    visit(&shop, "usual", 400, Some("2024-07-01T10:30:00Z"), known);
+    visit(&shop, "half", 400, Some("2024-07-01T11:30:00Z"), |visit| {
         if visit % 2 == 0 { known(visit) } else { unknown(visit) }
     });
-    shop.visit("none", 400, Some("2024-07-01T12:30:00Z"), unknown);
+    visit(&shop, "none", 400, Some("2024-07-01T12:30:00Z"), unknown);
     shop.json(&["drift", "flush", "buys"]);
 
     let windows = shop.list(&["drift", "list", "buys"]);

@@ -5,10 +5,10 @@ use std::fs::File;
 use arrow_array::cast::AsArray;
 use arrow_array::types::Float64Type;
 use arrow_array::{Array, RecordBatch};
+use covey_testkit::terminal::Terminal;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-use serde_json::Value;
 
-use crate::served::shop::{Shop, monthly, user_of};
+use crate::served::shop::{label, monthly, open, push, user_of, visit};
 
 /// Reads a Parquet file with few rows.
 fn read(path: &str) -> RecordBatch {
@@ -33,18 +33,22 @@ fn strings(batch: &RecordBatch, name: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn training_on_the_prediction_log_uses_served_features_not_corrected_ones() {
-    let shop = Shop::open().await;
+    let (_nodes, shop) = open().await;
     let user = |visit| format!("u{}", user_of(visit));
-    let predicted = shop.visit("v", 40, Some("2024-07-01T10:00:00Z"), user);
-    shop.visit("later", 5, Some("2024-07-03T10:00:00Z"), user);
+    let predicted = visit(&shop, "v", 40, Some("2024-07-01T10:00:00Z"), user);
+    visit(&shop, "later", 5, Some("2024-07-03T10:00:00Z"), user);
     shop.json(&["drift", "flush", "buys"]);
-    shop.label(&[("v-0", true), ("v-1", false), ("v-2", true), ("later-0", true)]);
+    label(
+        &shop,
+        &[("v-0", true), ("v-1", false), ("v-2", true), ("later-0", true)],
+    );
 
     // Corrected rows now differ from the features that were served in June.
     let corrected: String = (0..200)
         .map(|user| format!("u{user},2024-06-01,1.5,free,7\n"))
         .collect();
-    shop.push(
+    push(
+        &shop,
         "spending",
         &format!("user_id,event_time,monthly,plan,credits\n{corrected}"),
     );
@@ -88,29 +92,12 @@ async fn training_on_the_prediction_log_uses_served_features_not_corrected_ones(
     a_new_label_does_not_change_an_existing_training_set(&shop);
 }
 
-fn a_new_label_does_not_change_an_existing_training_set(shop: &Shop) {
-    shop.label(&[("v-3", false)]);
+fn a_new_label_does_not_change_an_existing_training_set(shop: &Terminal) {
+    label(shop, &[("v-3", false)]);
     assert_eq!(shop.json(&["dataset", "verify", "lived@1"])["identical"], true);
-    let build = [
-        "dataset",
-        "build",
-        "lived",
-        "--service",
-        "buys",
-        "--label",
-        "bought",
-    ];
-    let built = shop.json(&[&build[..], &["--spine-deployment", "buys"]].concat());
+    let built = shop.json("dataset build lived --service buys --label bought --spine-deployment buys");
     assert_eq!((&built["version"], &built["rows"]), (&2.into(), &5.into()));
-    let train = [
-        "train",
-        "--dataset",
-        "lived",
-        "--algorithm",
-        "logistic_regression",
-        "--model",
-        "lived",
-    ];
-    let trained: Value = shop.json(&[&train[..], &["--id", "lived", "--wait"]].concat());
+    let trained =
+        shop.json("train --dataset lived --algorithm logistic_regression --model lived --id lived --wait");
     assert_eq!(trained["state"], "succeeded");
 }

@@ -2,10 +2,9 @@
 //! credits has no values yet, and the model was trained on 1,500 visits.
 
 use std::fmt::Write;
-use std::path::PathBuf;
-use std::process::{Command, Output};
 
-use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 use serde_json::Value;
 
 const CATALOG: &str = "\
@@ -57,12 +56,6 @@ alias: champion
 log_predictions: true
 ";
 
-/// A single-node cluster with the shop's objects, and commands against it.
-pub(crate) struct Shop {
-    pub(crate) nodes: Nodes,
-    directory: tempfile::TempDir,
-}
-
 /// Reproducible numbers that are evenly distributed between 0 and 1.
 fn spread(number: usize, factor: f64) -> f64 {
     (number as f64 * factor).fract()
@@ -78,120 +71,73 @@ pub(crate) fn user_of(visit: usize) -> usize {
     (spread(visit + 1, 0.754_877_666) * 200.0) as usize
 }
 
-impl Shop {
-    /// Starts the cluster, creates the objects and waits until the model is served.
-    pub(crate) async fn open() -> Self {
-        let shop = Self {
-            nodes: Nodes::start(1, 2).await,
-            directory: tempfile::tempdir().unwrap(),
-        };
-        shop.apply(CATALOG);
-        let mut spending = "user_id,event_time,monthly,plan,credits\n".to_owned();
-        for user in 0..200 {
-            let plan = ["free", "pro"][user % 2];
-            writeln!(spending, "u{user},2024-01-01,{},{plan},", monthly(user)).unwrap();
-        }
-        shop.push("spending", &spending);
-        let mut visits = "visit_id,event_time,user_id,pages,bought\n".to_owned();
-        for visit in 0..1_500 {
-            let (user, day, pages) = (user_of(visit), 1 + visit % 28, 1 + visit % 20);
-            let bought = spread(visit + 1, 0.569_840_29) < monthly(user) / 120.0;
-            writeln!(
-                visits,
-                "{visit},2024-02-{day:02}T12:00:00Z,u{user},{pages},{bought}"
-            )
-            .unwrap();
-        }
-        shop.push("visits", &visits);
-        shop.apply(MODEL_DEFINITIONS);
-        until("the model is served", async || {
-            let shown = shop.run(&["deploy", "show", "buys"]);
-            let shown: Value = serde_json::from_slice(&shown.stdout).ok()?;
-            (shown["replicas"][0]["state"] == "ready").then_some(())
-        })
-        .await;
-        shop
+/// Starts the cluster, creates the objects and waits until the model is served.
+pub(crate) async fn open() -> (Nodes, Terminal) {
+    let (nodes, shop) = Terminal::start(CATALOG).await;
+    let mut spending = "user_id,event_time,monthly,plan,credits\n".to_owned();
+    for user in 0..200 {
+        let plan = ["free", "pro"][user % 2];
+        writeln!(spending, "u{user},2024-01-01,{},{plan},", monthly(user)).unwrap();
     }
+    push(&shop, "spending", &spending);
+    let mut visits = "visit_id,event_time,user_id,pages,bought\n".to_owned();
+    for visit in 0..1_500 {
+        let (user, day, pages) = (user_of(visit), 1 + visit % 28, 1 + visit % 20);
+        let bought = spread(visit + 1, 0.569_840_29) < monthly(user) / 120.0;
+        writeln!(
+            visits,
+            "{visit},2024-02-{day:02}T12:00:00Z,u{user},{pages},{bought}"
+        )
+        .unwrap();
+    }
+    push(&shop, "visits", &visits);
+    shop.apply(MODEL_DEFINITIONS);
+    let is_ready = |shown: &Value| shown["replicas"][0]["state"] == "ready";
+    shop.eventually("deploy show buys", is_ready).await;
+    (nodes, shop)
+}
 
-    pub(crate) fn apply(&self, definitions: &str) {
-        let file = self.file("definitions.yaml", definitions);
-        self.json(&["apply", "-f", &file]);
-    }
+/// Pushes CSV rows, none of which may be rejected.
+pub(crate) fn push(shop: &Terminal, view: &str, rows: &str) {
+    let file = shop.file("rows.csv", rows);
+    assert_eq!(
+        shop.json(&["feature", "push", view, "--file", &file])["refused"],
+        0
+    );
+}
 
-    pub(crate) fn push(&self, view: &str, rows: &str) {
-        let file = self.file("rows.csv", rows);
-        assert_eq!(
-            self.json(&["feature", "push", view, "--file", &file])["refused"],
-            0
-        );
+/// Requests predictions for visits as of a given time, each with the id `PREFIX-NUMBER`. `user` selects the user of a visit.
+pub(crate) fn visit(
+    shop: &Terminal,
+    prefix: &str,
+    count: usize,
+    as_of: Option<&str>,
+    user: impl Fn(usize) -> String,
+) -> Value {
+    let mut csv = "id,user_id,pages\n".to_owned();
+    for visit in 0..count {
+        writeln!(csv, "{prefix}-{visit},{},{}", user(visit), 1 + visit % 20).unwrap();
     }
+    let file = shop.file("asked.csv", &csv);
+    let mut predict = vec![
+        "predict",
+        "buys",
+        "--file",
+        &file,
+        "--id-column",
+        "id",
+        "--features",
+    ];
+    predict.extend(as_of.iter().flat_map(|at| ["--as-of", at]));
+    shop.json(&predict)
+}
 
-    /// Requests predictions for visits as of a given time, each with the id `PREFIX-NUMBER`. `user` selects the user of a visit.
-    pub(crate) fn visit(
-        &self,
-        prefix: &str,
-        count: usize,
-        as_of: Option<&str>,
-        user: impl Fn(usize) -> String,
-    ) -> Value {
-        let mut csv = "id,user_id,pages\n".to_owned();
-        for visit in 0..count {
-            writeln!(csv, "{prefix}-{visit},{},{}", user(visit), 1 + visit % 20).unwrap();
-        }
-        let file = self.file("asked.csv", &csv);
-        let mut predict = vec![
-            "predict",
-            "buys",
-            "--file",
-            &file,
-            "--id-column",
-            "id",
-            "--features",
-        ];
-        predict.extend(as_of.iter().flat_map(|at| ["--as-of", at]));
-        self.json(&predict)
+/// Reports labels. Returns the printed counts.
+pub(crate) fn label(shop: &Terminal, labels: &[(&str, bool)]) -> Value {
+    let mut csv = "id,label\n".to_owned();
+    for (id, label) in labels {
+        writeln!(csv, "{id},{label}").unwrap();
     }
-
-    /// Reports labels. Returns the printed counts.
-    pub(crate) fn label(&self, labels: &[(&str, bool)]) -> Value {
-        let mut csv = "id,label\n".to_owned();
-        for (id, label) in labels {
-            writeln!(csv, "{id},{label}").unwrap();
-        }
-        let file = self.file("labels.csv", &csv);
-        self.json(&["label", "push", "buys", "--file", &file])
-    }
-
-    pub(crate) fn path(&self, name: &str) -> String {
-        let path: PathBuf = self.directory.path().join(name);
-        path.to_str().unwrap().to_owned()
-    }
-
-    fn file(&self, name: &str, text: &str) -> String {
-        let path = self.path(name);
-        std::fs::write(&path, text).unwrap();
-        path
-    }
-
-    pub(crate) fn run(&self, arguments: &[&str]) -> Output {
-        let endpoint = format!("http://{}", self.nodes.node(0).api());
-        Command::new(env!("CARGO_BIN_EXE_covey"))
-            .args(arguments)
-            .args(["--endpoint", &endpoint, "--output", "json"])
-            .output()
-            .unwrap()
-    }
-
-    /// Runs a command that must succeed. Returns its standard output as JSON.
-    pub(crate) fn json(&self, arguments: &[&str]) -> Value {
-        let output = self.run(arguments);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
-        serde_json::from_slice(&output.stdout).unwrap()
-    }
-
-    /// Runs a command that prints a list, and returns its rows.
-    pub(crate) fn list(&self, arguments: &[&str]) -> Vec<Value> {
-        self.json(arguments).as_array().unwrap().clone()
-    }
+    let file = shop.file("labels.csv", &csv);
+    shop.json(&["label", "push", "buys", "--file", &file])
 }

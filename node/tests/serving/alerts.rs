@@ -6,31 +6,30 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_proto::v1;
-use covey_proto::v1::alerting_client::AlertingClient;
-use covey_proto::v1::cluster_client::ClusterClient;
+use covey_testkit::leader::leader_of;
+use covey_testkit::nodes::{Nodes, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use crate::durability::receiver::{self, Receiver, WebhookNotification};
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, DAY, Trip, inputs, keys, trips};
-use crate::serving::{request, train_and_deploy};
+use crate::serving::{request, start_with_options, train_and_deploy};
 
 const LIVE: &str = "deployment/live";
 const VIEW: &str = "view/trips";
 const PUSH: &str = "covey.v1.Features/Push";
 const PUSHES: &str = "call/covey.v1.Features/Push";
 
-async fn start() -> (Cluster, Receiver) {
+async fn start() -> (Nodes, Receiver) {
     let receiver = Receiver::start().await;
-    let file: &'static str = receiver.file().to_str().unwrap().to_owned().leak();
-    let options = vec!["--alert-receivers", file].leak();
-    (Cluster::start_with_options(3, options).await, receiver)
+    let file = receiver.file();
+    let cluster = start_with_options(3, &["--alert-receivers", file.to_str().unwrap()]).await;
+    (cluster, receiver)
 }
 
 /// Declares a rule through a node.
-async fn apply_rule(cluster: &Cluster, node: usize, name: &str, watch: &str, of: &str, limit: f64) {
+async fn apply_rule(cluster: &Nodes, node: usize, name: &str, watch: &str, of: &str, limit: f64) {
     let rule = v1::AlertRule {
         name: name.to_owned(),
         watch: watch.to_owned(),
@@ -43,10 +42,9 @@ async fn apply_rule(cluster: &Cluster, node: usize, name: &str, watch: &str, of:
     declare(cluster, node, rule).await;
 }
 
-async fn declare(cluster: &Cluster, node: usize, rule: v1::AlertRule) {
-    let alerting = AlertingClient::connect(format!("http://{}", cluster.address(node))).await;
+async fn declare(cluster: &Nodes, node: usize, rule: v1::AlertRule) {
     let request = v1::ApplyAlertRuleRequest { rule: Some(rule) };
-    alerting.unwrap().apply_alert_rule(request).await.unwrap();
+    cluster.alerting(node).apply_alert_rule(request).await.unwrap();
 }
 
 /// Returns the notifications received so far for a rule.
@@ -78,29 +76,8 @@ async fn wait_for_notification(receiver: &Receiver, expected: (&str, &str, &str)
     repeat_until_notified(receiver, expected, 1, async || {}).await
 }
 
-/// The position of the node that leads the control group.
-async fn leader(cluster: &Cluster) -> usize {
-    let client = ClusterClient::connect(format!("http://{}", cluster.address(0))).await;
-    let client = client.unwrap();
-    until("the control group to have a leader", || async {
-        let request = v1::ListGroupsRequest { all_nodes: true };
-        let replicas = client
-            .clone()
-            .list_groups(request)
-            .await
-            .ok()?
-            .into_inner()
-            .replicas;
-        let leader = replicas
-            .iter()
-            .find(|each| each.group == 0 && each.role == "leader")?;
-        (0..3).find(|position| leader.node == format!("n{}", position + 1))
-    })
-    .await
-}
-
 /// Sends five pushes that fail because the view does not exist.
-async fn send_failing_pushes(cluster: &Cluster, node: usize) {
+async fn send_failing_pushes(cluster: &Nodes, node: usize) {
     let request = v1::PushRequest {
         view: "nowhere".to_owned(),
         rows: Some(keys(&trips(0..1, 0.0)[..1])),
@@ -111,7 +88,7 @@ async fn send_failing_pushes(cluster: &Cluster, node: usize) {
     }
 }
 
-async fn predict(cluster: &Cluster, node: usize) {
+async fn predict(cluster: &Nodes, node: usize) {
     let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
     for _ in 0..5 {
         cluster
@@ -123,7 +100,7 @@ async fn predict(cluster: &Cluster, node: usize) {
 }
 
 /// Serves a day's trips, flushes their drift window, and records their labels.
-pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) -> bool) {
+pub(crate) async fn serve(cluster: &Nodes, day: &[Trip], is_late: fn(&Trip) -> bool) {
     world::push(cluster, day).await;
     let linearizable = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
     let predict_request = v1::PredictRequest {
@@ -154,16 +131,8 @@ pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) ->
     cluster.monitoring(0).record_labels(labels).await.unwrap();
 }
 
-async fn scrape(cluster: &Cluster, node: usize) -> String {
-    let mut stream = TcpStream::connect(cluster.address(node)).await.unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
-    text
-}
-
 /// Checks the details of the drift alert, the alert on a metric, and that one node exports the gauges.
-async fn assert_model_signals(cluster: &Cluster, receiver: &Receiver) {
+async fn assert_model_signals(cluster: &Nodes, receiver: &Receiver) {
     let drift = wait_for_notification(receiver, ("drifts", LIVE, "raised"))
         .await
         .body;
@@ -188,7 +157,7 @@ async fn assert_model_signals(cluster: &Cluster, receiver: &Receiver) {
     until("exactly one node to export the gauges", || async {
         let mut exporters = 0;
         for node in 0..3 {
-            let text = scrape(cluster, node).await;
+            let text = cluster.node(node).metrics();
             exporters += usize::from(series.iter().all(|series| text.contains(series)));
         }
         (exporters == 1).then_some(())
@@ -218,21 +187,20 @@ async fn alertmanager_is_refreshed_without_a_quorum() {
             drop(stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await);
         }
     });
-    let path: &'static str = file.path().to_str().unwrap().to_owned().leak();
-    let mut cluster = Cluster::start_with_options(3, vec!["--alert-receivers", path].leak()).await;
+    let path = file.path().to_str().unwrap();
+    let mut cluster = start_with_options(3, &["--alert-receivers", path]).await;
     let more_than = async |count: usize| (posts.load(Ordering::Relaxed) > count).then_some(());
     apply_rule(&cluster, 0, "no-backup", "backup", "", 0.0).await;
     until("the alert", || more_than(0)).await;
-    let leader = leader(&cluster).await;
-    let survivor = AlertingClient::connect(format!("http://{}", cluster.address((leader + 2) % 3))).await;
+    let leader = leader_of(&cluster, 0).await;
     // A linearizable read brings the survivor's replica up to date.
-    survivor
-        .unwrap()
+    cluster
+        .alerting((leader + 2) % 3)
         .list_alert_rules(v1::ListAlertRulesRequest {})
         .await
         .unwrap();
-    cluster.kill((leader + 1) % 3).await;
-    cluster.kill(leader).await;
+    cluster.node_mut((leader + 1) % 3).kill();
+    cluster.node_mut(leader).kill();
     let before = posts.load(Ordering::Relaxed);
     until("a refresh by the last node", || more_than(before)).await;
 }
@@ -314,12 +282,12 @@ async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resol
     ];
 
     // The next leader has seen none of these requests.
-    let killed = leader(&cluster).await;
+    let killed = leader_of(&cluster, 0).await;
     let prior_count = [
         received(&receiver, slow).await.len(),
         received(&receiver, failing).await.len(),
     ];
-    cluster.kill(killed).await;
+    cluster.node_mut(killed).kill();
     for ((alert, first), prior_count) in [slow, failing].into_iter().zip(first).zip(prior_count) {
         let again = repeat_until_notified(&receiver, alert, prior_count + 1, async || {}).await;
         assert_eq!(again.id, first.id);
@@ -349,14 +317,14 @@ async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resol
 #[tokio::test(flavor = "multi_thread")]
 async fn recent_errors_still_count_after_their_node_dies() {
     let (mut cluster, receiver) = start().await;
-    let other = (leader(&cluster).await + 1) % 3;
+    let other = (leader_of(&cluster, 0).await + 1) % 3;
     apply_rule(&cluster, 0, "failing", "errors", PUSH, 0.5).await;
     let failing = ("failing", PUSHES, "raised");
     repeat_until_notified(&receiver, failing, 1, async || {
         send_failing_pushes(&cluster, other).await
     })
     .await;
-    cluster.kill(other).await;
+    cluster.node_mut(other).kill();
     // By the time the second alert arrives, the rules have been evaluated at least once without the node.
     let dead_node = format!("node/n{}", other + 1);
     for name in ["gone", "still-gone"] {

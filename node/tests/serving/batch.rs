@@ -11,12 +11,13 @@ use covey_files::encode;
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction::AsOf;
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::registry::download;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
-use crate::serving::cluster::{Cluster, EVERY_NODE, until};
 use crate::serving::world::{self, DAY, START, Trip, inputs, keys, trips};
-use crate::serving::{request, start_with_model, train_and_deploy};
+use crate::serving::{request, start_with_faults, start_with_model, train_and_deploy};
 
 /// Enough rows for twelve chunks.
 const ROWS: usize = 12 * 1_024;
@@ -36,7 +37,7 @@ fn file(trips: &[Trip], rows: usize, at: impl Fn(usize) -> Option<i64>) -> Bytes
     encode::parquet(&[RecordBatch::try_from_iter_with_nullable(columns).unwrap()]).unwrap()
 }
 
-async fn upload(cluster: &Cluster, data: Bytes) -> v1::Artifact {
+async fn upload(cluster: &Nodes, data: Bytes) -> v1::Artifact {
     let part = v1::UploadArtifactRequest {
         name: "rows.parquet".to_owned(),
         data,
@@ -49,7 +50,7 @@ async fn upload(cluster: &Cluster, data: Bytes) -> v1::Artifact {
 }
 
 async fn submit(
-    cluster: &Cluster,
+    cluster: &Nodes,
     id: &str,
     file: v1::Artifact,
     change: impl FnOnce(&mut v1::BatchPrediction),
@@ -76,8 +77,8 @@ async fn submit(
 }
 
 /// Polls a node until the job satisfies a condition.
-async fn wait_for_job(
-    cluster: &Cluster,
+pub(crate) async fn wait_for_job(
+    cluster: &Nodes,
     node: usize,
     id: &str,
     condition: impl Fn(&v1::Job) -> bool,
@@ -101,21 +102,10 @@ fn has_succeeded(job: &v1::Job) -> bool {
 }
 
 /// The rows of a finished job.
-async fn result(cluster: &Cluster, node: usize, job: &v1::Job) -> RecordBatch {
+async fn result(cluster: &Nodes, node: usize, job: &v1::Job) -> RecordBatch {
     let mut bytes = Vec::new();
     for part in &job.output {
-        let request = v1::DownloadArtifactRequest {
-            artifact: Some(part.clone()),
-        };
-        let mut parts = cluster
-            .registry(node)
-            .download_artifact(request)
-            .await
-            .unwrap()
-            .into_inner();
-        while let Some(part) = parts.message().await.unwrap() {
-            bytes.extend_from_slice(&part.data);
-        }
+        bytes.extend(download(cluster.registry(node), part.clone()).await);
     }
     let file = ParquetRecordBatchReaderBuilder::try_new(Bytes::from(bytes)).unwrap();
     let schema = Arc::clone(file.schema());
@@ -133,7 +123,7 @@ fn numbers(rows: &RecordBatch, name: &str) -> arrow_array::Float64Array {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_row_matches_its_online_prediction_after_the_coordinator_is_killed() {
     // Each step of a chunk takes a second, so the job is not done before the node is killed.
-    let mut cluster = Cluster::start_with_faults(3, (EVERY_NODE, "batch::step=sleep(1000)")).await;
+    let mut cluster = start_with_faults(&["batch::step=sleep(1000)"; 3]).await;
     train_and_deploy(&cluster, 3).await;
     let trips = trips(0..4, 0.0);
     let invalid_row = 7_000;
@@ -152,7 +142,7 @@ async fn every_row_matches_its_online_prediction_after_the_coordinator_is_killed
         (ROWS as u64, 1_024, 1)
     );
     let coordinator: usize = running.coordinator.trim_start_matches('n').parse().unwrap();
-    cluster.kill(coordinator - 1).await;
+    cluster.node_mut(coordinator - 1).kill();
     let survivor = coordinator % 3;
     let done = wait_for_job(&cluster, survivor, "night", has_succeeded).await;
     assert!(done.epoch > 1, "another node resumed the job");
@@ -188,7 +178,7 @@ async fn every_row_matches_its_online_prediction_after_the_coordinator_is_killed
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_job_frees_capacity_and_resubmitting_returns_it() {
-    let cluster = Cluster::start_with_faults(1, (0, "batch::step=sleep(500)")).await;
+    let cluster = start_with_faults(&["batch::step=sleep(500)"]).await;
     train_and_deploy(&cluster, 1).await;
     let trips = trips(0..1, 0.0);
     let uploaded = upload(&cluster, file(&trips, ROWS, |_| Some(LATER))).await;

@@ -2,16 +2,18 @@
 
 use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
+use covey_testkit::nodes::Nodes;
 use tonic::{Code, Status};
 
-use crate::serving::cluster::{Cluster, EVERY_NODE, until};
+use crate::serving::batch::wait_for_job;
+use crate::serving::start_with_faults;
 use crate::serving::world::{self, DAY, START, trips};
 
 /// Divides the 800 trips into about 16 parts.
 const PART_ROWS: u64 = 50;
 
-async fn start(nodes: usize, faults: &'static str) -> Cluster {
-    let cluster = Cluster::start_with_faults(nodes, (EVERY_NODE, faults)).await;
+async fn start(nodes: usize, faults: &'static str) -> Nodes {
+    let cluster = start_with_faults(&vec![faults; nodes]).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..4, 0.0)).await;
     cluster
@@ -19,7 +21,7 @@ async fn start(nodes: usize, faults: &'static str) -> Cluster {
 
 /// Sends a build request with a fixed request id, and returns the last message.
 async fn build(
-    cluster: &Cluster,
+    cluster: &Nodes,
     node: usize,
     change: fn(&mut v1::BuildDatasetRequest),
 ) -> Result<v1::BuildDatasetProgress, Status> {
@@ -54,17 +56,7 @@ async fn build(
     Ok(last.unwrap())
 }
 
-async fn wait_for_job(cluster: &Cluster, node: usize, id: &str, condition: fn(&v1::Job) -> bool) -> v1::Job {
-    until("the job to reach the expected state", async || {
-        let get = v1::GetJobRequest { id: id.to_owned() };
-        let job = cluster.training(node).get_job(get).await.ok()?.into_inner();
-        assert_ne!(job.state(), v1::JobState::Failed, "{}", job.reason);
-        condition(&job).then_some(job)
-    })
-    .await
-}
-
-async fn versions(cluster: &Cluster, node: usize) -> usize {
+async fn versions(cluster: &Nodes, node: usize) -> usize {
     let name = "history".to_owned();
     let listed = cluster
         .features(node)
@@ -76,7 +68,7 @@ async fn versions(cluster: &Cluster, node: usize) -> usize {
     listed.unwrap().into_inner().datasets.len()
 }
 
-async fn jobs(cluster: &Cluster, include_builds: bool) -> Vec<v1::Job> {
+async fn jobs(cluster: &Nodes, include_builds: bool) -> Vec<v1::Job> {
     let listed = cluster
         .training(0)
         .list_jobs(v1::ListJobsRequest { include_builds })
@@ -94,7 +86,7 @@ async fn a_build_resumes_after_its_coordinator_is_killed_and_a_retry_gets_its_ve
     let running = wait_for_job(&cluster, 0, &id, |job| job.step > 0).await;
     assert_eq!(running.state(), v1::JobState::Running);
     let coordinator: usize = running.coordinator.trim_start_matches('n').parse().unwrap();
-    cluster.kill(coordinator - 1).await;
+    cluster.node_mut(coordinator - 1).kill();
     let survivor = coordinator % 3;
     let done = wait_for_job(&cluster, survivor, &id, |job| {
         job.state() == v1::JobState::Succeeded
@@ -148,7 +140,7 @@ async fn a_join_that_fills_the_disk_is_repeated_and_gives_the_same_bytes() {
         let built = build(&cluster, 0, |request| request.part_rows = 200).await;
         let manifest = built.unwrap().manifest.unwrap();
         assert_eq!((manifest.version, manifest.rows), (1, 800));
-        let was_repeated = cluster.log(0).contains("reassigning a failed partition");
+        let was_repeated = cluster.node(0).log().contains("reassigning a failed partition");
         (manifest.artifact.unwrap().sha256, was_repeated)
     };
     // Planning and the run create four temporary files each. The seventh is for the run's join keys.

@@ -2,14 +2,14 @@
 
 use covey_proto::v1;
 
-use crate::serving::cluster::Cluster;
+use crate::serving::start_with_options;
 use crate::serving::world::{self, keys, trips};
 
 const NODES: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_declared_on_one_node_is_immediately_readable_on_all() {
-    let cluster = Cluster::start(NODES).await;
+    let cluster = start_with_options(NODES, &[]).await;
     world::declare(&cluster).await;
     for round in 0..10 {
         let name = format!("delay_{round}");

@@ -4,13 +4,13 @@ use std::io::{Read as _, Write as _};
 
 use covey_proto::v1;
 use covey_testkit::http::{call, send};
+use covey_testkit::nodes::Nodes;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use prost::Message as _;
 use serde_json::{Value as Json, json};
 
-use crate::serving::cluster::Cluster;
 use crate::serving::world::{START, keys, trips};
 use crate::serving::{request, start_with_model};
 
@@ -27,7 +27,7 @@ async fn every_unary_call_is_served_over_plain_http() {
     every_openapi_path_is_served(&cluster).await;
 }
 
-async fn predictions_match_grpc(cluster: &Cluster) {
+async fn predictions_match_grpc(cluster: &Nodes) {
     let sample = &trips(1..2, 0.0)[..3];
     let predict_request = v1::PredictRequest {
         return_features: true,
@@ -48,7 +48,7 @@ async fn predictions_match_grpc(cluster: &Cluster) {
         "rows": { "columns": [{ "name": "trip", "values": values }] },
         "return_features": true,
     });
-    let response = call(&cluster.address(0), PREDICT, &body).await;
+    let response = call(cluster.node(0).api(), PREDICT, &body).await;
     let reply = response.json();
     assert_eq!(
         (response.status, &reply["version"]),
@@ -67,7 +67,7 @@ async fn predictions_match_grpc(cluster: &Cluster) {
         "Content-Type: application/proto\nConnect-Protocol-Version: 1",
     );
     let response = send(
-        &cluster.address(0),
+        cluster.node(0).api(),
         &request,
         headers,
         &predict_request.encode_to_vec(),
@@ -78,7 +78,7 @@ async fn predictions_match_grpc(cluster: &Cluster) {
     assert_eq!(reply.predictions, expected.predictions);
 }
 
-async fn pushed_rows_can_be_read(cluster: &Cluster) {
+async fn pushed_rows_can_be_read(cluster: &Nodes) {
     let column = |name: &str, value: Json| json!({ "name": name, "values": [value] });
     let at = (START + 7).to_string();
     let rows = json!({ "columns": [
@@ -90,7 +90,7 @@ async fn pushed_rows_can_be_read(cluster: &Cluster) {
         column("asked", json!({ "timestampMicros": at })),
     ] });
     let pushed = json!({ "view": "trips", "rows": rows });
-    let pushed = call(&cluster.address(0), "covey.v1.Features/Push", &pushed)
+    let pushed = call(cluster.node(0).api(), "covey.v1.Features/Push", &pushed)
         .await
         .json();
     assert_eq!(pushed["accepted"], "1", "{pushed}");
@@ -100,7 +100,7 @@ async fn pushed_rows_can_be_read(cluster: &Cluster) {
         "consistency": { "atLeast": { "positions": pushed["positions"] } },
     });
     let read = call(
-        &cluster.address(0),
+        cluster.node(0).api(),
         "covey.v1.Features/GetOnlineFeatures",
         &read_request,
     )
@@ -114,9 +114,9 @@ async fn pushed_rows_can_be_read(cluster: &Cluster) {
     assert_eq!(read["statuses"][0]["statuses"], json!(["FEATURE_STATUS_PRESENT"]));
 }
 
-async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) {
-    let address = cluster.address(0);
-    let response = call(&address, PREDICT, &json!({ "deploymnt": "live" })).await;
+async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Nodes) {
+    let address = cluster.node(0).api();
+    let response = call(address, PREDICT, &json!({ "deploymnt": "live" })).await;
     let error = response.json();
     assert_eq!(
         (response.status, &error["code"]),
@@ -134,7 +134,7 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
     };
     let grpc_error = cluster.registry(0).create_model(unnamed).await.unwrap_err();
     let unnamed = json!({ "name": "no name" });
-    let response = call(&address, "covey.v1.Registry/CreateModel", &unnamed).await;
+    let response = call(address, "covey.v1.Registry/CreateModel", &unnamed).await;
     let error = response.json();
     assert_eq!(error["message"], grpc_error.message());
     let name = grpc_error.metadata().get("covey-code").unwrap();
@@ -146,7 +146,7 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
 
     let trip = json!({ "name": "trip", "values": [{ "stringValue": "trip-1" }] });
     let unknown = json!({ "deployment": "gone", "rows": { "columns": [trip] } });
-    let response = call(&address, PREDICT, &unknown).await;
+    let response = call(address, PREDICT, &unknown).await;
     assert_eq!(
         (response.status, &response.json()["code"]),
         (404, &json!("not_found"))
@@ -162,7 +162,7 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
         ),
     ] {
         let headers = format!("Content-Type: application/json\n{header}");
-        let response = send(&address, &format!("POST /{method}"), &headers, b"{}").await;
+        let response = send(address, &format!("POST /{method}"), &headers, b"{}").await;
         let message = response.json()["message"].to_string();
         assert!(
             response.status == 400 && message.contains(expected),
@@ -171,7 +171,7 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
     }
 }
 
-async fn malformed_calls_get_a_hint(cluster: &Cluster) {
+async fn malformed_calls_get_a_hint(cluster: &Nodes) {
     let json = "Content-Type: application/json";
     let cases = [
         ("POST /covey.v1.Serving/Predct", json, 404, "/openapi.json"),
@@ -194,7 +194,7 @@ async fn malformed_calls_get_a_hint(cluster: &Cluster) {
         ),
     ];
     for (request, headers, status, expected) in cases {
-        let response = send(&cluster.address(0), request, headers, b"{}").await;
+        let response = send(cluster.node(0).api(), request, headers, b"{}").await;
         let message = response.json()["message"].as_str().unwrap().to_owned();
         assert!(
             response.status == status && message.contains(expected),
@@ -203,7 +203,7 @@ async fn malformed_calls_get_a_hint(cluster: &Cluster) {
     }
 }
 
-async fn large_messages_are_compressed_both_ways(cluster: &Cluster) {
+async fn large_messages_are_compressed_both_ways(cluster: &Nodes) {
     let many = trips(0..4, 0.0);
     let values: Vec<Json> = many
         .iter()
@@ -218,7 +218,7 @@ async fn large_messages_are_compressed_both_ways(cluster: &Cluster) {
     encoder.write_all(body.to_string().as_bytes()).unwrap();
     let headers = "Content-Type: application/json\nContent-Encoding: gzip\nAccept-Encoding: gzip";
     let response = send(
-        &cluster.address(0),
+        cluster.node(0).api(),
         &format!("POST /{PREDICT}"),
         headers,
         &encoder.finish().unwrap(),
@@ -238,14 +238,14 @@ async fn large_messages_are_compressed_both_ways(cluster: &Cluster) {
 }
 
 /// Runs last, because it calls every method with an empty request.
-async fn every_openapi_path_is_served(cluster: &Cluster) {
-    let address = cluster.address(0);
-    let openapi = send(&address, "GET /openapi.json", "", b"").await.json();
+async fn every_openapi_path_is_served(cluster: &Nodes) {
+    let address = cluster.node(0).api();
+    let openapi = send(address, "GET /openapi.json", "", b"").await.json();
     let paths = openapi["paths"].as_object().unwrap();
     assert!(paths.len() > 60, "{}", paths.len());
     for path in paths.keys() {
         let headers = "Content-Type: application/json\nConnect-Timeout-Ms: 5000";
-        let response = send(&address, &format!("POST {path}"), headers, b"{}").await;
+        let response = send(address, &format!("POST {path}"), headers, b"{}").await;
         let reply = response.json();
         let is_missing = response.status == 404 && reply["code"] != "not_found";
         assert!(!is_missing && response.status != 500, "{path}: {response:?}");

@@ -3,36 +3,23 @@
 use std::process::Output;
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 use serde_json::Value as Json;
-use tokio::process::Command;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, keys, trips};
 use crate::serving::{request, start_with_model};
 
 const MANUAL: &str = include_str!("../../../docs/operations/cost.md");
 
-async fn covey_cost(cluster: &Cluster, extra_args: &[&str]) -> Output {
-    let endpoint = format!("http://{}", cluster.address(0));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    command.args(["cost", "--endpoint", &endpoint]).args(extra_args);
-    command.output().await.unwrap()
-}
-
-async fn with_prices(cluster: &Cluster, prices: &str, output: &str) -> Output {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), prices).unwrap();
-    let path = file.path().to_str().unwrap();
-    covey_cost(cluster, &["--prices", path, "--output", output]).await
+fn with_prices(terminal: &Terminal, prices: &str, output: &str) -> Output {
+    let file = terminal.file("prices", prices);
+    terminal.run(&["cost", "--prices", &file, "--output", output])
 }
 
 fn json(output: &Output) -> Json {
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
-}
-
-async fn costs(cluster: &Cluster) -> Json {
-    json(&covey_cost(cluster, &["--output", "json"]).await)
 }
 
 /// The line of an object or a team.
@@ -53,7 +40,7 @@ fn idle(costs: &Json) -> Vec<&str> {
 }
 
 /// Assigns owners to the view and the service, and declares an unused view.
-async fn assign_owners(cluster: &Cluster) {
+async fn assign_owners(cluster: &Nodes) {
     let catalog = cluster
         .features(0)
         .get_catalog(v1::GetCatalogRequest::default())
@@ -81,7 +68,8 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
     let mut cluster = start_with_model(3, 2).await;
     assign_owners(&cluster).await;
     world::deploy(&cluster, "spare", 1, 1).await;
-    let before = costs(&cluster).await;
+    let terminal = Terminal::new(cluster.node(0));
+    let before = terminal.json("cost");
     let unused = [
         "deployment/live",
         "deployment/spare",
@@ -97,7 +85,7 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
     }
     let new = trips(4..5, 0.0);
     world::push(&cluster, &new).await;
-    let after = costs(&cluster).await;
+    let after = terminal.json("cost");
     assert_eq!(idle(&after), ["deployment/spare", "view/unused"]);
 
     let model = line(&after, "model", "delay");
@@ -128,10 +116,10 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
     assert_eq!(stored("risk"), integer_field(model, "bytes_stored") + set);
     assert_eq!(stored("weather"), integer_field(view, "bytes_stored"));
 
-    prices_give_an_estimate(&cluster).await;
-    cluster.kill(2).await;
+    prices_give_an_estimate(&terminal);
+    cluster.node_mut(2).kill();
     let degraded = until("the groups to have leaders", async || {
-        let output = covey_cost(&cluster, &["--output", "json"]).await;
+        let output = terminal.run("cost");
         output.status.success().then_some(output)
     })
     .await;
@@ -139,20 +127,20 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
     assert!(idle(&json(&degraded)).is_empty());
 }
 
-async fn prices_give_an_estimate(cluster: &Cluster) {
+fn prices_give_an_estimate(terminal: &Terminal) {
     let per_month = |line: &Json| line["per_month"].as_f64().unwrap();
-    let by_bytes = json(&with_prices(cluster, "stored_gib_month: 1073741824", "json").await);
+    let by_bytes = json(&with_prices(terminal, "stored_gib_month: 1073741824", "json"));
     let view = line(&by_bytes, "view", "trips");
     assert!((per_month(view) - integer_field(view, "bytes_stored") as f64).abs() < 0.5);
 
     for prices in ["cpu_hour: 1", "processor_hour: 1"] {
-        let by_cpu = json(&with_prices(cluster, prices, "json").await);
+        let by_cpu = json(&with_prices(terminal, prices, "json"));
         let model = line(&by_cpu, "model", "delay");
         assert!(per_month(model) > 0.0, "{model}");
         assert_eq!(model["cpu_seconds"], model["processor_seconds"]);
     }
 
-    let by_requests = json(&with_prices(cluster, "million_requests: 1000000", "json").await);
+    let by_requests = json(&with_prices(terminal, "million_requests: 1000000", "json"));
     let nodes = by_requests["nodes"].as_array().unwrap();
     let seconds = |node: usize| nodes[node]["counted_seconds"].as_f64().unwrap();
     let month = |seconds: f64| 10.0 * 730.0 * 3_600.0 / seconds;
@@ -161,7 +149,7 @@ async fn prices_give_an_estimate(cluster: &Cluster) {
     assert!(possible.contains(&requests), "{by_requests:#}");
 
     let documented = &MANUAL[MANUAL.find("cpu_hour:").unwrap()..];
-    let table = with_prices(cluster, documented.split("```").next().unwrap(), "table").await;
+    let table = with_prices(terminal, documented.split("```").next().unwrap(), "table");
     let table = String::from_utf8(table.stdout).unwrap();
     println!("{table}");
     for part in ["PER MONTH", "weather", "deployment/spare", "estimate per month: "] {
@@ -171,7 +159,7 @@ async fn prices_give_an_estimate(cluster: &Cluster) {
         ("moved_gib: -1", "`moved_gib` is -1"),
         ("gpu_hour: 2", "gpu_hour"),
     ] {
-        let rejected = with_prices(cluster, prices, "table").await;
+        let rejected = with_prices(terminal, prices, "table");
         assert_eq!(rejected.status.code(), Some(2));
         assert!(
             String::from_utf8_lossy(&rejected.stderr).contains(part),

@@ -1,8 +1,8 @@
 //! Drift is counted once, scored, reported as an alert and followed by a pipeline run; labels may arrive late.
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, DAY, START, Trip, keys, trips};
 use crate::serving::{request, start_with_model};
 
@@ -32,7 +32,7 @@ async fn drift_is_counted_once_and_leads_to_a_better_champion() {
 }
 
 /// Declares a pipeline and a monitor that starts it.
-async fn watch(cluster: &Cluster) {
+async fn watch(cluster: &Nodes) {
     let pipeline = v1::Pipeline {
         name: "retrain".to_owned(),
         model: "delay".to_owned(),
@@ -53,7 +53,7 @@ async fn watch(cluster: &Cluster) {
     world::watch_wind(cluster, "retrain").await;
 }
 
-async fn serve(cluster: &Cluster, trips: &[Trip]) {
+async fn serve(cluster: &Nodes, trips: &[Trip]) {
     let predict_request = v1::PredictRequest {
         as_of_micros: trips.iter().map(|trip| trip.at + 1).collect(),
         ids: trips.iter().map(|trip| trip.id.clone()).collect(),
@@ -62,14 +62,14 @@ async fn serve(cluster: &Cluster, trips: &[Trip]) {
     cluster.serving(0).predict(predict_request).await.unwrap();
 }
 
-async fn flush(cluster: &Cluster) {
+async fn flush(cluster: &Nodes) {
     let request = v1::FlushDriftRequest {
         deployment: "live".to_owned(),
     };
     cluster.monitoring(0).flush_drift(request).await.unwrap();
 }
 
-async fn reports(cluster: &Cluster) -> Vec<v1::DriftReport> {
+async fn reports(cluster: &Nodes) -> Vec<v1::DriftReport> {
     let request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
         ..Default::default()
@@ -83,7 +83,7 @@ async fn reports(cluster: &Cluster) -> Vec<v1::DriftReport> {
         .reports
 }
 
-async fn labels_measure_prediction_quality(cluster: &Cluster, served: &[Trip]) {
+async fn labels_measure_prediction_quality(cluster: &Nodes, served: &[Trip]) {
     let label = |trip: &Trip| v1::Label {
         id: trip.id.clone(),
         label: f64::from(u8::from(trip.late)),
@@ -137,7 +137,7 @@ async fn labels_measure_prediction_quality(cluster: &Cluster, served: &[Trip]) {
     );
 }
 
-async fn an_alert_has_started_the_pipeline(cluster: &Cluster) {
+async fn an_alert_has_started_the_pipeline(cluster: &Nodes) {
     let request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
         ..Default::default()

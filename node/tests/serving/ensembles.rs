@@ -11,14 +11,14 @@ use covey_proto::v1::ensemble::{
     Average, Case, Choice, Fallback, Member, Step, Switch, Weighted, fallback::Answer,
 };
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Nodes, until};
 use tonic::Code;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, keys, trips};
 use crate::serving::{request, start_with_model};
 
 /// Trains a second model whose predictions differ from those of `delay`.
-pub(crate) async fn train_other(cluster: &Cluster) {
+pub(crate) async fn train_other(cluster: &Nodes) {
     let version = world::train_model(cluster, "other", "other", 0.000_1, "champion").await;
     assert_eq!(version, 1);
 }
@@ -43,7 +43,7 @@ pub(crate) fn spec(name: &str, ensemble: v1::Ensemble) -> v1::DeploymentSpec {
 }
 
 pub(crate) async fn declare(
-    cluster: &Cluster,
+    cluster: &Nodes,
     spec: v1::DeploymentSpec,
 ) -> Result<v1::Deployment, tonic::Status> {
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };
@@ -52,7 +52,7 @@ pub(crate) async fn declare(
 }
 
 /// Declares a deployment and waits until every replica has its models.
-pub(crate) async fn deploy(cluster: &Cluster, spec: v1::DeploymentSpec) {
+pub(crate) async fn deploy(cluster: &Nodes, spec: v1::DeploymentSpec) {
     let name = spec.name.clone();
     let revision = declare(cluster, spec).await.unwrap().revision;
     until("the replicas to have their models", async || {
@@ -67,12 +67,7 @@ pub(crate) async fn deploy(cluster: &Cluster, spec: v1::DeploymentSpec) {
 }
 
 /// Requests a deployment's predictions for these trips by join key.
-async fn predict_by_key(
-    cluster: &Cluster,
-    node: usize,
-    deployment: &str,
-    trips: &[Trip],
-) -> v1::PredictReply {
+async fn predict_by_key(cluster: &Nodes, node: usize, deployment: &str, trips: &[Trip]) -> v1::PredictReply {
     let predict_request = v1::PredictRequest {
         deployment: deployment.to_owned(),
         return_features: true,
@@ -171,7 +166,7 @@ const VERDICT: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\n
     parameters:\n[boosting: gbdt]\nend of parameters\n\npandas_categorical:null\n";
 
 /// One model's output is the input of the next, which reads no features itself.
-async fn an_output_feeds_the_next_model(cluster: &Cluster, sample: &[Trip]) {
+async fn an_output_feeds_the_next_model(cluster: &Nodes, sample: &[Trip]) {
     let part = v1::UploadArtifactRequest {
         name: "verdict.txt".to_owned(),
         data: VERDICT.into(),
@@ -213,7 +208,7 @@ async fn an_output_feeds_the_next_model(cluster: &Cluster, sample: &[Trip]) {
 }
 
 /// Drift monitoring and labels attribute each row to the model that served it.
-async fn served_rows_are_counted_by_model(cluster: &Cluster) {
+async fn served_rows_are_counted_by_model(cluster: &Nodes) {
     let served = trips(2..3, 0.0);
     let before = rows_by_model(cluster).await;
     let predict = v1::PredictRequest {
@@ -258,7 +253,7 @@ async fn served_rows_are_counted_by_model(cluster: &Cluster) {
 }
 
 /// The rows that drift monitoring has counted for the deployment `by-origin`, by model.
-async fn rows_by_model(cluster: &Cluster) -> BTreeMap<String, u64> {
+async fn rows_by_model(cluster: &Nodes) -> BTreeMap<String, u64> {
     let flush = v1::FlushDriftRequest {
         deployment: "by-origin".to_owned(),
     };
@@ -276,7 +271,7 @@ async fn rows_by_model(cluster: &Cluster) -> BTreeMap<String, u64> {
 }
 
 /// The response may carry a different version than requested, because another model served the row.
-async fn a_client_requests_the_deployments_version(cluster: &Cluster, from_jfk: &Trip) {
+async fn a_client_requests_the_deployments_version(cluster: &Nodes, from_jfk: &Trip) {
     let job = ("other", "other-again");
     assert_eq!(
         world::train_model(cluster, job.0, job.1, 0.000_2, "champion").await,
@@ -288,8 +283,7 @@ async fn a_client_requests_the_deployments_version(cluster: &Cluster, from_jfk: 
         (reply.version == 2).then_some(())
     })
     .await;
-    let address = format!("http://{}", cluster.address(0));
-    let mut client = GrpcInferenceServiceClient::connect(address).await.unwrap();
+    let mut client = GrpcInferenceServiceClient::new(cluster.channel_without_timeout(0));
     let mut versions = Vec::new();
     for version in ["1", "9"] {
         let contents = InferTensorContents {
@@ -316,7 +310,7 @@ async fn a_client_requests_the_deployments_version(cluster: &Cluster, from_jfk: 
     assert_eq!(versions.remove(0).unwrap_err().code(), Code::NotFound);
 }
 
-async fn an_alias_in_use_cannot_be_removed(cluster: &Cluster) {
+async fn an_alias_in_use_cannot_be_removed(cluster: &Nodes) {
     cluster
         .serving(0)
         .remove_deployment(v1::RemoveDeploymentRequest {

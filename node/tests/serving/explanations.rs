@@ -4,13 +4,13 @@ use std::path::Path;
 
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::process::Command;
 use tonic::Code;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, inputs, keys, trips};
 use crate::serving::{request, start_with_model};
 
@@ -26,11 +26,11 @@ async fn every_node_explains_its_predictions() {
     let reference = import_sample(&cluster).await;
     imported_model_explanations_match_its_library(&cluster, &reference).await;
     kserve_returns_the_same_values(&cluster, &reference).await;
-    the_cli_prints_explanations(&cluster, &reference).await;
+    the_cli_prints_explanations(&cluster, &reference);
 }
 
 async fn predict_explained(
-    cluster: &Cluster,
+    cluster: &Nodes,
     node: usize,
     predict_request: v1::PredictRequest,
 ) -> v1::PredictReply {
@@ -47,7 +47,7 @@ async fn predict_explained(
 }
 
 /// Only one of the two nodes has the replica, so the other one forwards the request.
-async fn native_models_are_explained_by_key_and_by_value(cluster: &Cluster) {
+async fn native_models_are_explained_by_key_and_by_value(cluster: &Nodes) {
     let sample = &trips(1..2, 0.0)[..100];
     let by_value = predict_explained(cluster, 0, request(inputs(sample), true)).await;
     let explanations = by_value.explanations.as_ref().unwrap();
@@ -90,7 +90,7 @@ async fn native_models_are_explained_by_key_and_by_value(cluster: &Cluster) {
     assert_eq!(values[3..], explanations.values[3..6]);
 }
 
-async fn boosted_trees_are_explained_too(cluster: &Cluster) {
+async fn boosted_trees_are_explained_too(cluster: &Nodes) {
     let spec = v1::JobSpec {
         algorithm: "gradient_boosting".to_owned(),
         parameters: [("num_leaves".to_owned(), 7.0)].into(),
@@ -124,7 +124,7 @@ async fn boosted_trees_are_explained_too(cluster: &Cluster) {
     }
 }
 
-async fn too_many_rows_are_rejected(cluster: &Cluster) {
+async fn too_many_rows_are_rejected(cluster: &Nodes) {
     let predict_request = v1::PredictRequest {
         explain: true,
         ..request(inputs(&trips(0..6, 0.0)[..1_001]), true)
@@ -134,25 +134,12 @@ async fn too_many_rows_are_rejected(cluster: &Cluster) {
     assert!(error.message().contains("give 1 to 1000"), "{}", error.message());
 }
 
-/// Runs the CLI and returns its stdout.
-async fn covey(cluster: &Cluster, arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(arguments)
-        .args(["--endpoint", &format!("http://{}", cluster.address(0))])
-        .output()
-        .await
-        .unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}: {errors}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
 /// Registers and deploys the sample, and reads its rows.
-async fn import_sample(cluster: &Cluster) -> Json {
+async fn import_sample(cluster: &Nodes) -> Json {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join(SAMPLE);
     let file = sample.with_extension("txt");
     let import = ["model", "import", "sample", "--alias", "champion", "--file"];
-    covey(cluster, &[&import[..], &[file.to_str().unwrap()]].concat()).await;
+    Terminal::new(cluster.node(0)).succeeds(&[&import[..], &[file.to_str().unwrap()]].concat());
     world::deploy_model(cluster, "sample", "sample", 1, 1).await;
     let reference = std::fs::read(sample.with_extension("explained.json")).unwrap();
     serde_json::from_slice(&reference).unwrap()
@@ -186,7 +173,7 @@ fn assert_close(actual: &[f64], expected: &[f64]) {
     );
 }
 
-async fn imported_model_explanations_match_its_library(cluster: &Cluster, reference: &Json) {
+async fn imported_model_explanations_match_its_library(cluster: &Nodes, reference: &Json) {
     let value = |value: &Json| v1::Value {
         kind: match value {
             Json::String(text) => Some(Kind::StringValue(text.clone())),
@@ -215,12 +202,12 @@ async fn imported_model_explanations_match_its_library(cluster: &Cluster, refere
     );
 }
 
-async fn kserve_returns_the_same_values(cluster: &Cluster, reference: &Json) {
+async fn kserve_returns_the_same_values(cluster: &Nodes, reference: &Json) {
     let columns = columns(reference);
     let row = |row: usize| columns.iter().map(|(_, values)| values[row].clone()).collect();
     let rows: Vec<Json> = (0..columns[0].1.len()).map(row).collect();
     let body = json!({ "instances": rows }).to_string();
-    let mut stream = TcpStream::connect(cluster.address(0)).await.unwrap();
+    let mut stream = TcpStream::connect(cluster.node(0).api()).await.unwrap();
     let head = "POST /v1/models/sample:explain HTTP/1.0\r\ncontent-type: application/json\r\n";
     let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -234,7 +221,7 @@ async fn kserve_returns_the_same_values(cluster: &Cluster, reference: &Json) {
     });
 }
 
-async fn the_cli_prints_explanations(cluster: &Cluster, reference: &Json) {
+fn the_cli_prints_explanations(cluster: &Nodes, reference: &Json) {
     let columns = columns(reference);
     let row = |row: usize| -> Json {
         columns
@@ -245,31 +232,13 @@ async fn the_cli_prints_explanations(cluster: &Cluster, reference: &Json) {
     let rows: Vec<String> = (0..columns[0].1.len())
         .map(|index| row(index).to_string())
         .collect();
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("rows.jsonl");
-    std::fs::write(&file, rows.join("\n")).unwrap();
-    let predict = [
-        "predict",
-        "sample",
-        "--raw",
-        "--explain",
-        "--file",
-        file.to_str().unwrap(),
-    ];
-    let stdout = covey(cluster, &[&predict[..], &["--output", "json"]].concat()).await;
-    let stdout: Vec<Json> = serde_json::from_str(&stdout).unwrap();
-    assert_same_values(reference, &stdout, |row| &row["explanation"][0]);
-    let stdout = covey(cluster, &predict).await;
-    let importance = [
-        "predict",
-        "sample",
-        "--raw",
-        "--importance",
-        "--file",
-        file.to_str().unwrap(),
-    ];
-    let listed = covey(cluster, &[&importance[..], &["--output", "json"]].concat()).await;
-    let listed: Vec<Json> = serde_json::from_str(&listed).unwrap();
+    let terminal = Terminal::new(cluster.node(0)).with_tables();
+    let file = terminal.file("rows.jsonl", &rows.join("\n"));
+    let predict = format!("predict sample --raw --file {file}");
+    let explained = terminal.list(&format!("{predict} --explain --output json"));
+    assert_same_values(reference, &explained, |row| &row["explanation"][0]);
+    let stdout = terminal.succeeds(&format!("{predict} --explain"));
+    let listed = terminal.list(&format!("{predict} --importance --output json"));
     let values = numbers(&reference["values"]);
     let first_input = values.iter().step_by(columns.len() + 1);
     let mean = first_input.map(|value| value.abs()).sum::<f64>() / rows.len() as f64;

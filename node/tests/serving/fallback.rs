@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use covey_proto::v1;
 use covey_proto::v1::ensemble::{Fallback, fallback::Answer};
+use covey_testkit::nodes::{Nodes, until};
 use tonic::Code;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::ensembles::{deploy, spec};
 use crate::serving::world::{DAY, START, inputs, keys, trips};
-use crate::serving::{request, train_and_deploy};
+use crate::serving::{request, start_with_faults, train_and_deploy};
 
 const HOUR: i64 = DAY / 24;
 
 /// A node with these faults and the deployment `careful`, whose fallback is 0.25.
-async fn with_constant_fallback(faults: &'static str, replicas: u32) -> Cluster {
-    let cluster = Cluster::start_with_faults(1, (0, faults)).await;
+async fn with_constant_fallback(faults: &'static str, replicas: u32) -> Nodes {
+    let cluster = start_with_faults(&[faults]).await;
     train_and_deploy(&cluster, 1).await;
     let value = v1::Ensemble {
         fallback: Some(Fallback {
@@ -112,7 +112,7 @@ async fn the_fallback_responds_when_the_model_fails_or_times_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn fallback_rows_count_in_the_monitors_windows() {
     // The first call goes to the deployment's primary model.
-    let cluster = Cluster::start_with_faults(1, (0, "serving::call=1*panic->off")).await;
+    let cluster = start_with_faults(&["serving::call=1*panic->off"]).await;
     train_and_deploy(&cluster, 1).await;
     let member = v1::ensemble::Member {
         model: "delay".to_owned(),
@@ -179,7 +179,7 @@ async fn fallback_rows_count_in_the_monitors_windows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_output_that_a_constant_fallback_cannot_compute_is_null_unless_it_handles_the_fallback() {
-    let cluster = Cluster::start_with_faults(1, (0, "serving::score=1*panic->off")).await;
+    let cluster = start_with_faults(&["serving::score=1*panic->off"]).await;
     train_and_deploy(&cluster, 1).await;
     let ensemble = v1::Ensemble {
         fallback: Some(Fallback {

@@ -1,25 +1,24 @@
 //! Model isolation: loading, request batching, panics, rows without a prediction, and memory use.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::process::succeed;
+use covey_testkit::terminal::Terminal;
 use futures::future::join_all;
-use tokio::process::Command;
 use tonic::{Code, Request};
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, inputs, trips};
-use crate::serving::{request, start_with_model, train_and_deploy};
+use crate::serving::{request, start_with_faults, start_with_model, train_and_deploy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_model_panic_fails_one_request_and_the_replica_keeps_serving() {
     // Three calls panic: the first, the third (a batch of three rows), and the retry of that batch's second row.
     let faults = "serving::call=1*panic->1*off->1*panic->1*off->1*panic->off;serving::explain=1*panic->off";
-    let cluster = Cluster::start_with_faults(1, (0, faults)).await;
+    let cluster = start_with_faults(&[faults]).await;
     train_and_deploy(&cluster, 1).await;
     let predict_request = || request(inputs(&trips(0..1, 0.0)[..1]), true);
     let failed = cluster.serving(0).predict(predict_request()).await.unwrap_err();
@@ -72,7 +71,7 @@ async fn a_model_panic_fails_one_request_and_the_replica_keeps_serving() {
 #[tokio::test(flavor = "multi_thread")]
 async fn queued_requests_are_batched_with_bit_identical_results() {
     // A call takes 5 ms however many rows it has.
-    let cluster = Cluster::start_with_faults(1, (0, "serving::model=delay(5)")).await;
+    let cluster = start_with_faults(&["serving::model=delay(5)"]).await;
     train_and_deploy(&cluster, 1).await;
     world::deploy(&cluster, "alone", 1, 1).await;
     let sample = &trips(1..2, 0.0)[..60];
@@ -111,7 +110,7 @@ async fn queued_requests_are_batched_with_bit_identical_results() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_stays_at_its_node_until_a_queue_forms_there() {
-    let cluster = Cluster::start_with_faults(2, (0, "serving::model=delay(20)")).await;
+    let cluster = start_with_faults(&["serving::model=delay(20)", ""]).await;
     train_and_deploy(&cluster, 2).await;
     let predict = async |trip: &Trip| {
         let predict_request = request(inputs(std::slice::from_ref(trip)), true);
@@ -138,7 +137,7 @@ async fn a_request_stays_at_its_node_until_a_queue_forms_there() {
 async fn expired_requests_are_never_scored() {
     // The first call takes three seconds; any further one would panic and be counted.
     let faults = "serving::in_place=return;serving::call=1*delay(3000)->panic";
-    let cluster = Cluster::start_with_faults(1, (0, faults)).await;
+    let cluster = start_with_faults(&[faults]).await;
     train_and_deploy(&cluster, 1).await;
     let sample = &trips(1..2, 0.0)[..10];
     let predict_request = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
@@ -180,7 +179,7 @@ async fn expired_requests_are_never_scored() {
 async fn a_hung_call_frees_its_replica_when_it_makes_another_request_time_out() {
     // A call takes 5 ms, and the first one 25 seconds.
     let faults = "serving::model=delay(5);serving::call=1*sleep(25000)->off";
-    let cluster = Cluster::start_with_faults(1, (0, faults)).await;
+    let cluster = start_with_faults(&[faults]).await;
     train_and_deploy(&cluster, 1).await;
     let sample = &trips(1..2, 0.0)[..2];
     let predict_request = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
@@ -210,7 +209,7 @@ async fn a_hung_call_frees_its_replica_when_it_makes_another_request_time_out() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_that_fails_its_trial_is_reported_and_the_previous_one_serves() {
-    let cluster = Cluster::start_with_faults(1, (0, "serving::trial=1*off->return")).await;
+    let cluster = start_with_faults(&["serving::trial=1*off->return"]).await;
     train_and_deploy(&cluster, 1).await;
     assert_eq!(world::train(&cluster, "second", 0.01, "champion").await, 2);
     let replica = until("the replica to report the error", async || {
@@ -235,7 +234,7 @@ async fn a_version_that_fails_its_trial_is_reported_and_the_previous_one_serves(
 async fn a_version_rolled_back_while_loading_never_serves() {
     // The second version's trial prediction takes five seconds.
     let faults = "serving::trial=1*off->1*sleep(5000)->off";
-    let cluster = Cluster::start_with_faults(1, (0, faults)).await;
+    let cluster = start_with_faults(&[faults]).await;
     train_and_deploy(&cluster, 1).await;
     assert_eq!(world::train(&cluster, "second", 0.01, "champion").await, 2);
     let loaded = || metric(&cluster, "covey_models_loaded");
@@ -267,7 +266,7 @@ async fn a_version_rolled_back_while_loading_never_serves() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model() {
     let cluster = start_with_model(1, 1).await;
-    import_linear(&cluster).await;
+    import_linear(&cluster);
     let spec = v1::DeploymentSpec {
         name: "linear".to_owned(),
         model: "linear".to_owned(),
@@ -332,30 +331,16 @@ async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model
 const LINEAR_INPUTS: usize = 8;
 
 /// Registers a scikit-learn linear regression, which cannot score a row with a missing input.
-async fn import_linear(cluster: &Cluster) {
+fn import_linear(cluster: &Nodes) {
     let file =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx/linear_regression.onnx");
     let names: Vec<String> = (0..LINEAR_INPUTS).map(|index| format!("x{index}")).collect();
-    let output = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args([
-            "model",
-            "import",
-            "linear",
-            "--inputs",
-            &names.join(","),
-            "--file",
-        ])
-        .arg(file)
-        .args(["--endpoint", &format!("http://{}", cluster.address(0))])
-        .output()
-        .await
-        .unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stderr}");
+    let import = format!("model import linear --inputs {} --file", names.join(","));
+    succeed(Terminal::new(cluster.node(0)).command(&import).arg(file));
 }
 
 /// The replicas of the deployment `live`.
-async fn replicas(cluster: &Cluster) -> Vec<v1::Replica> {
+async fn replicas(cluster: &Nodes) -> Vec<v1::Replica> {
     let request = v1::ListDeploymentsRequest {
         name: "live".to_owned(),
     };
@@ -364,11 +349,8 @@ async fn replicas(cluster: &Cluster) -> Vec<v1::Replica> {
 }
 
 /// The value of a metric with its labels; `None` if there is none yet.
-pub(crate) fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
-    let mut stream = TcpStream::connect(cluster.address(0)).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
+pub(crate) fn metric(cluster: &Nodes, name: &str) -> Option<f64> {
+    let text = cluster.node(0).metrics();
     let value = text
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

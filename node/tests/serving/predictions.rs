@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Nodes, until};
 use tonic::Code;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, DAY, START, inputs, keys, trips};
-use crate::serving::{request, start_with_model, train_and_deploy};
+use crate::serving::{request, start_with_faults, start_with_model, train_and_deploy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn predictions_survive_a_version_switch_and_a_node_failure() {
@@ -25,7 +25,7 @@ async fn predictions_survive_a_version_switch_and_a_node_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_panics_is_restarted_and_its_request_is_served() {
-    let cluster = Cluster::start_with_faults(1, (0, "serving::in_place=return;serving::score=2*panic")).await;
+    let cluster = start_with_faults(&["serving::in_place=return;serving::score=2*panic"]).await;
     train_and_deploy(&cluster, 1).await;
     let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
     let reply = cluster
@@ -53,7 +53,7 @@ async fn a_replica_that_panics_is_restarted_and_its_request_is_served() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_completes_despite_training_supervisor_and_worker_panics() {
     let faults = "training::look=1*panic;training::work=1*panic";
-    let cluster = Cluster::start_with_faults(1, (0, faults)).await;
+    let cluster = start_with_faults(&[faults]).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..4, 0.0)).await;
     world::build(&cluster, 4).await;
@@ -62,7 +62,7 @@ async fn a_job_completes_despite_training_supervisor_and_worker_panics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_unreadable_store_serves_features_from_its_peers() {
-    let cluster = Cluster::start_with_faults(3, (1, "features::read=return")).await;
+    let cluster = start_with_faults(&["", "features::read=return", ""]).await;
     train_and_deploy(&cluster, 3).await;
     let sample = &trips(1..2, 0.0)[..40];
     let by_key = || v1::PredictRequest {
@@ -161,13 +161,13 @@ async fn an_unserved_version_is_rejected_even_if_no_row_can_be_scored() {
 
 /// A node is lost while the others serve and flush. The deployment `live` has a replica on every node; `far` does not, so that
 /// nodes also forward requests to each other.
-async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Cluster) {
+async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Nodes) {
     world::deploy(cluster, "far", 2, 2).await;
     let (rows, rounds) = (&trips(0..1, 0.0)[..20], 100);
     let window = START + 50 * DAY;
     for round in 0..rounds {
         if round == rounds / 4 {
-            cluster.kill(1).await;
+            cluster.node_mut(1).kill();
         }
         let node = [0, 2][round % 2];
         let predict_request = v1::PredictRequest {
@@ -208,17 +208,14 @@ async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Clus
     assert_eq!(counted, (rounds * rows.len()) as u64);
 }
 
-async fn flush(
-    cluster: &Cluster,
-    node: usize,
-) -> Result<tonic::Response<v1::FlushDriftReply>, tonic::Status> {
+async fn flush(cluster: &Nodes, node: usize) -> Result<tonic::Response<v1::FlushDriftReply>, tonic::Status> {
     let request = v1::FlushDriftRequest {
         deployment: "live".to_owned(),
     };
     cluster.monitoring(node).flush_drift(request).await
 }
 
-async fn predictions_by_key_and_by_value_agree(cluster: &Cluster) {
+async fn predictions_by_key_and_by_value_agree(cluster: &Nodes) {
     let sample = &trips(1..2, 0.0)[..40];
     let by_key = v1::PredictRequest {
         return_features: true,
@@ -255,7 +252,7 @@ async fn predictions_by_key_and_by_value_agree(cluster: &Cluster) {
     assert!(correct > 28, "{correct} of 40 are correct");
 }
 
-async fn invalid_inputs_are_reported(cluster: &Cluster) {
+async fn invalid_inputs_are_reported(cluster: &Nodes) {
     let sample = &trips(1..2, 0.0)[..1];
     let mut incomplete = inputs(sample);
     incomplete.columns.retain(|column| column.name != "trips__wind");
@@ -296,7 +293,7 @@ async fn invalid_inputs_are_reported(cluster: &Cluster) {
     );
 }
 
-async fn switching_the_alias_drops_nothing(cluster: &Cluster) {
+async fn switching_the_alias_drops_nothing(cluster: &Nodes) {
     let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let clients: Vec<_> = (0..3)
         .map(|node| {

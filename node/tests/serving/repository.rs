@@ -6,15 +6,14 @@ use covey_proto::inference::RepositoryModelLoadRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
 use covey_proto::v1;
 
-use crate::serving::cluster::Cluster;
 use crate::serving::ensembles::{average, declare, spec, train_other};
 use crate::serving::world::{keys, trips};
-use crate::serving::{request, train_and_deploy};
+use crate::serving::{request, start_with_faults, train_and_deploy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn loading_an_ensemble_waits_for_all_of_its_models() {
     // The models finish loading two seconds apart.
-    let cluster = Cluster::start_with_faults(1, (0, "serving::trial=1*off->sleep(2000)")).await;
+    let cluster = start_with_faults(&["serving::trial=1*off->sleep(2000)"]).await;
     train_and_deploy(&cluster, 1).await;
     train_other(&cluster).await;
     let mean = v1::DeploymentSpec {
@@ -22,8 +21,7 @@ async fn loading_an_ensemble_waits_for_all_of_its_models() {
         ..spec("mean", average(1.0))
     };
     declare(&cluster, mean).await.unwrap();
-    let address = format!("http://{}", cluster.address(0));
-    let mut repository = GrpcInferenceServiceClient::connect(address).await.unwrap();
+    let mut repository = GrpcInferenceServiceClient::new(cluster.channel_without_timeout(0));
     let load = RepositoryModelLoadRequest {
         model_name: "mean".to_owned(),
         ..RepositoryModelLoadRequest::default()

@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use covey_proto::v1;
-use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::rollout::{Limits, Step};
 use covey_proto::v1::steer_rollout_request::Order;
-use tokio::process::Command;
+use covey_testkit::leader::leader_of;
+use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::terminal::Terminal;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, keys, trips};
 use crate::serving::{alerts, request, start_with_model};
 
@@ -31,7 +31,7 @@ fn stepwise() -> v1::Rollout {
     }
 }
 
-async fn rollout_status(cluster: &Cluster, node: usize) -> Option<v1::RolloutStatus> {
+async fn rollout_status(cluster: &Nodes, node: usize) -> Option<v1::RolloutStatus> {
     let name = "live".to_owned();
     let mut client = cluster.serving(node);
     let listed = client.list_deployments(v1::ListDeploymentsRequest { name }).await;
@@ -42,7 +42,7 @@ async fn rollout_status(cluster: &Cluster, node: usize) -> Option<v1::RolloutSta
 type ServedVersions = RefCell<BTreeMap<String, Vec<u64>>>;
 
 /// Requests predictions for these trips, singly and as a batch, and records the serving versions. No request may fail.
-async fn send_traffic(cluster: &Cluster, nodes: &[usize], trips: &[Trip], served: &ServedVersions) {
+async fn send_traffic(cluster: &Nodes, nodes: &[usize], trips: &[Trip], served: &ServedVersions) {
     for (index, trip) in trips.iter().enumerate() {
         let node = nodes[index % nodes.len()];
         let one = request(keys(std::slice::from_ref(trip)), false);
@@ -60,29 +60,8 @@ async fn send_traffic(cluster: &Cluster, nodes: &[usize], trips: &[Trip], served
     assert!(all.answered.is_empty() || all.answered.len() == trips.len());
 }
 
-/// Returns the position of the control group's leader.
-async fn control_leader(cluster: &Cluster) -> usize {
-    let address = format!("http://{}", cluster.address(0));
-    let client = ClusterClient::connect(address).await.unwrap();
-    until("the control group to have a leader", async || {
-        let groups = client
-            .clone()
-            .list_groups(v1::ListGroupsRequest::default())
-            .await
-            .ok()?;
-        let replicas = groups.into_inner().replicas;
-        let leader = &replicas.iter().find(|replica| replica.group == 0)?.leader;
-        leader
-            .trim_start_matches('n')
-            .parse::<usize>()
-            .ok()
-            .map(|number| number - 1)
-    })
-    .await
-}
-
 /// Starts three nodes with a deployment that uses `rollout`.
-async fn with_rollout(rollout: v1::Rollout) -> Cluster {
+async fn with_rollout(rollout: v1::Rollout) -> Nodes {
     let cluster = start_with_model(3, 3).await;
     let mut client = cluster.serving(0);
     let listed = client
@@ -114,8 +93,8 @@ async fn a_worse_version_rolls_back_after_the_node_that_started_the_rollout_dies
             .filter(|status| status.step == 1)
     })
     .await;
-    let leader = control_leader(&cluster).await;
-    cluster.kill(leader).await;
+    let leader = leader_of(&cluster, 0).await;
+    cluster.node_mut(leader).kill();
     let survivors: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let (sample, served) = (&trips(0..1, 0.0)[..30], ServedVersions::default());
     let status = until("the worse version to roll back", async || {
@@ -161,8 +140,8 @@ async fn a_worse_version_rolls_back_and_a_good_one_is_promoted_despite_leader_fa
             .filter(|status| status.step == 2)
     })
     .await;
-    let leader = control_leader(&cluster).await;
-    cluster.kill(leader).await;
+    let leader = leader_of(&cluster, 0).await;
+    cluster.node_mut(leader).kill();
     let survivors: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let status = until("the good version to be promoted", async || {
         send_traffic(&cluster, &survivors, sample, &served).await;
@@ -216,7 +195,7 @@ async fn a_version_that_exceeds_the_latency_limit_rolls_back() {
 }
 
 /// A cluster whose canary cannot see the wind and waits only for labels, and that version's number.
-async fn with_blind_canary() -> (Cluster, u64) {
+async fn with_blind_canary() -> (Nodes, u64) {
     let limits = Some(Limits {
         requests_min: 20,
         auc_loss: Some(0.1),
@@ -265,8 +244,8 @@ async fn a_version_with_worse_auc_on_labels_rolls_back_under_a_new_leader() {
         (evidence.labels == 200).then_some(())
     })
     .await;
-    let leader = control_leader(&cluster).await;
-    cluster.kill(leader).await;
+    let leader = leader_of(&cluster, 0).await;
+    cluster.node_mut(leader).kill();
     let survivor = (leader + 1) % 3;
     until("the rollout to resume", async || {
         steer(&cluster, survivor, Order::Resume).await
@@ -286,7 +265,7 @@ async fn a_version_with_worse_auc_on_labels_rolls_back_under_a_new_leader() {
 }
 
 /// Applies a manual action; `None` if it fails.
-async fn steer(cluster: &Cluster, node: usize, order: Order) -> Option<()> {
+async fn steer(cluster: &Nodes, node: usize, order: Order) -> Option<()> {
     let request = v1::SteerRolloutRequest {
         name: "live".to_owned(),
         order: order.into(),
@@ -321,23 +300,11 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
     cluster.features(0).apply_catalog(declared).await.unwrap();
     let served = ServedVersions::default();
     send_traffic(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &served).await;
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, BY_GUSTS).unwrap();
-    let imported = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args([
-            "model",
-            "import",
-            "delay",
-            "--service",
-            "gusty",
-            "--alias",
-            "champion",
-        ])
-        .args(["--endpoint", &format!("http://{}", cluster.address(0)), "--file"])
-        .arg(file.path())
-        .output();
-    let imported = imported.await.unwrap();
-    assert!(imported.status.success(), "{imported:?}");
+    let terminal = Terminal::new(cluster.node(0));
+    let file = terminal.file("model", BY_GUSTS);
+    terminal.succeeds(&format!(
+        "model import delay --service gusty --alias champion --file {file}"
+    ));
 
     let reason = rollback_reason(&cluster, 1, &served).await;
     assert!(reason.contains("needs the column `gusts`"), "{reason}");
@@ -349,7 +316,7 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
 }
 
 /// Sends traffic until the rollout with this number has rolled back version 2.
-async fn rollback_reason(cluster: &Cluster, number: u64, served: &ServedVersions) -> String {
+async fn rollback_reason(cluster: &Nodes, number: u64, served: &ServedVersions) -> String {
     let mut status = until("the failing version to roll back", async || {
         send_traffic(cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], served).await;
         rollout_status(cluster, 0)

@@ -4,14 +4,14 @@ use std::cell::RefCell;
 
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
+use covey_testkit::nodes::{Nodes, until};
 use futures::future::join_all;
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::models::metric;
 use crate::serving::world::{inputs, trips};
-use crate::serving::{request, train_and_deploy};
+use crate::serving::{request, start_with_faults, train_and_deploy};
 
-async fn scaling_status(cluster: &Cluster) -> Option<v1::Scaled> {
+async fn scaling_status(cluster: &Nodes) -> Option<v1::Scaled> {
     let name = "live".to_owned();
     let mut client = cluster.serving(0);
     let listed = client.list_deployments(v1::ListDeploymentsRequest { name }).await;
@@ -21,7 +21,7 @@ async fn scaling_status(cluster: &Cluster) -> Option<v1::Scaled> {
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_scale_out_under_load_to_zero_when_idle_and_up_on_demand() {
     // A slow model, so that requests queue up.
-    let cluster = Cluster::start_with_faults(1, (0, "serving::model=sleep(20)")).await;
+    let cluster = start_with_faults(&["serving::model=sleep(20)"]).await;
     train_and_deploy(&cluster, 1).await;
     let mut client = cluster.serving(0);
     let listed = client

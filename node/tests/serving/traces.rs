@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use covey_testkit::nodes::until;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -15,9 +16,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
-use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{keys, trips};
-use crate::serving::{request, train_and_deploy};
+use crate::serving::{request, start_with_options, train_and_deploy};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CLIENT: &str = "00f067aa0ba902b7";
@@ -66,11 +66,11 @@ async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_t
         Collector::default(),
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
     );
-    let endpoint: &'static str = format!("http://{}", listener.local_addr().unwrap()).leak();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let server = Server::builder().add_service(TraceServiceServer::new(collector.clone()));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-    let options = vec!["--otlp-endpoint", endpoint, "--trace-one-in", "0"].leak();
-    let cluster = Cluster::start_with_options(2, options).await;
+    let options = ["--otlp-endpoint", &endpoint, "--trace-one-in", "0"];
+    let cluster = start_with_options(2, &options).await;
     train_and_deploy(&cluster, 1).await;
     for node in 0..2 {
         let predict_request = traced(request(keys(&trips(0..1, 0.0)[..1]), false));

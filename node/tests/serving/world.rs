@@ -2,8 +2,7 @@
 
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
-
-use crate::serving::cluster::{Cluster, until};
+use covey_testkit::nodes::{Nodes, until};
 
 /// A day, in microseconds.
 pub(crate) const DAY: i64 = 86_400_000_000;
@@ -77,7 +76,7 @@ pub(crate) fn inputs(trips: &[Trip]) -> v1::Table {
 }
 
 /// Declares the catalog.
-pub(crate) async fn declare(cluster: &Cluster) {
+pub(crate) async fn declare(cluster: &Nodes) {
     let column = |name: &str, data_type: v1::DataType| v1::Column {
         name: name.to_owned(),
         data_type: data_type.into(),
@@ -136,7 +135,7 @@ pub(crate) fn values(trips: &[Trip]) -> [v1::TableColumn; 5] {
 }
 
 /// Pushes trips as rows of the view.
-pub(crate) async fn push(cluster: &Cluster, trips: &[Trip]) {
+pub(crate) async fn push(cluster: &Nodes, trips: &[Trip]) {
     let mut rows = keys(trips);
     rows.columns.extend(values(trips));
     let request = v1::PushRequest {
@@ -153,7 +152,7 @@ pub(crate) async fn push(cluster: &Cluster, trips: &[Trip]) {
 }
 
 /// Builds the training set from the first `days` days.
-pub(crate) async fn build(cluster: &Cluster, days: i64) {
+pub(crate) async fn build(cluster: &Nodes, days: i64) {
     let view = v1::spine::ViewSpine {
         view: "trips".to_owned(),
         timestamp: "asked".to_owned(),
@@ -191,12 +190,12 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
 }
 
 /// Trains a version on the newest training set and returns its number.
-pub(crate) async fn train(cluster: &Cluster, job: &str, c: f64, alias: &str) -> u64 {
+pub(crate) async fn train(cluster: &Nodes, job: &str, c: f64, alias: &str) -> u64 {
     train_model(cluster, "delay", job, c, alias).await
 }
 
 /// Trains a version of this model on the newest training set and returns its number.
-pub(crate) async fn train_model(cluster: &Cluster, model: &str, job: &str, c: f64, alias: &str) -> u64 {
+pub(crate) async fn train_model(cluster: &Nodes, model: &str, job: &str, c: f64, alias: &str) -> u64 {
     let spec = v1::JobSpec {
         algorithm: "logistic_regression".to_owned(),
         parameters: [("c".to_owned(), c)].into(),
@@ -208,7 +207,7 @@ pub(crate) async fn train_model(cluster: &Cluster, model: &str, job: &str, c: f6
 }
 
 /// Trains a version on the newest training set and returns its number.
-pub(crate) async fn train_as(cluster: &Cluster, job: &str, spec: v1::JobSpec) -> u64 {
+pub(crate) async fn train_as(cluster: &Nodes, job: &str, spec: v1::JobSpec) -> u64 {
     let spec = v1::JobSpec {
         dataset: "history".to_owned(),
         ..spec
@@ -230,12 +229,12 @@ pub(crate) async fn train_as(cluster: &Cluster, job: &str, spec: v1::JobSpec) ->
 }
 
 /// Declares a deployment of the alias `champion` and waits until all its replicas are ready with `version`.
-pub(crate) async fn deploy(cluster: &Cluster, name: &str, replicas: u32, version: u64) {
+pub(crate) async fn deploy(cluster: &Nodes, name: &str, replicas: u32, version: u64) {
     deploy_model(cluster, name, "delay", replicas, version).await;
 }
 
 /// Deploys the alias `champion` of that model and waits until all its replicas are ready with `version`.
-pub(crate) async fn deploy_model(cluster: &Cluster, name: &str, model: &str, replicas: u32, version: u64) {
+pub(crate) async fn deploy_model(cluster: &Nodes, name: &str, model: &str, replicas: u32, version: u64) {
     let spec = v1::DeploymentSpec {
         name: name.to_owned(),
         model: model.to_owned(),
@@ -259,7 +258,7 @@ pub(crate) async fn deploy_model(cluster: &Cluster, name: &str, model: &str, rep
 }
 
 /// Waits until this number of replicas serve this version.
-pub(crate) async fn wait_until_ready(cluster: &Cluster, name: &str, replicas: usize, version: u64) {
+pub(crate) async fn wait_until_ready(cluster: &Nodes, name: &str, replicas: usize, version: u64) {
     until("the replicas to be ready", async || {
         let request = v1::ListDeploymentsRequest {
             name: name.to_owned(),
@@ -280,11 +279,7 @@ pub(crate) async fn wait_until_ready(cluster: &Cluster, name: &str, replicas: us
 }
 
 /// Declares a daily drift monitor on the wind input of `live`. It triggers `pipeline` unless that is empty.
-#[allow(
-    dead_code,
-    reason = "not every test binary that includes this fixture uses it"
-)]
-pub(crate) async fn watch_wind(cluster: &Cluster, pipeline: &str) {
+pub(crate) async fn watch_wind(cluster: &Nodes, pipeline: &str) {
     let monitor = Some(v1::Monitor {
         name: "wind".to_owned(),
         deployment: "live".to_owned(),

@@ -2,10 +2,7 @@
 
 use std::fmt::Write;
 
-use covey_testkit::nodes::{Nodes, until};
-use serde_json::Value;
-
-use crate::tracking::{covey, json};
+use covey_testkit::terminal::Terminal;
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -37,30 +34,13 @@ fn sales() -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_training_job_is_a_run_with_its_losses_and_result() {
-    let cluster = Nodes::start(1, 2).await;
-    let directory = tempfile::tempdir().unwrap();
-    let file = |name: &str, text: &str| {
-        let path = directory.path().join(name);
-        std::fs::write(&path, text).unwrap();
-        path.to_str().unwrap().to_owned()
-    };
-    json(&cluster, 0, &["apply", "-f", &file("shop.yaml", DEFINITIONS)]);
-    json(
-        &cluster,
-        0,
-        &["feature", "push", "sales", "--file", &file("sales.csv", &sales())],
+    let (_nodes, terminal) = Terminal::start(DEFINITIONS).await;
+    let rows = terminal.file("sales.csv", &sales());
+    terminal.json(&["feature", "push", "sales", "--file", &rows]);
+    terminal.json(
+        "dataset build demand --service demand --label sold_out --spine-view sales --from 2024-01-01 --until 2024-02-01",
     );
-    let build = "dataset build demand --service demand --label sold_out --spine-view sales --from 2024-01-01";
-    json(
-        &cluster,
-        0,
-        &build
-            .split(' ')
-            .chain(["--until", "2024-02-01"])
-            .collect::<Vec<_>>(),
-    );
-    let train = "train --dataset demand --algorithm logistic_regression --model demand --id first --wait";
-    json(&cluster, 0, &train.split(' ').collect::<Vec<_>>());
+    terminal.json("train --dataset demand --algorithm logistic_regression --model demand --id first --wait");
 
     let find = [
         "run",
@@ -69,14 +49,9 @@ async fn a_training_job_is_a_run_with_its_losses_and_result() {
         "--where",
         "tags.`covey.job` = 'first' AND status = 'FINISHED'",
     ];
-    let run = until("the job to appear as a run", || async {
-        let output = covey(&cluster, 0, &find);
-        // The experiment is created with its first run.
-        let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        found.get(0).cloned()
-    })
-    .await;
-    let shown = json(&cluster, 0, &["run", "show", run["run"].as_str().unwrap()]);
+    // The experiment is created with its first run.
+    let runs = terminal.eventually(&find, |runs| runs.get(0).is_some()).await;
+    let shown = terminal.json(&["run", "show", runs[0]["run"].as_str().unwrap()]);
     assert_eq!(shown["tags"]["covey.model"], "demand/1");
     assert_eq!(shown["params"]["algorithm"], "logistic_regression");
     assert_eq!(shown["datasets"][0], "demand@1");

@@ -1,20 +1,17 @@
 //! CLI tests: hyperparameter search, and importing a model that does not match its feature service.
 
 use std::path::Path;
-use std::process::Command;
 
 use covey_testkit::nodes::Nodes;
+use covey_testkit::terminal::Terminal;
 
 use crate::training::fixture::TrainingFixture;
 
 /// Returns a command's stdout on success, or its stderr on failure.
 fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_covey"))
-        .args(line.split(' '))
-        .args(["--endpoint", &format!("http://{}", nodes.node(0).api())])
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx"))
-        .output()
-        .unwrap();
+    let terminal = Terminal::new(nodes.node(0)).with_tables();
+    let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx");
+    let output = terminal.command(line).current_dir(models).output().unwrap();
     let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     if output.status.success() { Ok(stdout) } else { Err(stderr) }
 }

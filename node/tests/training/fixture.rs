@@ -6,8 +6,9 @@ use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::training_client::TrainingClient;
 use covey_proto::v1::value::Kind;
 use covey_testkit::nodes::{Nodes, until};
+use covey_testkit::registry::download;
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 pub(crate) const DAY: i64 = 86_400_000_000;
 pub(crate) const START: i64 = 20_000 * DAY;
@@ -85,9 +86,8 @@ impl TrainingFixture {
 
     /// The same cluster, accessed through another node.
     pub(crate) fn connect(nodes: &Nodes, position: usize) -> Self {
-        let endpoint = Endpoint::from_shared(format!("http://{}", nodes.node(position).api())).unwrap();
         Self {
-            channel: endpoint.connect_lazy(),
+            channel: nodes.channel_without_timeout(position),
         }
     }
 
@@ -268,20 +268,7 @@ impl TrainingFixture {
 
     /// Downloads a file from the registry.
     pub(crate) async fn download(&self, artifact: v1::Artifact) -> Vec<u8> {
-        let request = v1::DownloadArtifactRequest {
-            artifact: Some(artifact),
-        };
-        let mut parts = self
-            .registry()
-            .download_artifact(request)
-            .await
-            .unwrap()
-            .into_inner();
-        let mut bytes = Vec::new();
-        while let Some(part) = parts.message().await.unwrap() {
-            bytes.extend_from_slice(&part.data);
-        }
-        bytes
+        download(self.registry(), artifact).await
     }
 }
 

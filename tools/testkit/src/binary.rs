@@ -1,6 +1,7 @@
 //! Locates the server binary at run time, so that this crate does not depend on the server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The `covey` binary of the running test's profile. Cargo rebuilds it only for the integration tests of its own package.
 ///
@@ -16,4 +17,13 @@ pub fn covey() -> PathBuf {
         covey.display()
     );
     covey
+}
+
+/// A command for a `covey` binary that inherits no `COVEY_` settings from the test's environment.
+pub(crate) fn command(covey: &Path) -> Command {
+    let mut command = Command::new(covey);
+    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("COVEY_")) {
+        command.env_remove(name);
+    }
+    command
 }

@@ -1,8 +1,13 @@
 //! Real node processes on loopback for tests: starts the built binary, waits for conditions, and kills the processes when
 //! dropped.
 
+mod clients;
+
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::future::Future;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,6 +18,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::transport::{Channel, Endpoint};
 
+use crate::process::succeed;
 use crate::{binary, ports};
 
 /// Time limit for any condition, on a slow and busy machine.
@@ -36,8 +42,8 @@ pub struct Node {
     child: Option<Child>,
     /// Additional arguments for `covey start` and `covey init`.
     arguments: Vec<String>,
-    /// Injected faults, in the syntax of the `fail` crate.
-    faults: String,
+    /// Environment variables, including the injected faults.
+    variables: BTreeMap<&'static str, String>,
 }
 
 impl Node {
@@ -52,7 +58,7 @@ impl Node {
             options: Vec::new(),
             child: None,
             arguments: Vec::new(),
-            faults: String::new(),
+            variables: BTreeMap::from([("FAILPOINTS", String::new())]),
         }
     }
 
@@ -65,7 +71,12 @@ impl Node {
 
     /// Injects faults from the next start on, for instance `move::admitted=1*return`.
     pub fn set_fail_points(&mut self, faults: &str) {
-        self.faults = faults.to_owned();
+        self.set_variable("FAILPOINTS", faults);
+    }
+
+    /// Sets an environment variable from the next start on.
+    pub fn set_variable(&mut self, name: &'static str, value: &str) {
+        self.variables.insert(name, value.to_owned());
     }
 
     /// Runs the node with another binary from the next start on.
@@ -105,6 +116,11 @@ impl Node {
         &self.api
     }
 
+    /// The URL for clients, without TLS.
+    pub fn endpoint(&self) -> String {
+        format!("http://{}", self.api)
+    }
+
     /// The data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -112,14 +128,14 @@ impl Node {
 
     /// `covey SUBCOMMAND` for this node.
     pub fn command(&self, subcommand: &str) -> Command {
-        let mut command = Command::new(&self.covey);
+        let mut command = binary::command(&self.covey);
         command.arg(subcommand).arg("--data-dir").arg(&self.dir);
         if subcommand == "start" {
             command
                 .args(["--api-listen", &self.api, "--peer-listen", &self.peer])
                 .args(&self.arguments);
         }
-        command.env("FAILPOINTS", &self.faults).stdin(Stdio::null());
+        command.envs(&self.variables).stdin(Stdio::null());
         command
     }
 
@@ -130,21 +146,9 @@ impl Node {
 
     /// Like `init`, with a custom replication factor.
     pub fn init_with(&self, groups: u64, factor: u32) {
-        let output = self
-            .command("init")
-            .args([
-                "--groups",
-                &groups.to_string(),
-                "--replication-factor",
-                &factor.to_string(),
-            ])
-            .output()
-            .unwrap();
-        assert!(
-            output.status.success(),
-            "init: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
+        let (groups, factor) = (groups.to_string(), factor.to_string());
+        let mut init = self.command("init");
+        succeed(init.args(["--groups", &groups, "--replication-factor", &factor]));
     }
 
     /// Sets additional options for the next starts.
@@ -203,9 +207,18 @@ impl Node {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
+    /// The response to `GET /metrics`, including its headers.
+    pub fn metrics(&self) -> String {
+        let mut stream = TcpStream::connect(self.api()).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).unwrap();
+        text
+    }
+
     /// A lazily connected channel to the client port.
     pub fn channel(&self) -> Channel {
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.api)).unwrap();
+        let endpoint = Endpoint::from_shared(self.endpoint()).unwrap();
         endpoint
             .connect_timeout(REQUEST_TIMEOUT)
             .timeout(REQUEST_TIMEOUT)
@@ -263,6 +276,25 @@ impl Nodes {
         };
         for _ in 1..count {
             cluster.join();
+        }
+        cluster.settled(count).await;
+        cluster
+    }
+
+    /// Like `start`, but nodes join one at a time, so that position 0 is `n1`, position 1 is `n2`, and so on. `configure` gets
+    /// each position and node before it starts. Joining nodes take the options of the first one.
+    pub async fn start_in_order(count: usize, groups: u64, configure: impl Fn(usize, &mut Node)) -> Self {
+        let mut cluster = Self::empty();
+        for position in 0..count {
+            let mut node = cluster.next_node();
+            configure(position, &mut node);
+            if position == 0 {
+                node.init(groups);
+                cluster.resume(node);
+            } else {
+                cluster.join_as(node);
+            }
+            until("the node responds", || cluster.node(position).status()).await;
         }
         cluster.settled(count).await;
         cluster
