@@ -26,6 +26,7 @@ use crate::catalog::vector_index::VectorIndex;
 use crate::catalog::window::{Aggregate, Hop};
 use crate::entity::JoinKey;
 use crate::id::{Timestamp, ViewId};
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::slot::Span;
 use crate::time_span::DAY;
 use crate::value::{DataType, Value};
@@ -68,6 +69,15 @@ pub struct Entity {
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
+}
+
+impl Entity {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self { name: _, description: _, join_keys: _, namespace: _, annotations } = self;
+        needs([(Feature::Annotations, !annotations.is_empty())])
+    }
 }
 
 /// A constraint on a column's values. Rows that violate it become dead letters.
@@ -113,6 +123,19 @@ pub struct Column {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub model_readers: Vec<String>,
+}
+
+impl Column {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self { name: _, data_type, nullable: _, rules: _, pii, renamed_from, model_readers } = self;
+        needs([
+            (Feature::ExtendedViews, *pii || !data_type.is_legacy()),
+            (Feature::Revisions, renamed_from.is_some()),
+            (Feature::ColumnGrants, !model_readers.is_empty()),
+        ])
+    }
 }
 
 #[allow(
@@ -304,6 +327,21 @@ pub struct FeatureService {
     pub transformations: Vec<Transformation>,
 }
 
+impl FeatureService {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self { name: _, description: _, views, request, annotations, transformations } = self;
+        needs([
+            (Feature::Annotations, !annotations.is_empty()),
+            (Feature::ExtendedViews, !transformations.is_empty() || !views.iter().all(ViewSelection::is_legacy)),
+            (Feature::ExtendedWindows, transformations.iter().any(|it| it.expression.needs_v3())),
+            (Feature::Lineage, request.iter().any(|it| it.pii)),
+            (Feature::Vectors, request.iter().any(|it| it.data_type.is_sequence())),
+        ])
+    }
+}
+
 /// Whether a join key's name refers to a feature of another selection. Only such names have two consecutive underscores.
 pub fn is_lookup_key(name: &str) -> bool {
     name.contains("__")
@@ -336,6 +374,22 @@ impl ViewSelection {
 }
 
 impl InstalledView {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            id: _, schema_version: _, phase: _, join_keys: _, span: _, definition, changed_at: _, kept_since: _, loads: _, storage, succession,
+            first_id, origins,
+        } = self;
+        let version = needs([
+            (Feature::Float32Comparisons, definition.aggregates.iter().any(Aggregate::is_rounded)),
+            (Feature::Revisions, storage.is_some()),
+            (Feature::ColumnGrants, self.stored().has_grants()),
+            (Feature::ProjectSuccession, succession.is_some() || first_id.is_some() || !origins.is_empty()),
+        ]);
+        version.max(definition.required_version())
+    }
+
     /// The event time from which every row is still stored at `now`; `None` if rows are never deleted.
     pub fn retained_since(&self, now: Timestamp) -> Option<Timestamp> {
         let retention = self.definition.retention_micros;
@@ -351,6 +405,25 @@ impl InstalledView {
 }
 
 impl FeatureView {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            name: _, description: _, entity: _, columns, ttl_micros: _, future_tolerance_micros: _, aggregates, retention_micros, event_key, indexes,
+            annotations, stream,
+        } = self;
+        let version = needs([
+            (Feature::Annotations, !annotations.is_empty()),
+            (Feature::Events, !event_key.is_empty()),
+            (Feature::Expiry, retention_micros.is_some()),
+            (Feature::ExtendedViews, !aggregates.iter().all(Aggregate::is_legacy)),
+            (Feature::ExtendedWindows, aggregates.iter().any(Aggregate::needs_v3)),
+            (Feature::Streams, stream.is_some()),
+            (Feature::Vectors, !indexes.is_empty()),
+        ]);
+        columns.iter().map(Column::required_version).fold(version, Ord::max)
+    }
+
     /// The lookback of a feature read, in microseconds: the larger of the TTL and the windows' lookbacks. `None` if the
     /// current row never expires.
     pub fn lookback_micros(&self) -> Option<i64> {

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use self::typed::{OutputField, ScoreMeaning, TypedSignature};
 use crate::id::{Digest, Timestamp};
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::value::{DataType, FeatureKind};
 
 /// A registered model.
@@ -219,6 +220,22 @@ pub struct VersionSpec {
 }
 
 impl VersionSpec {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            artifacts: _, algorithm: _, signature: _, service: _, lineage, metrics: _, profile: _, classes, service_revision, inputs_digest,
+            verification, typed,
+        } = self;
+        needs([
+            (Feature::ExtendedTraining, !classes.is_empty()),
+            (Feature::Lineage, lineage.training.is_some()),
+            (Feature::ModelImports, verification.is_some()),
+            (Feature::Revisions, service_revision.is_some() || inputs_digest.is_some()),
+            (Feature::TypedModels, typed.is_some()),
+        ])
+    }
+
     /// The type in which a request gives one of the inputs.
     pub fn input_type(&self, field: &SignatureField) -> DataType {
         let recorded = self.typed.as_ref().and_then(|it| it.inputs.get(&field.name));

@@ -19,8 +19,8 @@ use crate::governance::references::Definition;
 use crate::governance::residency::Flow;
 use crate::governance::stored_files::dataset_files;
 use crate::jobs::job::{FinishPrediction, RegisterBuild};
-use crate::machine::version::ClusterFeature::{self, *};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::ClusterFeature::*;
+use crate::machine::version::{ClusterVersion, needs};
 use crate::registry::Artifact;
 use crate::rows::columnar_push::ColumnarPush;
 use crate::rows::dead_letter::TracedPush;
@@ -72,12 +72,6 @@ fn facts(version: ClusterVersion, effect: impl Into<Option<Effect>>, stores: Sto
         effect,
         stores,
     }
-}
-
-/// The version that supports those of the features that are used.
-fn needs<const N: usize>(features: [(ClusterFeature, bool); N]) -> ClusterVersion {
-    let used = features.into_iter().filter(|(_, is_used)| *is_used);
-    used.map(|(feature, _)| feature.since()).fold(ALWAYS, Ord::max)
 }
 
 impl Command {

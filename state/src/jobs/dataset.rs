@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::revision::ServiceRef;
 use crate::id::{Digest, GroupId, Timestamp};
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::registry::Artifact;
 use crate::rows::read::Cutoff;
 use crate::serving::labels::LabelRule;
@@ -189,6 +190,25 @@ pub struct Rewrite {
 }
 
 impl DatasetManifest {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            spec, version: _, log_indexes: _, view_versions: _, artifact: _, rows: _, columns: _, partitions: _, content: _, created_at: _,
+            cutoff: _, masked, erased_at: _, service_revision, labels, part_rows, pinned_at, files, rewritten,
+        } = self;
+        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling } = spec;
+        needs([
+            (Feature::Erasure, !masked.is_empty()),
+            (Feature::PredictionLog, matches!(spine, Spine::Served { .. })),
+            (Feature::DatasetBuilds, matches!(spine, Spine::Grid(_)) || part_rows.is_some() || pinned_at.is_some() || *keep_ties || sampling.is_some()),
+            (Feature::LabelPolicies, labels.is_some()),
+            (Feature::OutputFiles, !files.is_empty()),
+            (Feature::Revisions, service_revision.is_some()),
+            (Feature::Suppression, rewritten.is_some()),
+        ])
+    }
+
     /// The column with the row weights, if negative examples were sampled.
     pub fn weight_column(&self) -> Option<&'static str> {
         self.spec.sampling.map(|_| WEIGHT_COLUMN)

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{NodeId, Timestamp};
 use crate::jobs::custom_job::Program;
 use crate::jobs::dataset::{DatasetManifest, DatasetPart, DatasetSpec, PinnedInputs};
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
+use crate::record::Record;
 use crate::registry::Artifact;
 use crate::registry::output_files::Part;
 
@@ -64,6 +66,19 @@ pub struct BatchPrediction {
 }
 
 impl BatchPrediction {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            deployment: _, version: _, file: _, rows: _, partition_rows: _, raw: _, as_of: _, service, pinned_deployment, sources: _, input,
+        } = self;
+        needs([
+            (Feature::BatchPrediction, true),
+            (Feature::Revisions, service.is_some() || pinned_deployment.is_some()),
+            (Feature::ScheduledPredictions, input.is_some()),
+        ])
+    }
+
     /// The number of chunks.
     pub const fn chunk_count(&self) -> u64 {
         match self.partition_rows {
@@ -230,6 +245,22 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            dataset: _, dataset_version: _, algorithm: _, parameters: _, seed: _, exclude: _, model: _, alias: _, batch, text_parameters, search,
+            run, build,
+        } = self;
+        let version = needs([
+            (Feature::CustomJobs, run.is_some()),
+            (Feature::ExtendedTraining, search.is_some() || !text_parameters.is_empty()),
+            (Feature::DatasetBuilds, build.is_some()),
+            (Feature::Projects, run.iter().any(|it| it.project.is_some())),
+        ]);
+        batch.iter().map(BatchPrediction::required_version).fold(version, Ord::max)
+    }
+
     /// The job that runs a build.
     pub fn for_build(build: DatasetBuild) -> Self {
         Self {
@@ -257,6 +288,46 @@ impl JobSpec {
     /// Whether this is a built-in training job.
     pub const fn is_training(&self) -> bool {
         !self.has_parts() && self.run.is_none()
+    }
+}
+
+/// How an unfinished job is run. The index of open jobs stores it, so that runners need not read the jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobKind {
+    Training,
+    /// A batch prediction or a dataset build of this many rows.
+    Partitioned(u64),
+    /// A custom job that was submitted at this time.
+    Custom(Timestamp),
+}
+
+impl JobKind {
+    /// The kind of a job that is submitted `now`.
+    pub fn of(spec: &JobSpec, now: Timestamp) -> Self {
+        match (&spec.run, &spec.batch, &spec.build) {
+            (Some(_), ..) => Self::Custom(now),
+            (None, Some(batch), _) => Self::Partitioned(batch.rows),
+            (None, None, Some(build)) => Self::Partitioned(build.rows),
+            (None, None, None) => Self::Training,
+        }
+    }
+
+    /// Its entry in the index.
+    pub const fn to_record(self) -> Record {
+        match self {
+            Self::Training => Record::Marker,
+            Self::Partitioned(rows) => Record::Number(rows),
+            Self::Custom(submitted_at) => Record::Time(submitted_at),
+        }
+    }
+
+    pub const fn from_record(record: &Record) -> Option<Self> {
+        match *record {
+            Record::Marker => Some(Self::Training),
+            Record::Number(rows) => Some(Self::Partitioned(rows)),
+            Record::Time(submitted_at) => Some(Self::Custom(submitted_at)),
+            _ => None,
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::{Object, ObjectKind, WorkOwner};
 use crate::id::Timestamp;
 use crate::jobs::custom_job::Program;
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::serving::comparison::Comparison;
 use crate::topology::schedule::Schedule;
 
@@ -143,6 +144,24 @@ impl PredictInput {
 }
 
 impl Pipeline {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            name: _, model: _, alias: _, dataset: _, lookback_micros: _, algorithm: _, parameters: _, seed: _, exclude: _, holdout_micros: _,
+            gate_metric, gate_margin: _, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, owner,
+        } = self;
+        needs([
+            (Feature::CustomJobs, run.is_some()),
+            (Feature::ExtendedTraining, !text_parameters.is_empty()),
+            (Feature::Schedules, schedule.is_some() || !["auc", "log_loss"].contains(&gate_metric.as_str())),
+            (Feature::LabelPolicies, label_maturity_micros.is_some()),
+            (Feature::Projects, run.iter().any(|it| it.project.is_some())),
+            (Feature::ScheduledPredictions, predict.is_some() || *paused || !LEGACY_GATE_METRICS.contains(&gate_metric.as_str())),
+            (Feature::Owners, owner.is_some() || self.owner().is_some_and(|it| it.secret().is_some())),
+        ])
+    }
+
     /// The owner, whose permissions apply to each run.
     pub fn owner(&self) -> Option<&WorkOwner> {
         match &self.predict {

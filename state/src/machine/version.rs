@@ -94,6 +94,13 @@ pub struct TooNew {
     pub found: ClusterVersion,
 }
 
+/// The version that supports those of the features that are used.
+pub(crate) fn needs<const N: usize>(features: [(ClusterFeature, bool); N]) -> ClusterVersion {
+    let used = features.into_iter().filter(|(_, is_used)| *is_used);
+    used.map(|(feature, _)| feature.since())
+        .fold(ClusterVersion::V1, Ord::max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,7 +15,7 @@ pub use self::details::{
     ScoreEvidence, UNSEEN_HASHES_MAX, WINDOW_SEGMENTS_MAX, WindowDetails, segment_column,
 };
 use crate::id::{NodeId, Timestamp};
-use crate::machine::version::{ClusterFeature, ClusterVersion};
+use crate::machine::version::{ClusterFeature as Feature, ClusterFeature, ClusterVersion, needs};
 use crate::monitoring::prediction_log::{EarlyLabels, LogSpread, ServedPrediction};
 use crate::registry::VersionId;
 
@@ -85,6 +85,19 @@ pub struct Monitor {
 }
 
 impl Monitor {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            name: _, deployment: _, window_micros: _, rows_min: _, psi_threshold: _, js_threshold: _, ks_threshold: _, new_category_share: _,
+            drift_share: _, watch: _, pipeline: _, segments, reference, defaults, quality,
+        } = self;
+        needs([
+            (Feature::DriftDetails, !segments.is_empty() || reference.is_some() || !defaults.is_empty()),
+            (Feature::LabelPolicies, quality.is_some()),
+        ])
+    }
+
     /// The monitor as a cluster at `version` stores it. Before version 3, the numeric defaults apply.
     pub fn for_cluster(mut self, version: ClusterVersion) -> Self {
         if version.lacks(ClusterFeature::DriftDetails) {

@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 
 pub use self::options::{
     Envelope, IcebergCatalog, MessageFormat, OnRecreate, SourceOptions, StartPosition, TableMode,
@@ -179,6 +180,13 @@ pub enum SourceCommand {
 }
 
 impl Source {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self { name: _, view: _, from: _, rename: _, every_micros: _, skip_lost: _, options } = self;
+        needs([(Feature::Sources, true), (Feature::SourceOptions, !options.is_empty() || self.renames_metadata())])
+    }
+
     /// Whether it reads a Kafka topic.
     pub fn is_topic(&self) -> bool {
         self.from.starts_with("kafka")

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::revision::ServiceRef;
 use crate::id::{NodeId, Timestamp};
+use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::serving::ensemble::{Ensemble, Member};
 use crate::serving::labels::LabelPolicy;
 use crate::serving::outputs::Output;
@@ -103,6 +104,27 @@ pub struct Deployment {
 }
 
 impl Deployment {
+    /// The oldest cluster version that can store it.
+    #[rustfmt::skip]
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let Self {
+            name: _, model: _, target: _, replicas: _, queue_limit: _, log_predictions: _, log_retention_micros, ensemble, rollout, scaling, labels,
+            outputs, retrieval, log_sample, max_staleness_micros,
+        } = self;
+        needs([
+            (Feature::Autoscaling, scaling.is_some()),
+            (Feature::Ensembles, ensemble.is_some()),
+            (Feature::PredictionLog, log_retention_micros.is_some()),
+            (Feature::Rollouts, rollout.is_some()),
+            (Feature::Comparisons, rollout.iter().any(|it| !it.limits.quality.is_empty())),
+            (Feature::DegradedMode, max_staleness_micros.is_some()),
+            (Feature::DeploymentOutputs, !outputs.is_empty() || retrieval.is_some()),
+            (Feature::LabelPolicies, labels.is_some()),
+            (Feature::Revisions, ensemble.iter().any(Ensemble::is_service_only)),
+            (Feature::SpreadLogs, log_sample.is_some()),
+        ])
+    }
+
     /// Its primary model.
     pub fn primary(&self) -> Member {
         Member {
