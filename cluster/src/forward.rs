@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::peer::v1::envelope::Body;
+use covey_proto::retry::{Backoff, RetryPolicy};
 use covey_state::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::time::Instant;
 
 use crate::admission::Busy;
-use crate::backoff::Backoff;
 use crate::config::HostConfig;
 use crate::consensus::TypeConfig;
 use crate::error::Error;
@@ -257,7 +257,7 @@ impl<'a> LeaderSearch<'a> {
             rounds: 0,
             indeterminate: 0,
             should_back_off: false,
-            backoff: Backoff::new(inner.config.retry_min, inner.config.retry_max),
+            backoff: RetryPolicy::new(inner.config.retry_min, inner.config.retry_max).backoff(),
             last_error: "no node was contacted".to_owned(),
         }
     }

@@ -35,7 +35,6 @@ pub mod verify;
 mod activity;
 mod admission;
 mod apply_queue;
-mod backoff;
 mod blocking;
 mod codec;
 mod consensus;

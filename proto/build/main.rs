@@ -63,9 +63,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     collect(Path::new(ROOT), &mut files)?;
     files.sort();
     let mut compiler = protox::Compiler::new([ROOT])?;
-    compiler.include_source_info(true).include_imports(true).open_files(files)?;
+    compiler
+        .include_source_info(true)
+        .include_imports(true)
+        .open_files(files)?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    fs::write(out.join("rules.rs"), rules::generate(&compiler.descriptor_pool())?)?;
+    fs::write(
+        out.join("rules.rs"),
+        rules::generate(&compiler.descriptor_pool())?,
+    )?;
     let mut descriptors = compiler.file_descriptor_set();
     descriptors.file.retain(|file| !OPTIONS.contains(&file.name()));
     for file in &mut descriptors.file {

@@ -24,14 +24,19 @@ const SENSITIVE_MESSAGES: [&str; 6] = [
 
 /// The source of `RPCS`, `PII_HANDLING` and `NAMES`, or all violations.
 pub(crate) fn generate(pool: &DescriptorPool) -> Result<String, String> {
-    let mut rules = Rules { pool, errors: Vec::new() };
+    let mut rules = Rules {
+        pool,
+        errors: Vec::new(),
+    };
     let services = pool.services().filter(|it| PUBLIC.contains(&it.package_name()));
     let methods: Vec<_> = services.flat_map(|it| it.methods().collect::<Vec<_>>()).collect();
     let rows: String = methods.iter().map(|it| rules.row(it, &methods)).collect();
     let pii: String = methods.iter().filter_map(|it| rules.pii(it)).collect();
     let mut names = String::new();
     for message in pool.all_messages() {
-        if ["covey.v1", "inference"].contains(&message.package_name()) && !message.full_name().contains("RpcRule") {
+        if ["covey.v1", "inference"].contains(&message.package_name())
+            && !message.full_name().contains("RpcRule")
+        {
             names.extend(message.fields().filter_map(|it| rules.name(&it)));
         }
     }
@@ -60,8 +65,13 @@ impl Rules<'_> {
             return Vec::new();
         }
         let value = options.get_extension(&extension).into_owned();
-        let values = value.as_list().map_or_else(|| vec![value.clone()], <[Value]>::to_vec);
-        values.into_iter().map(|it| named(it, &extension.kind())).collect()
+        let values = value
+            .as_list()
+            .map_or_else(|| vec![value.clone()], <[Value]>::to_vec);
+        values
+            .into_iter()
+            .map(|it| named(it, &extension.kind()))
+            .collect()
     }
 
     fn row(&mut self, method: &MethodDescriptor, all: &[MethodDescriptor]) -> String {
@@ -69,28 +79,39 @@ impl Rules<'_> {
         let other = self.option(&options, "permissions_of").pop();
         let other = other.and_then(|name| all.iter().find(|it| name.as_str() == Some(&call_name(it))));
         let permissions = self.option(&other.unwrap_or(method).options(), "permission");
-        let permissions: Vec<_> = permissions.iter().filter_map(Value::as_message).map(permission).collect();
+        let permissions: Vec<_> = permissions
+            .iter()
+            .filter_map(Value::as_message)
+            .map(permission)
+            .collect();
         let traits = self.option(&options, "traits");
         let traits = traits.iter().filter_map(Value::as_str).map(variant);
-        let (open, traits): (Vec<_>, Vec<_>) = traits.partition(|it| ["Public", "Authenticated"].contains(&it.as_str()));
+        let (open, traits): (Vec<_>, Vec<_>) =
+            traits.partition(|it| ["Public", "Authenticated"].contains(&it.as_str()));
         let requirement = match (open.as_slice(), permissions.is_empty()) {
             ([], false) => format!("Permissions(&[{}])", permissions.join(", ")),
             ([open], true) => open.clone(),
             _ => {
-                self.errors.push(format!("{call} needs either `(permission)`, or `(traits)` with PUBLIC or AUTHENTICATED"));
+                self.errors.push(format!(
+                    "{call} needs either `(permission)`, or `(traits)` with PUBLIC or AUTHENTICATED"
+                ));
                 return String::new();
             }
         };
         let traits: String = traits.iter().map(|it| format!("Trait::{it}, ")).collect();
         let name = self.option(&options, "request_name").first().and_then(form);
         let name = name.map_or_else(|| "None".to_owned(), |it| format!("Some({it})"));
-        format!("Row {{ call: {call:?}, requirement: AccessRequirement::{requirement}, traits: &[{traits}], request_name: {name} }},\n")
+        format!(
+            "Row {{ call: {call:?}, requirement: AccessRequirement::{requirement}, traits: &[{traits}], request_name: {name} }},\n"
+        )
     }
 
     fn pii(&mut self, method: &MethodDescriptor) -> Option<String> {
         let (call, declared) = (call_name(method), self.option(&method.options(), "pii").pop());
         if declared.is_some() != exposes_values(&method.output(), &mut BTreeSet::new()) {
-            self.errors.push(format!("{call} needs `(pii)` exactly if its response can hold values, files or statistics"));
+            self.errors.push(format!(
+                "{call} needs `(pii)` exactly if its response can hold values, files or statistics"
+            ));
         }
         Some(match text(declared?.as_message()?, "source").as_str() {
             "" => format!("({call:?}, PiiHandling::Masked),\n"),
@@ -100,11 +121,19 @@ impl Rules<'_> {
 
     fn name(&mut self, field: &FieldDescriptor) -> Option<String> {
         let declared = self.option(&field.options(), "object_name").pop();
-        let key = field.kind().as_message().filter(|_| field.is_map()).map(MessageDescriptor::map_entry_key_field);
+        let key = field
+            .kind()
+            .as_message()
+            .filter(|_| field.is_map())
+            .map(MessageDescriptor::map_entry_key_field);
         let (holder, last_word) = (key.as_ref().unwrap_or(field), field.name().rsplit('_').next());
-        let may_be_name = field.kind() == Kind::String && NAME_WORDS.split(' ').any(|it| Some(it) == last_word);
+        let may_be_name =
+            field.kind() == Kind::String && NAME_WORDS.split(' ').any(|it| Some(it) == last_word);
         if declared.is_none() && may_be_name || declared.is_some() && holder.kind() != Kind::String {
-            self.errors.push(format!("{} needs `(object_name)` exactly if it is a string that may name an object", field.full_name()));
+            self.errors.push(format!(
+                "{} needs `(object_name)` exactly if it is a string that may name an object",
+                field.full_name()
+            ));
         }
         Some(format!("(\".{}\", {}),\n", holder.full_name(), form(&declared?)?))
     }
@@ -116,7 +145,9 @@ fn call_name(method: &MethodDescriptor) -> String {
 
 /// Replaces the number of an enum value with its name.
 fn named(value: Value, kind: &Kind) -> Value {
-    let name = value.as_enum_number().and_then(|number| kind.as_enum()?.get_value(number));
+    let name = value
+        .as_enum_number()
+        .and_then(|number| kind.as_enum()?.get_value(number));
     name.map_or(value, |it| Value::String(it.name().to_owned()))
 }
 
@@ -124,21 +155,33 @@ fn named(value: Value, kind: &Kind) -> Value {
 fn text(message: &DynamicMessage, name: &str) -> String {
     let found = message.fields().find(|(field, _)| field.name() == name);
     let value = found.map(|(field, value)| named(value.clone(), &field.kind()));
-    value.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned()
+    value
+        .as_ref()
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// The Rust variant for a name such as `READ_ONLY` or `view`.
 fn variant(name: &str) -> String {
     let words = name.split('_').filter_map(|word| word.split_at_checked(1));
-    words.map(|(first, rest)| first.to_uppercase() + &rest.to_lowercase()).collect()
+    words
+        .map(|(first, rest)| first.to_uppercase() + &rest.to_lowercase())
+        .collect()
 }
 
 fn permission(rule: &DynamicMessage) -> String {
     let [action, kind, extent] = ["action", "kind", "extent"].map(|field| variant(&text(rule, field)));
     let each = text(rule, "each");
-    let (name, when) = if each.is_empty() { (text(rule, "name"), text(rule, "when")) } else { (each.clone(), each) };
+    let (name, when) = if each.is_empty() {
+        (text(rule, "name"), text(rule, "when"))
+    } else {
+        (each.clone(), each)
+    };
     let extent = if extent.is_empty() { "Cluster" } else { &extent };
-    format!("RequiredPermission {{ action: Action::{action}, kind: ObjectKind::{kind}, name: {name:?}, when: {when:?}, extent: Extent::{extent} }}")
+    format!(
+        "RequiredPermission {{ action: Action::{action}, kind: ObjectKind::{kind}, name: {name:?}, when: {when:?}, extent: Extent::{extent} }}"
+    )
 }
 
 /// The `Form` of an object name; `None` if it is not translated.

@@ -62,6 +62,7 @@ pub enum Trait {
     Display,
     DataPath,
     Delegates,
+    Verbatim,
 }
 
 /// How PII columns are handled in a call's response.
@@ -149,7 +150,9 @@ impl Call {
         let numbers = |path| messages.numbers(row.call, path).unwrap_or_default();
         Self {
             requirement: row.requirement,
-            alternative: row.traits.contains(&Trait::Erasure)
+            alternative: row
+                .traits
+                .contains(&Trait::Erasure)
                 .then_some((Action::Erase, ObjectKind::Entity)),
             traits: row.traits,
             request_names,

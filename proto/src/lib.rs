@@ -13,6 +13,7 @@ pub mod json;
 pub mod metadata;
 pub mod online;
 pub mod openapi;
+pub mod retry;
 mod thread_safe;
 mod unary;
 

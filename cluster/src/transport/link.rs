@@ -7,6 +7,7 @@ use std::time::Duration;
 use covey_proto::metadata::FENCED;
 use covey_proto::peer::v1::envelope::Body;
 use covey_proto::peer::v1::{Echo, Envelope, Frame};
+use covey_proto::retry::RetryPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,7 +16,6 @@ use tonic::Streaming;
 use super::PeerClient;
 use super::lane::Lane;
 use super::outbox::{Call, CallError, Inbox, OutboundMessage};
-use crate::backoff::Backoff;
 use crate::config::HostConfig;
 use crate::fence::Fence;
 use crate::identity::Peer;
@@ -54,7 +54,7 @@ enum SessionEnd {
 impl LinkTask {
     /// Serves the link until its outbox is dropped.
     pub(super) async fn run(mut self) {
-        let mut backoff = Backoff::new(self.config.retry_min, self.config.retry_max);
+        let mut backoff = RetryPolicy::new(self.config.retry_min, self.config.retry_max).backoff();
         let mut is_down = false;
         while let Some(calls) = self.inbox.next().await {
             let reason = match self.connect().await {

@@ -296,7 +296,7 @@ fn totals(scope: &Scope, reply: v1::PushReply) -> Bytes {
         totals["warnings"] = reply.warnings.iter().map(|it| it.message.as_str()).collect();
     }
     for it in &reply.views {
-        totals["views"][&*scope.display(&it.view)] =
+        totals["views"][scope.display(&it.view).into_owned()] =
             serde_json::json!({"accepted": it.accepted, "refused": it.refused, "skipped": it.skipped});
     }
     totals.to_string().into()

@@ -77,7 +77,7 @@ impl TrackingApi {
         let default = caller.scope().resolve_label(Experiment::DEFAULT_NAME);
         let name = if name.is_empty() { &*default } else { name };
         visibility.require(Action::Write, Object::named(ObjectKind::Experiment, name))?;
-        if name == default {
+        if name == &*default {
             covey_tracking::ensure_experiment(&self.context, caller, name).await
         } else {
             covey_tracking::experiment_named(&self.context, caller, name).await

@@ -22,7 +22,6 @@ use covey_state::machine::validation::OBSERVATIONS_MAX;
 use covey_state::time_span::MINUTE;
 use covey_state::{ClusterFeature, Command, GroupId, RequestId, Timestamp};
 use futures::future::BoxFuture;
-use tokio::time::sleep;
 
 use super::Requester;
 pub(crate) use pending::{ANONYMOUS, Event, Pending};
@@ -113,9 +112,10 @@ fn event(requester: &Requester, (action, object): (Action, Object), outcome: Out
 /// Flushes the buffer periodically until the node stops.
 pub fn run_audit_flusher(context: Context, buffer: AuditBuffer) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        // Each pass batches a burst of requests into one log entry.
+        let mut task = context.periodic("audit", FLUSH_INTERVAL).delayed();
         loop {
-            // sleep: batches a burst of requests into one log entry.
-            sleep(FLUSH_INTERVAL).await;
+            task.tick().await;
             // Cluster version 1 has no audit log.
             if context
                 .control

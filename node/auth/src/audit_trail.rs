@@ -78,7 +78,7 @@ impl AuditFilter {
 fn stored(Object { kind, name }: Object, scope: &Scope) -> Object {
     let name = name.map(|name| match kind {
         ObjectKind::Job | ObjectKind::Experiment => {
-            scope.resolve_label(scope.display_label(&name)).into_owned()
+            scope.resolve_label(scope.display_label(&*name)).into_owned()
         }
         _ if kind.is_owned() => scope.resolve(&name).into_owned(),
         _ => name,

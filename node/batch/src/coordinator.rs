@@ -1,30 +1,27 @@
-//! Coordinates the dataset builds and batch predictions of the groups that this node leads: assigns and checkpoints partitions.
+//! Coordinates a dataset build or a batch prediction: assigns and checkpoints partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::ops::Range;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::artifacts::{BatchCheckpoint, FinishedPartition, check_output_size};
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, MissingChunk, chain, is_limit};
-use covey_runtime::group_client::LedGroups;
 use covey_runtime::running_jobs::ProgressGuard;
+use covey_state::NodeId;
 use covey_state::registry::Artifact;
-use covey_state::{NodeId, Record};
-use covey_training::{Claim, unfinished};
+use covey_training::Claim;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered, SelectAll, StreamExt as _};
-use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Code;
 
 use super::scheduler::PartitionScheduler;
 use super::task::Task;
 
-/// How often the groups are checked for unfinished jobs, if no submitter wakes the coordinator.
-const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval for checkpointing finished partitions and assigning work to idle nodes.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for a partition. It can be generous, because a broken connection reveals a lost node.
@@ -33,57 +30,15 @@ const PARTITION_TIMEOUT: Duration = Duration::from_secs(3600);
 const FAILURES_MAX: usize = 20;
 /// A job fails after this many attempts without progress, which takes about seven hours.
 const FAILED_ATTEMPTS_MAX: u32 = 50;
-/// The bounds of the exponential backoff between attempts.
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
+/// The delays between attempts without progress.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(600));
 
-/// Coordinates the jobs of the groups that this node leads, until the future is dropped.
-pub fn run_coordinators(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut groups = LedGroups::new(context.groups.clone());
-        let (mut coordinators, mut jobs) = (JoinSet::new(), BTreeMap::<Id, String>::new());
-        let mut ticks = interval(JOB_POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                // The job may be stored before its group announces the new index, so all groups are checked.
-                () = context.jobs.woken() => groups = LedGroups::new(context.groups.clone()),
-            }
-            while let Some(ended) = coordinators.try_join_next_with_id() {
-                let id = match ended {
-                    Ok((id, ())) => id,
-                    Err(error) => {
-                        tracing::error!(%error, "batch coordinator failed");
-                        error.id()
-                    }
-                };
-                jobs.remove(&id);
-            }
-            if context.jobs.is_stopped() {
-                continue;
-            }
-            for group in groups.poll_changed() {
-                for job in unfinished(&context, group, |open| matches!(open, Record::Number(_))).await {
-                    if !jobs.values().any(|known| *known == job) {
-                        let coordinator = coordinators.spawn(coordinate(context.clone(), job.clone()));
-                        jobs.insert(coordinator.id(), job);
-                    }
-                }
-            }
-        }
-    })
+/// Works on a job until it ends, or until another node has it.
+pub fn coordinate(claim: Claim) -> BoxFuture<'static, ()> {
+    Box::pin(attempt(claim))
 }
 
-/// Claims a job and works on it until it ends, or until another node has it.
-async fn coordinate(context: Context, id: String) {
-    let claim = match Claim::acquire(&context, &id).await {
-        Ok(claim) => claim,
-        Err(error) => {
-            tracing::warn!(job = id, %error, "failed to claim job");
-            return;
-        }
-    };
+async fn attempt(claim: Claim) {
     let checkpoint = BatchCheckpoint::from_bytes(&claim.job.checkpoint);
     let (task, checkpoint) = match Task::of(&claim.job).and_then(|task| Ok((task, checkpoint?))) {
         Ok(loaded) => loaded,
@@ -157,10 +112,10 @@ impl Coordinator {
             self.task.name()
         );
         let running = self.claim.context.jobs.begin(&job.id, self.task.progress(done));
-        if self.checkpoint.failed_attempts.is_some() {
+        if let Some(failed) = self.checkpoint.failed_attempts {
             tokio::select! {
                 // sleep: backs off after failed attempts.
-                () = sleep(backoff_after(self.checkpoint.failed_attempts)) => {}
+                () = sleep(RETRY.delay(failed.saturating_sub(1))) => {}
                 () = self.claim.revoked() => return Ok(()),
             }
         }
@@ -283,16 +238,6 @@ impl Coordinator {
     }
 }
 
-/// The backoff after this many attempts without progress.
-fn backoff_after(failed_attempts: Option<u32>) -> Duration {
-    let doubled = |failed_attempts: u32| {
-        BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failed_attempts.saturating_sub(1)))
-    };
-    failed_attempts.map_or(Duration::ZERO, |failed_attempts| {
-        doubled(failed_attempts).min(BACKOFF_MAX)
-    })
-}
-
 /// Whether every node would fail the same way, because the rows are invalid or a dependency or grant is gone.
 fn is_permanent(error: &Failure) -> bool {
     let is_job_error = match error {
@@ -402,11 +347,8 @@ mod tests {
 
     #[test]
     fn job_without_progress_is_not_retried_indefinitely() {
-        assert_eq!(backoff_after(None), Duration::ZERO);
-        assert_eq!(backoff_after(Some(1)), BACKOFF_MIN);
-        assert_eq!(backoff_after(Some(u32::MAX)), BACKOFF_MAX);
-        let all: Duration = (1..FAILED_ATTEMPTS_MAX)
-            .map(|failed_attempts| backoff_after(Some(failed_attempts)))
+        let all: Duration = (0..FAILED_ATTEMPTS_MAX - 1)
+            .map(|retries| RETRY.delay(retries))
             .sum();
         assert!((6..8).contains(&(all.as_secs() / 3_600)), "{all:?}");
     }

@@ -3,6 +3,7 @@
 //!
 //! The leader of a job's group coordinates it: it assigns partitions to nodes and checkpoints the finished ones. Each partition's
 //! output is a separate file, and the coordinator assembles the result from them. A new leader resumes with the missing partitions.
+//! For example, if a node fails during a prediction of 40 partitions, only its unfinished ones are assigned again.
 //!
 //! Invariants: a job's inputs are fixed at submission, so a partition can be retried on any node. Predictions have one row per
 //! input row, in the same order. Online requests have priority.
@@ -49,7 +50,7 @@ use futures::future::BoxFuture;
 use inputs::InputColumns;
 use row_file::RowFile;
 
-pub use coordinator::run_coordinators;
+pub use coordinator::coordinate;
 pub use scheduled::pipeline_step;
 
 /// The name under which batch predictions read features and reserve memory.

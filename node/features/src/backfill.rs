@@ -16,7 +16,7 @@ use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::machine::output::CommandOutput;
 use covey_state::{ClusterFeature, Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// How long one view is backfilled before its progress is reported and the next view takes its turn. Also the retry interval.
 const TURN: Duration = Duration::from_secs(1);
@@ -33,9 +33,11 @@ type Walks = BTreeMap<(ViewId, u32, GroupId), GroupWalk>;
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut changes, mut checked) = (ctx.control.changes(), Checked::new());
+        let mut task = ctx.periodic("backfill", TURN).delayed().on_change(&ctx.control);
+        let mut checked = Checked::new();
         let (mut backfills, mut conversions) = (Walks::new(), Walks::new());
-        while !matches!(timeout(TURN, changes.changed()).await, Ok(Err(_))) {
+        loop {
+            task.tick().await;
             let catalog = ctx.control.current();
             if catalog.version().lacks(ClusterFeature::Revisions) {
                 continue;
@@ -56,6 +58,7 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
                     None => reorganize(&ctx, view, &mut checked, &mut conversions).await,
                 };
                 if let Err(failure) = outcome {
+                    task.fail();
                     tracing::warn!(view = %name, %failure, "backfill interrupted; it will be resumed");
                 }
             }

@@ -8,34 +8,30 @@ use std::time::Duration;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::periodic::Periodic;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
 use futures::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
 /// How often to check for new schemas, in addition to each change of the catalog.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until `stop` is cancelled.
-pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Runs as long as the node does.
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut changes = ctx.control.changes();
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut task = ctx
+            .periodic("schema installer", POLL_INTERVAL)
+            .on_change(&ctx.control);
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = tick.tick() => {}
-                changed = changes.changed() => if changed.is_err() { return },
-            }
+            task.tick().await;
             if ctx.groups.leads(GroupId::CONTROL) {
-                install_all(&ctx).await;
+                install_all(&ctx, &mut task).await;
             }
         }
     })
 }
 
-async fn install_all(ctx: &Context) {
+async fn install_all(ctx: &Context, task: &mut Periodic) {
     let catalog = ctx.control.current();
     for view in catalog
         .views
@@ -46,7 +42,10 @@ async fn install_all(ctx: &Context) {
         match install(ctx, view).await {
             Ok(()) => tracing::info!(view = %name, version, "schema is installed"),
             // The next check tries again.
-            Err(failure) => tracing::warn!(view = %name, version, %failure, "schema is not installed yet"),
+            Err(failure) => {
+                task.fail();
+                tracing::warn!(view = %name, version, %failure, "schema is not installed yet");
+            }
         }
     }
 }

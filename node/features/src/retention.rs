@@ -14,7 +14,6 @@ use covey_state::catalog::window::LIFETIME_MICROS;
 use covey_state::jobs::dataset::Spine;
 use covey_state::time_span::MINUTE;
 use futures::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
 use crate::lookup::ReadTimes;
 
@@ -144,16 +143,12 @@ fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Fa
     Failure::invalid(field, reason)
 }
 
-/// Lets the groups on this node remove expired rows, until `stop` is cancelled.
-pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Lets the groups on this node remove expired rows.
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut tick = tokio::time::interval(EXPIRY_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut task = ctx.periodic("retention", EXPIRY_INTERVAL);
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = tick.tick() => {}
-            }
+            task.tick().await;
             let catalog = ctx.control.current();
             let mut views = catalog.views.values();
             if !views.any(|view| view.definition.retention_micros.is_some()) {
@@ -162,8 +157,14 @@ pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
             let statedb = ctx.groups.statedb().clone();
             match covey_runtime::blocking::spawn(move || statedb.refresh_retention()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot delete expired rows yet"),
-                Err(error) => tracing::error!(%error, "cannot delete expired rows yet"),
+                Ok(Err(error)) => {
+                    task.fail();
+                    tracing::warn!(%error, "cannot delete expired rows yet");
+                }
+                Err(error) => {
+                    task.fail();
+                    tracing::error!(%error, "cannot delete expired rows yet");
+                }
             }
         }
     })

@@ -14,7 +14,7 @@ use covey_runtime::caller::Caller;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader as _, Timestamp};
 use futures::future::join_all;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::Membership;
 
@@ -50,12 +50,11 @@ impl Membership {
         {
             return;
         }
-        let mut ticks = interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = self.context.periodic("clocks", POLL_INTERVAL);
         let (mut was_skewed, mut round) = (false, 0);
         let mut leased_until = None;
         loop {
-            ticks.tick().await;
+            task.tick().await;
             let polled_at = Instant::now();
             // After a pause, a connection may fail once although its peer is reachable. That poll must not renew the lease.
             if leased_until.is_some_and(|until| until <= polled_at + POLL_INTERVAL) {

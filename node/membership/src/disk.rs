@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
-
 use super::Membership;
 
 /// How often free space is measured. A lot can be written in a second.
@@ -12,11 +10,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 impl Membership {
     /// Periodically measures free disk space, and logs when the disk fills up or recovers.
     pub(super) async fn monitor_disk(self) {
-        let mut ticks = interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = self.context.periodic("disk", POLL_INTERVAL);
         let mut was_full = false;
         loop {
-            ticks.tick().await;
+            task.tick().await;
             let disks = &self.context.disks;
             disks.refresh();
             let (volume, is_full) = disks.local();

@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use covey_client::{Client, ConnectError, code_of, hangs_up};
 use covey_cluster::Peer;
 use covey_proto::metadata::REQUEST_ID;
+use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
@@ -27,10 +28,8 @@ use uuid::Uuid;
 
 use super::{Membership, PeerDiscovery};
 
-/// The initial backoff after all nodes were tried; it doubles up to [`BACKOFF_MAX`].
-const BACKOFF_INITIAL: Duration = Duration::from_millis(200);
-/// The maximum backoff.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The delays after all nodes were tried.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(200), Duration::from_secs(5));
 /// How long one member may take to respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,7 +56,7 @@ pub fn join<'a>(
 ) -> BoxFuture<'a, anyhow::Result<Identity>> {
     Box::pin(async move {
         let mut request = data.join_request()?;
-        let mut backoff = BACKOFF_INITIAL;
+        let mut backoff = RETRY.backoff();
         loop {
             for address in split_addresses(addresses) {
                 let mut response = request_join(config, address, token, request).await;
@@ -86,8 +85,7 @@ pub fn join<'a>(
                 }
             }
             // sleep: no node could be reached, and no event signals when that changes.
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            sleep(backoff.next_delay()).await;
         }
     })
 }
@@ -255,7 +253,7 @@ impl Membership {
     }
 
     async fn announce_with_retry(&self) {
-        let (mut backoff, mut has_warned) = (BACKOFF_INITIAL, false);
+        let (mut backoff, mut has_warned) = (RETRY.backoff(), false);
         while let Err(failure) = self.announce_once().await {
             let reason = chain(&failure);
             if matches!(failure, Failure::Rejected(_)) && !replace(&mut has_warned, true) {
@@ -270,8 +268,7 @@ impl Membership {
                 );
             }
             // sleep: there is no leader, and no event signals when there is one.
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -33,7 +33,6 @@ use std::time::Duration;
 use covey_cluster::membership::MemberStatus;
 use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, NodeId};
-use tokio::time::timeout;
 
 pub use calls::request_dismissal;
 pub use discovery::PeerDiscovery;
@@ -133,13 +132,13 @@ impl Membership {
         root.run(name, move || {
             let (this, pass) = (this.clone(), pass.clone());
             async move {
-                let mut changes = this.context.control.changes();
+                let mut task = this
+                    .context
+                    .periodic(name, period)
+                    .on_change(&this.context.control);
                 loop {
+                    task.tick().await;
                     pass(this.clone()).await;
-                    // The channel closes when the node shuts down.
-                    if let Ok(Err(_)) = timeout(period, changes.changed()).await {
-                        return;
-                    }
                 }
             }
         });

@@ -13,6 +13,7 @@ pub(super) fn describe_local(context: &Context) -> node_v1::Machine {
         disk_bytes: volume.bytes,
         disk_free_bytes: volume.free,
         disk_full,
+        failing_tasks: context.tasks.failing(),
         open_files: open_file_count(),
         open_files_max: open_file_limit().into(),
         memory_bytes: context.config.memory.0,

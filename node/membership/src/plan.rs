@@ -13,7 +13,6 @@ use covey_state::topology::namespace::Namespace;
 use covey_state::topology::placement::{Demand, Problem, place};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
-use tokio::time::timeout;
 
 use super::Membership;
 
@@ -26,21 +25,23 @@ type CachedSolution = (Problem, BTreeMap<GroupId, Placement>);
 impl Membership {
     /// Periodically checks the placement and replans if necessary.
     pub(super) async fn run_placement(self) {
-        let mut changes = self.context.control.changes();
+        let mut task = self
+            .context
+            .periodic("placement", POLL_INTERVAL)
+            .on_change(&self.context.control);
         let mut solved = None;
         loop {
+            task.tick().await;
             // Only the leader of the control group observes which nodes are alive.
             if let Some(observed) = self.context.liveness.snapshot() {
                 match self.place(&observed, &mut solved).await {
                     // The group was placed by another request in the meantime; the next copy of the catalog shows it.
                     Ok(()) | Err(Failure::Rejected(Rejection::Conflict { .. })) => {}
                     Err(failure) => {
-                        tracing::warn!(reason = chain(&failure), "the groups could not be placed")
+                        task.fail();
+                        tracing::warn!(reason = chain(&failure), "the groups could not be placed");
                     }
                 }
-            }
-            if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
-                return;
             }
         }
     }

@@ -21,7 +21,7 @@ use covey_state::time_span::SECOND;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterFeature, Command, GroupId, NodeId};
 use futures::future::{BoxFuture, join_all};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::admin::{REPORT_TIMEOUT, fresh_catalog};
 use crate::report::Reports;
@@ -41,12 +41,12 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reclaims this node's space where that is worth a compaction. Runs as long as the node does.
 pub(crate) async fn run(context: Context) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut task = context.periodic("reclaim", POLL_INTERVAL);
     loop {
-        ticks.tick().await;
+        task.tick().await;
         for (group, deleted) in deletions(&context) {
             if let Err(failure) = reclaim_if_due(&context, group, deleted).await {
+                task.fail();
                 tracing::debug!(%group, reason = chain(&failure), "failed to reclaim disk space; retrying");
             }
         }

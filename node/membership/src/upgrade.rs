@@ -16,7 +16,6 @@ use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::admin::fresh_catalog;
 
@@ -65,19 +64,15 @@ pub fn finalize<'a>(context: &'a Context, caller: &'a Caller) -> BoxFuture<'a, R
     })
 }
 
-/// Finalizes upgrades automatically, on the leader of the control group, until `stop` is cancelled.
-pub fn auto_finalize(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Finalizes upgrades automatically, on the leader of the control group.
+pub fn auto_finalize(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         if !context.config.finalize_upgrades {
-            return stop.cancelled().await;
+            return;
         }
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut task = context.periodic("upgrade", POLL_INTERVAL);
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = tick.tick() => {}
-            }
+            task.tick().await;
             let catalog = context.control.current();
             let is_due = catalog.cluster.is_some()
                 && catalog.version() < ClusterVersion::CURRENT
@@ -85,6 +80,7 @@ pub fn auto_finalize(context: Context, stop: CancellationToken) -> BoxFuture<'st
             if is_due && context.groups.leads(GroupId::CONTROL) {
                 // The next check tries again.
                 if let Err(failure) = finalize(&context, &Caller::internal("upgrade")).await {
+                    task.fail();
                     tracing::warn!(%failure, "the upgrade is not finalized yet");
                 }
             }

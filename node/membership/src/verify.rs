@@ -19,8 +19,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::{GroupId, NodeId};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 
 use crate::durability::{Findings, Survey};
 
@@ -89,16 +88,16 @@ async fn verify_artifacts(context: &Context, compared: &Verification) -> Result<
 }
 
 /// Compares each group that this node leads once per interval, sequentially, until the node stops.
-pub fn run_periodic(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+pub fn run_periodic(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let period = context.config.verify_every;
         if period.is_zero() {
             return;
         }
         let mut due: BTreeMap<GroupId, Instant> = BTreeMap::new();
-        let mut ticks = interval(POLL_INTERVAL.min(period));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        let mut task = context.periodic("verify", POLL_INTERVAL.min(period));
+        loop {
+            task.tick().await;
             let led = BTreeSet::from_iter(context.groups.host().led_groups());
             due.retain(|group, _| led.contains(group));
             for group in led {
@@ -112,6 +111,7 @@ pub fn run_periodic(context: Context, stop: CancellationToken) -> BoxFuture<'sta
                 due.insert(group, now + period);
                 let deadline = now + BACKGROUND_TIMEOUT;
                 if let Err(failure) = compare(&context, group, deadline, |_| ()).await {
+                    task.fail();
                     tracing::warn!(%group, reason = chain(&failure), "the replicas of a group could not be compared");
                 }
             }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use covey_runtime::caller::Caller;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, NodeId};
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::Membership;
 use super::report::Reports;
@@ -18,10 +17,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 impl Membership {
     /// Polls all nodes for reports whenever this node leads the control group.
     pub(super) async fn monitor_liveness(self) {
-        let mut ticks = interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = self.context.periodic("liveness", POLL_INTERVAL);
         loop {
-            ticks.tick().await;
+            task.tick().await;
             if !self.context.groups.leads(GroupId::CONTROL) {
                 self.context.liveness.reset();
                 continue;

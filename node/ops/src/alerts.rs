@@ -24,7 +24,7 @@ use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertRuleState,
 use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Timestamp};
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::delivery::{Outcome, deliver};
@@ -141,22 +141,22 @@ fn rule_states(records: Vec<(Key, Record)>) -> Vec<AlertRuleState> {
 /// Evaluates the rules and notifies their receivers while this node leads the control group.
 pub fn run_alerting(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = interval(EVALUATION_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = context.periodic("alerts", EVALUATION_INTERVAL);
         let mut alert_loop = AlertLoop::new(context);
         loop {
             tokio::select! {
-                _ = ticks.tick() => {
-                    if !alert_loop.context.groups.leads(GroupId::CONTROL) {
-                        alert_loop = AlertLoop::new(alert_loop.context);
-                    } else if let Err(failure) = alert_loop.evaluate().await {
-                        tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
-                    }
-                }
-                Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
-                    alert_loop.record_delivery(notification, outcome);
-                }
-            }
+                            () = task.tick() => {
+                                if !alert_loop.context.groups.leads(GroupId::CONTROL) {
+                                    alert_loop = AlertLoop::new(alert_loop.context);
+                                } else if let Err(failure) = alert_loop.evaluate().await {
+                                    task.fail();
+            tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
+                                }
+                            }
+                            Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
+                                alert_loop.record_delivery(notification, outcome);
+                            }
+                        }
         }
     })
 }

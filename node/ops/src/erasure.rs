@@ -279,7 +279,7 @@ impl<'a> Run<'a> {
         let scope = visibility.scope();
         let is_visible = self.project_of(kind, name) == scope.project() || visibility.describes(kind, name);
         is_visible.then(|| match kind {
-            ObjectKind::Job | ObjectKind::Experiment => scope.display_label(name).to_owned(),
+            ObjectKind::Job | ObjectKind::Experiment => scope.display_label(name).into_owned(),
             _ => scope.display(name).into_owned(),
         })
     }

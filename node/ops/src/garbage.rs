@@ -45,13 +45,19 @@ async fn collect_periodically(ctx: &Context) {
     if grace.is_zero() {
         return std::future::pending().await;
     }
+    // A pass reads all records with files, so passes are rare.
+    let mut task = ctx
+        .periodic("garbage collection", grace / PASSES_PER_GRACE)
+        .delayed();
     loop {
-        // sleep: a pass reads all records with files, so passes are rare.
-        tokio::time::sleep(grace / PASSES_PER_GRACE).await;
+        task.tick().await;
         match remove_unreferenced(ctx, grace).await {
             Ok(0) => {}
             Ok(chunks) => tracing::info!(chunks, "deleted unreferenced artifact chunks"),
-            Err(failure) => tracing::warn!(%failure, "garbage collection skipped; it will be retried"),
+            Err(failure) => {
+                task.fail();
+                tracing::warn!(%failure, "garbage collection skipped; it will be retried");
+            }
         }
     }
 }

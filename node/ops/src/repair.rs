@@ -18,7 +18,7 @@ use covey_state::time_span::HOUR;
 use covey_state::topology::recovery::RecoveryCommand;
 use covey_state::{Command, GroupId, Timestamp};
 use futures::future::{BoxFuture, join_all};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::erasure::suppression;
 
@@ -32,10 +32,9 @@ const ERASURE_MICROS_MAX: i64 = HOUR;
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = ctx.periodic("recovered groups", POLL_INTERVAL);
         loop {
-            ticks.tick().await;
+            task.tick().await;
             let catalog = ctx.control.current();
             let Some(cluster) = catalog
                 .cluster
@@ -50,6 +49,7 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
                 match repair(&ctx, *group, *as_of).await {
                     Ok(()) => tracing::info!(%group, "repaired a recovered group"),
                     Err(failure) => {
+                        task.fail();
                         tracing::warn!(%group, reason = chain(&failure), "failed to repair a recovered group; retrying")
                     }
                 }

@@ -94,6 +94,8 @@ pub struct NodeComponents {
     pub background: Background,
     /// The training jobs in progress on this node.
     pub jobs: RunningJobs,
+    /// The background tasks that are failing.
+    pub tasks: crate::periodic::TaskHealth,
     /// The clock, and whether it can be trusted.
     pub clock: Clock,
     /// The free disk space of all nodes.

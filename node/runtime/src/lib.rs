@@ -23,6 +23,7 @@ pub mod metrics;
 pub mod model_lock;
 pub mod owners;
 pub mod peers;
+pub mod periodic;
 pub mod pipeline_trigger;
 pub mod recent_log;
 pub mod revisions;

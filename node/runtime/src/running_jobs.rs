@@ -66,7 +66,7 @@ impl RunningJobs {
         self.stopped.cancel();
     }
 
-    /// Makes this node's coordinator of dataset builds and batch predictions look for new jobs.
+    /// Makes this node's job runner look for new jobs.
     pub fn wake(&self) {
         self.submitted.notify_one();
     }

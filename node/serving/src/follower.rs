@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_proto::retry::RetryPolicy;
 use covey_registry::{readers, registry};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -31,10 +32,8 @@ use super::{default_service, ensemble, health, rollback, takeover};
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The target is resolved again after this time, even if this node has seen no new log entries.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
-/// The initial backoff after a version fails to load.
-const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
-/// The maximum backoff for a faulty version.
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The delays after a version fails to load.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(60));
 /// Time limit for resolving the target.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -76,7 +75,7 @@ struct AliasTracker(Option<(Member, Timestamp)>);
 struct FailedVersion {
     id: VersionId,
     reason: String,
-    backoff: Duration,
+    retries: u32,
     not_before: Instant,
 }
 
@@ -142,12 +141,12 @@ impl FailedVersion {
     /// Records a failure, doubling the backoff if the same version failed last time.
     fn with_backoff(previous: Option<Self>, id: VersionId, reason: String) -> Self {
         let same = previous.filter(|previous| previous.id == id);
-        let backoff = same.map_or(BACKOFF_INITIAL, |previous| BACKOFF_MAX.min(previous.backoff * 2));
+        let retries = same.map_or(0, |previous| previous.retries + 1);
         Self {
             id,
             reason,
-            backoff,
-            not_before: Instant::now() + backoff,
+            retries,
+            not_before: Instant::now() + RETRY.delay(retries),
         }
     }
 }
@@ -205,7 +204,7 @@ impl FollowerState {
                     "version not loaded"
                 );
                 self.args.local.set_error(chain(&error));
-                self.not_before = Instant::now() + BACKOFF_INITIAL;
+                self.not_before = Instant::now() + RETRY.first;
             }
         }
     }

@@ -91,7 +91,7 @@ pub use replica_table::ReplicaTable;
 pub use repository::{deployment_to_load, load, unload};
 pub use request_schema::RequestSchema;
 pub use rollback::roll_back;
-pub use rollout::{apply_action, ineffective_limits, limit_warnings};
+pub use rollout::{apply_action, ineffective_limits, limit_warnings, run_rollouts};
 
 /// Time limit for a node to report the state of its replicas.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -112,7 +112,6 @@ pub fn spawn(context: &Context, tallies: Tallies) -> BoxFuture<'_, Result<(), Fa
                 || driver::Driver,
                 context.clone(),
             ),
-            supervisor::actor_factory(format!("{node}-rollouts"), || rollout::Driver, context.clone()),
             supervisor::actor_factory(format!("{node}-score-pairs"), || rollout::PairFlusher, flusher),
         ];
         supervisor::supervise(node, "serving", starts).await

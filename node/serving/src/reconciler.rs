@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_state::serving::deployment::{DefaultService, DeploymentRecord};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent, cast};
@@ -22,10 +23,8 @@ use super::{default_service, rollout};
 
 /// How often the catalog is compared with the running replicas; without changes this costs almost nothing.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
-/// The backoff before the first restart. It doubles with each further failure.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The maximum backoff before a restart.
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The delays before restarts of a replica.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(30));
 /// After running for this long, a replica's earlier failures no longer count.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
@@ -285,7 +284,7 @@ impl ReconcilerState {
         if failures.started + BACKOFF_RESET_AFTER < now {
             failures.consecutive = 0;
         }
-        failures.not_before = now + backoff(failures.consecutive);
+        failures.not_before = now + RETRY.delay(failures.consecutive);
         failures.consecutive += 1;
     }
 
@@ -326,23 +325,4 @@ impl ReconcilerState {
 /// Identifies a replica slot of this node.
 fn address(replica_slot: &Arc<ReplicaSlot>) -> usize {
     Arc::as_ptr(replica_slot).addr()
-}
-
-/// The backoff after this number of consecutive failures.
-fn backoff(consecutive: u32) -> Duration {
-    BACKOFF_MIN
-        .saturating_mul(2_u32.saturating_pow(consecutive))
-        .min(BACKOFF_MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backoff_grows_to_a_limit() {
-        assert_eq!(backoff(0), BACKOFF_MIN);
-        assert_eq!(backoff(3), 8 * BACKOFF_MIN);
-        assert_eq!(backoff(40), BACKOFF_MAX);
-    }
 }

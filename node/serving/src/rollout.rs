@@ -42,7 +42,8 @@ use super::queue_slot::QueueSlot;
 use super::replica_table::ServedDeployment;
 use super::route::validate_and_score;
 
-pub(super) use driver::{Driver, check_rollout};
+pub(super) use driver::check_rollout;
+pub use driver::run as run_rollouts;
 pub(super) use evidence::status;
 pub(super) use limits::check_limits;
 pub use limits::{ineffective_limits, limit_warnings};

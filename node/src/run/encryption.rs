@@ -11,7 +11,6 @@ use covey_runtime::identity::DataDir;
 use covey_runtime::supervisor::RootSupervisor;
 use covey_storage::{Encryption, Error, Keyring, OperatorKey};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
 /// The subdirectories that hold user data.
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
@@ -52,22 +51,24 @@ pub(super) fn spawn_key_rotation(context: &Context, root: &RootSupervisor, encry
         return;
     };
     if let Some(period) = source.poll_interval() {
-        let (source, keyring) = (source.clone(), keyring.clone());
-        root.run("keys", move || watch_key(source.clone(), period, keyring.clone()));
+        let (context, source, keyring) = (context.clone(), source.clone(), keyring.clone());
+        root.run("keys", move || {
+            watch_key(context.clone(), source.clone(), period, keyring.clone())
+        });
     }
     let (context, keyring) = (context.clone(), keyring.clone());
     root.run("older keys", move || reencrypt(context.clone(), keyring.clone()));
 }
 
-async fn watch_key(source: KeySource, period: Duration, keyring: Keyring) {
+async fn watch_key(context: Context, source: KeySource, period: Duration, keyring: Keyring) {
     // The keys have just been read.
-    let mut ticks = interval_at(Instant::now() + period, period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut task = context.periodic("keys", period).delayed();
     loop {
-        ticks.tick().await;
+        task.tick().await;
         match source.read().await {
             Ok(keys) => rewrap(keyring.clone(), keys).await,
             Err(error) => {
+                task.fail();
                 tracing::warn!(
                     error = chain(&error),
                     "cannot reload the key; this node will need it at its next start"
@@ -80,10 +81,10 @@ async fn watch_key(source: KeySource, period: Duration, keyring: Keyring) {
 /// Rewrites every file that uses an older data key, once per new key, so that one file that stays unchanged does not cause
 /// endless rewrites of the others.
 async fn reencrypt(context: Context, keyring: Keyring) {
-    let (mut ticks, mut renewed) = (interval(REKEY_CHECK_INTERVAL), None);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut task = context.periodic("older keys", REKEY_CHECK_INTERVAL);
+    let mut renewed = None;
     loop {
-        ticks.tick().await;
+        task.tick().await;
         let newest = keyring.newest();
         if newest == renewed {
             continue;
@@ -93,11 +94,12 @@ async fn reencrypt(context: Context, keyring: Keyring) {
         match context.groups.host().reencrypt().await {
             Ok(()) => renewed = newest,
             Err(error) => {
+                task.fail();
                 tracing::warn!(
                     error = chain(&error),
                     "files still have an older data key; will retry"
                 );
-                ticks.reset_after(RETRY_AFTER);
+                task.postpone(RETRY_AFTER);
             }
         }
         count_older_key_bytes(&context, &keyring).await;

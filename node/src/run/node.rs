@@ -308,6 +308,7 @@ fn build_context(
         compute: ComputePool::from_cpu_count(),
         background: Background::from_cpu_count(),
         jobs: RunningJobs::default(),
+        tasks: covey_runtime::periodic::TaskHealth::default(),
         clock,
         disks,
         stored_rows: StoredRows::default(),

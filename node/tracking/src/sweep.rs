@@ -9,7 +9,6 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::GroupId;
 use covey_state::registry::tracking::{Experiment, Lifecycle, RunKind, Search, experiments_with_runs, find};
 use futures::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
 use super::{delete_run, experiments, group};
 
@@ -18,16 +17,17 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The number of runs deleted per search.
 const RUN_BATCH_SIZE: usize = 100;
 
-/// Deletes such runs until `stop` is cancelled.
-pub fn run(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Deletes such runs.
+pub fn run(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
-        sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        while stop.run_until_cancelled(sweep.tick()).await.is_some() {
+        let mut task = context.periodic("runs of deleted experiments", SWEEP_INTERVAL);
+        loop {
+            task.tick().await;
             let groups = context.groups.data_groups();
             for group in groups.filter(|group| context.groups.leads(*group)) {
                 for kind in [RunKind::Run, RunKind::Model] {
                     if let Err(error) = sweep_group(&context, group, kind).await {
+                        task.fail();
                         tracing::warn!(%group, error = chain(&error), "cannot delete the runs of purged experiments yet");
                     }
                 }

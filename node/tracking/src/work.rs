@@ -21,7 +21,6 @@ use covey_state::machine::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use covey_state::registry::tracking::SOFT_DELETE_RETENTION_MICROS;
 use covey_state::{ClusterFeature, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
 use super::{ExperimentOptions, create_experiment, experiment_named};
 use tracked_run::TrackedRun;
@@ -31,14 +30,14 @@ pub const EXPERIMENT: &str = "Covey";
 /// How often this node looks for changes in the groups that it leads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the runs up to date until `stop` is cancelled.
-pub fn sync_runs(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Keeps the runs up to date.
+pub fn sync_runs(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut task = context.periodic("runs of jobs", POLL_INTERVAL);
         let mut led = LedGroups::new(context.groups.clone());
         let mut cursors = BTreeMap::new();
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        loop {
+            task.tick().await;
             // Older nodes do not support runs.
             if context
                 .control
@@ -50,6 +49,7 @@ pub fn sync_runs(context: Context, stop: CancellationToken) -> BoxFuture<'static
             }
             for group in led.poll_changed() {
                 if let Err(error) = sync_group(&context, group, &mut cursors).await {
+                    task.fail();
                     tracing::warn!(%group, error = chain(&error), "cannot record jobs as runs; retrying");
                 }
             }

@@ -9,39 +9,17 @@ use covey_auth::work::{self, Permissions};
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_runtime::group_client::same_kind;
+use covey_runtime::error::Failure;
 use covey_state::access::WorkOwner;
 use covey_state::jobs::job::Job;
 use covey_state::machine::output::CommandOutput;
-use covey_state::{Command, GroupId, Key, Record, Rejection};
+use covey_state::{Command, Key, Rejection};
 use futures::future::BoxFuture;
 
 /// How often a running job checks whether it should stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The name of the coordinator in the log.
 const COORDINATOR: &str = "job coordinator";
-
-/// The unfinished jobs of a group whose entry in the index of open jobs has this kind.
-pub async fn unfinished(context: &Context, group: GroupId, is_of_kind: fn(&Record) -> bool) -> Vec<String> {
-    let caller = Caller::internal(COORDINATOR);
-    let from = Key::OpenJob(String::new());
-    let open = context
-        .groups
-        .scan_all(&caller, group, from, same_kind, Consistency::Local)
-        .await;
-    let id = |(key, record)| match key {
-        Key::OpenJob(id) if is_of_kind(&record) => Some(id),
-        _ => None,
-    };
-    match open {
-        Ok(open) => open.into_iter().filter_map(id).collect(),
-        Err(error) => {
-            tracing::warn!(%group, error = chain(&error), "cannot list open jobs; retrying");
-            Vec::new()
-        }
-    }
-}
 
 /// A job that this node coordinates, with the epoch of the claim.
 #[derive(Clone)]

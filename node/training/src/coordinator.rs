@@ -21,20 +21,18 @@ use super::{
     checkpoint, columns, evaluate, fan_out, finish, growth, progress, reporting, settings, time_split, tuning,
 };
 
-/// The actor type.
-pub(super) struct Coordinator;
+use futures::future::BoxFuture;
 
-/// The arguments of the actor.
-pub(super) struct CoordinatorArgs {
-    pub(super) context: Context,
-    pub(super) job: String,
-}
+struct Coordinator;
+
+/// Kills the actor if the runner is stopped.
+struct KillOnDrop(ActorRef<AdvanceJob>);
 
 /// The message that advances the job.
-pub(super) struct AdvanceJob;
+struct AdvanceJob;
 
 /// A claimed job with its dataset and the state of its trainer.
-pub(super) struct ClaimedJob {
+struct ClaimedJob {
     claim: Claim,
     dataset: DatasetManifest,
     /// The hyperparameter search, finished or in progress.
@@ -44,23 +42,51 @@ pub(super) struct ClaimedJob {
     trainer: Trainer,
 }
 
+/// Continues a training after its last committed step.
+pub(super) fn train(claim: Claim) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let caller = Caller::internal("training coordinator");
+        let prepared = ClaimedJob::prepare(&claim.context, &caller, &claim.job).await;
+        let (dataset, search, search_bytes, trainer) = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) => return claim.handle_error(&error).await,
+        };
+        let (id, epoch, step) = (claim.job.id.clone(), claim.job.epoch, claim.job.step);
+        tracing::info!(job = id, epoch, step, "coordinating training");
+        let claimed = ClaimedJob {
+            claim,
+            dataset,
+            search,
+            search_bytes,
+            trainer,
+        };
+        match Actor::spawn(None, Coordinator, claimed).await {
+            Ok((actor, stopped)) => {
+                let _actor = KillOnDrop(actor);
+                // An error means that the actor has panicked. The runner resumes the job.
+                drop(stopped.await);
+            }
+            Err(error) => tracing::warn!(job = id, %error, "training coordinator not started"),
+        }
+    })
+}
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
+}
+
 impl Actor for Coordinator {
     type Msg = AdvanceJob;
-    type State = Option<ClaimedJob>;
-    type Arguments = CoordinatorArgs;
+    type State = ClaimedJob;
+    type Arguments = ClaimedJob;
 
     async fn pre_start(
         &self,
         myself: ActorRef<AdvanceJob>,
-        args: CoordinatorArgs,
-    ) -> Result<Self::State, ActorProcessingErr> {
-        let claimed = match ClaimedJob::claim(args).await {
-            Ok(claimed) => Some(claimed),
-            Err(error) => {
-                tracing::warn!(%error, "cannot claim the job");
-                None
-            }
-        };
+        claimed: ClaimedJob,
+    ) -> Result<ClaimedJob, ActorProcessingErr> {
         cast!(myself, AdvanceJob)?;
         Ok(claimed)
     }
@@ -68,13 +94,9 @@ impl Actor for Coordinator {
     async fn handle(
         &self,
         myself: ActorRef<AdvanceJob>,
-        _message: AdvanceJob,
-        state: &mut Self::State,
+        _: AdvanceJob,
+        claimed: &mut ClaimedJob,
     ) -> Result<(), ActorProcessingErr> {
-        let Some(claimed) = state else {
-            myself.stop(None);
-            return Ok(());
-        };
         match claimed.step().await {
             Ok(true) => cast!(myself, AdvanceJob)?,
             Ok(false) => myself.stop(None),
@@ -88,29 +110,6 @@ impl Actor for Coordinator {
 }
 
 impl ClaimedJob {
-    /// Claims the job with the next epoch, and continues after its last committed step.
-    async fn claim(CoordinatorArgs { context, job: id }: CoordinatorArgs) -> Result<Self, Failure> {
-        let claim = Claim::acquire(&context, &id).await?;
-        let caller = Caller::internal("training coordinator");
-        match Self::prepare(&context, &caller, &claim.job).await {
-            Ok((dataset, search, search_bytes, trainer)) => {
-                let (epoch, step) = (claim.job.epoch, claim.job.step);
-                tracing::info!(job = id, epoch, step, "coordinating training");
-                Ok(Self {
-                    claim,
-                    dataset,
-                    search,
-                    search_bytes,
-                    trainer,
-                })
-            }
-            Err(error) => {
-                claim.handle_error(&error).await;
-                Err(error)
-            }
-        }
-    }
-
     async fn prepare(
         context: &Context,
         caller: &Caller,

@@ -22,11 +22,11 @@ use covey_runtime::group_client::same_kind;
 use covey_state::access::project::{DEFAULT_PROJECT, project_of, qualify};
 use covey_state::access::{Action, Object, ObjectKind, Principal, Role, Rules, Verdict};
 use covey_state::jobs::custom_job::{Network, Program, is_claimable};
-use covey_state::jobs::job::{Job, JobSpec};
+use covey_state::jobs::job::{Job, JobKind, JobSpec};
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::{Command, Key, Record, Rejection};
 use futures::future::{BoxFuture, join_all};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::Claim;
 
@@ -232,15 +232,20 @@ pub fn run_jobs(context: Context) -> BoxFuture<'static, ()> {
         if !context.config.allow_job_commands && !context.config.allow_job_images {
             return;
         }
-        let mut ticks = interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !context.jobs.is_stopped() {
+        let mut task = context.periodic("custom jobs", POLL_INTERVAL);
+        loop {
+            task.tick().await;
+            if context.jobs.is_stopped() {
+                return;
+            }
             match claim_next(&context).await {
                 Ok(Some(claim)) => attempt::execute(claim).await,
                 Ok(None) => {}
-                Err(error) => tracing::debug!(error = chain(&error), "cannot claim a job; retrying"),
+                Err(error) => {
+                    task.fail();
+                    tracing::debug!(error = chain(&error), "cannot claim a job; retrying");
+                }
             }
-            ticks.tick().await;
         }
     })
 }
@@ -262,8 +267,10 @@ async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
         // An unavailable group must not hold up the jobs of the others.
         let entries =
             entries.inspect_err(|error| tracing::debug!(%group, error = chain(error), "cannot list jobs"));
-        for entry in entries.unwrap_or_default() {
-            if let (Key::OpenJob(id), Record::Time(submitted_at)) = entry {
+        for (key, record) in entries.unwrap_or_default() {
+            if let (Key::OpenJob(id), Some(JobKind::Custom(submitted_at))) =
+                (key, JobKind::from_record(&record))
+            {
                 open.push((submitted_at, id, group));
             }
         }

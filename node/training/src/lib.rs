@@ -2,7 +2,8 @@
 //!
 //! The progress of a job is in the log. A coordinator actor adds up the partial sums from the worker actors on all nodes, in the
 //! order of the partitions, and commits every step. After a change of leader, the new leader of the job's group continues from
-//! there.
+//! there. For example, in one step of a logistic regression each worker sums the gradient over its partitions of the training set,
+//! and the coordinator commits the updated weights.
 //!
 //! Invariants: each epoch has one coordinator; the state machine rejects an older one, which then stops. The result of a job
 //! depends only on its specification and its dataset.
@@ -27,11 +28,11 @@ mod order;
 pub mod pipelines;
 mod progress;
 mod reporting;
+mod runner;
 mod scored_rows;
 mod settings;
 mod spill;
 mod stored_dataset;
-mod supervisor;
 mod time_split;
 mod tuning;
 mod worker;
@@ -42,12 +43,13 @@ use covey_registry::{readers, registry};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::supervisor;
 use covey_state::jobs::job::{Job, JobSpec};
 use covey_state::registry::VersionSpec;
 use covey_state::{Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
 
-pub use claim::{Claim, unfinished};
+pub use claim::Claim;
 pub use evaluate::{column, time_column};
 pub use evaluation::evaluate_dataset;
 pub use fitting::serve as serve_fit;
@@ -55,13 +57,19 @@ pub use free_text::job_warnings as free_text_warnings;
 pub use grower::grow;
 pub use options::{WEIGHT_PARAMETERS, weight_column};
 pub use progress::{collect as progress, local_progress};
-pub use supervisor::spawn;
+pub use runner::JobRunner;
 pub use worker::train;
 
 /// The parts of a request that submits a job. Their numbers are fixed: a retry that finds the model in place must not use the
 /// model's part number for the job.
 const MODEL_PART: u32 = 0;
 const JOB_PART: u32 = 1;
+
+/// Starts the worker of this node, and restarts it after failures.
+pub fn spawn(context: &Context) -> BoxFuture<'_, Result<(), Failure>> {
+    let worker = supervisor::actor_factory(worker::name(context), || worker::Worker, context.clone());
+    supervisor::supervise(context.groups.node(), "training", vec![worker])
+}
 
 /// Validates and submits a job. Submitting the same job again returns the existing one; another job with the same id is rejected.
 pub fn submit<'a>(

@@ -4,15 +4,15 @@
 //! Invariant: every stage is idempotent, so that after a change of leader the new leader continues the run with the same result.
 
 mod diagnosis;
-mod driver;
 mod gate;
 mod leakage;
 mod ranges;
 mod run;
+mod scheduler;
 
 use std::sync::Arc;
 
-use covey_auth::{Authorizer, work};
+use covey_auth::work;
 use covey_cluster::Consistency;
 use covey_ml::quality::Metric;
 use covey_runtime::caller::Caller;
@@ -20,7 +20,7 @@ use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
-use covey_runtime::{schedule, supervisor};
+use covey_runtime::schedule;
 use covey_state::catalog::Removable;
 use covey_state::jobs::pipeline::{Pipeline, PipelineRun, Stage};
 use covey_state::topology::schedule::Schedule;
@@ -29,29 +29,14 @@ use futures::future::BoxFuture;
 
 pub use self::diagnosis::{ignored_parameters, predictable_failures};
 pub use self::gate::ineffective_margin;
+pub(crate) use self::run::RunExecutor;
 pub use self::run::build_job_spec;
+pub use self::scheduler::run as run_schedules;
 
 /// Does the work of the current stage of a run with `predict`, and returns the next stage; `None` to be called again. Batch
 /// predictions depend on this crate, so the node supplies the function.
 pub type PredictStep =
     Arc<dyn Fn(PipelineRun) -> BoxFuture<'static, Result<Option<Stage>, Failure>> + Send + Sync>;
-
-/// Starts the pipeline driver of this node.
-pub fn spawn(
-    context: &Context,
-    authorizer: Authorizer,
-    predict: PredictStep,
-) -> BoxFuture<'_, Result<(), Failure>> {
-    Box::pin(async move {
-        let node = context.groups.node();
-        let driver = supervisor::actor_factory(
-            format!("{node}-pipelines"),
-            || driver::Driver,
-            (context.clone(), authorizer, predict),
-        );
-        supervisor::supervise(node, "pipelines", vec![driver]).await
-    })
-}
 
 /// Creates or changes a pipeline.
 pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -> Result<Pipeline, Failure> {

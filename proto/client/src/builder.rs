@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
 use crate::token_source::{TokenSource, bearer};
-use crate::transport::{Settings, Transport};
+use crate::transport::{InProcess, Node, Settings, Transport};
 
 /// The timeout of requests that set no deadline of their own.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -164,7 +164,7 @@ impl Builder {
                 match self.dial(endpoint).await {
                     Ok(channel) => {
                         nodes[index] = channel;
-                        return Ok(self.client(nodes, index));
+                        return Ok(self.client(nodes.into_iter().map(Node::Remote), index));
                     }
                     Err(source) => failed = Some((index, source)),
                 }
@@ -180,8 +180,8 @@ impl Builder {
         let nodes = self
             .parsed()?
             .iter()
-            .map(|endpoint| self.dial_lazily(endpoint))
-            .collect();
+            .map(|endpoint| Node::Remote(self.dial_lazily(endpoint)))
+            .collect::<Vec<_>>();
         Ok(self.client(nodes, 0))
     }
 
@@ -205,7 +205,12 @@ impl Builder {
         self.without_retries()
     }
 
-    fn client(self, nodes: Vec<Channel>, preferred: usize) -> Client {
+    /// Returns a client that passes its requests to `send` instead of to an endpoint.
+    pub fn connect_in_process(self, send: Box<InProcess>) -> Client {
+        self.client([Node::InProcess(send)], 0)
+    }
+
+    fn client(self, nodes: impl IntoIterator<Item = Node>, preferred: usize) -> Client {
         let settings = Settings {
             timeout: self.timeout,
             user: self.user,
@@ -217,7 +222,8 @@ impl Builder {
             on_stale: self.on_stale,
         };
         Client {
-            transport: Transport::new(nodes, preferred, settings).in_project(&self.project),
+            transport: Transport::new(nodes.into_iter().collect(), preferred, settings)
+                .in_project(&self.project),
         }
     }
 

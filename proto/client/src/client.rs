@@ -83,7 +83,7 @@ impl Client {
         projects, ProjectsClient
     );
     service!(
-        /// Dry runs of definitions.
+        /// Planning, applying and deleting definitions.
         definitions, DefinitionsClient
     );
     service!(

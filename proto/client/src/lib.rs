@@ -50,4 +50,4 @@ pub use feature_stream::FeatureStream;
 pub use status::{code_of, hangs_up};
 pub use table::{TableBuilder, number};
 pub use timeout::with_long_timeout;
-pub use transport::Transport;
+pub use transport::{InProcess, Transport};

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use covey_proto::retry::RetryPolicy;
 use covey_proto::{CLIENT_STREAMS, SERVER_STREAMS, metadata};
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::Instant;
@@ -31,9 +32,8 @@ const STATUS: &str = "grpc-status";
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
 /// The timeout of calls that stream their request or their response and set no deadline of their own.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
-/// The delay after every node has failed once. It doubles with each further round, up to `BACKOFF_MAX`.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The delays after rounds in which every node has failed.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Defaults for requests that do not set these values themselves.
 #[derive(Debug)]
@@ -60,9 +60,26 @@ pub struct Transport {
 
 covey_proto::thread_safe!(Transport: shared, project);
 
+/// Sends a request to a node's own services.
+pub type InProcess = dyn Fn(Request<Body>) -> BoxFuture<Response<Body>, StdError> + Send + Sync;
+
+pub(crate) enum Node {
+    Remote(Channel),
+    InProcess(Box<InProcess>),
+}
+
+impl std::fmt::Debug for Node {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Remote(channel) => channel.fmt(f),
+            Self::InProcess(_) => f.write_str("InProcess"),
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Shared {
-    nodes: Vec<Channel>,
+    nodes: Vec<Node>,
     /// The index of the node that requests go to. It moves to the next node when that node fails.
     preferred: AtomicUsize,
     settings: Settings,
@@ -70,7 +87,7 @@ struct Shared {
 
 impl Transport {
     /// A transport over these nodes that sends its first request to the node with index `preferred`.
-    pub(crate) fn new(nodes: Vec<Channel>, preferred: usize, settings: Settings) -> Self {
+    pub(crate) fn new(nodes: Vec<Node>, preferred: usize, settings: Settings) -> Self {
         let preferred = AtomicUsize::new(preferred);
         Self {
             shared: Arc::new(Shared {
@@ -139,7 +156,7 @@ impl Shared {
         self.complete(request.headers_mut(), sends || receives);
         if sends || !(self.settings.retries || self.settings.waits_while_busy) {
             let node = self.preferred.load(Ordering::Relaxed);
-            return ask(&self.nodes[node], request).await;
+            return send_to(&self.nodes[node], request).await;
         }
         let deadline = timeout_of(request.headers()).map(|timeout| Instant::now() + timeout);
         let (head, body) = request.into_parts();
@@ -147,7 +164,7 @@ impl Shared {
         let (started, mut attempts) = (Instant::now(), 0);
         loop {
             let node = self.preferred.load(Ordering::Relaxed);
-            let result = ask(&self.nodes[node], again(&head, body.clone(), deadline)).await;
+            let result = send_to(&self.nodes[node], again(&head, body.clone(), deadline)).await;
             let Some(retry) = advice(&result).filter(|retry| self.allows(*retry, &result, started)) else {
                 return result;
             };
@@ -211,11 +228,9 @@ impl Shared {
             .preferred
             .compare_exchange(node, next, Ordering::Relaxed, Ordering::Relaxed);
         let rounds = attempts / u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
-        let Some(rounds) = rounds.checked_sub(1) else {
-            return Duration::ZERO;
-        };
-        let delay = BACKOFF_MIN.saturating_mul(1 << rounds.min(16)).min(BACKOFF_MAX);
-        delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.5))
+        rounds
+            .checked_sub(1)
+            .map_or(Duration::ZERO, |retries| RETRY.jittered(retries))
     }
 }
 
@@ -245,8 +260,11 @@ fn advice(result: &Result<Response<Body>, StdError>) -> Option<Advice> {
     }
 }
 
-async fn ask(node: &Channel, request: Request<Body>) -> Result<Response<Body>, StdError> {
-    let mut node = node.clone();
+async fn send_to(node: &Node, request: Request<Body>) -> Result<Response<Body>, StdError> {
+    let mut node = match node {
+        Node::Remote(channel) => channel.clone(),
+        Node::InProcess(send) => return send(request).await,
+    };
     let response = async {
         poll_fn(|context| node.poll_ready(context)).await?;
         node.call(request).await

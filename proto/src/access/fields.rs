@@ -50,8 +50,6 @@ impl Messages {
         Self { messages, call_types }
     }
 
-    
-    
     /// The message with this full name.
     pub(super) fn get(&self, name: &str) -> Option<&DescriptorProto> {
         self.messages.get(name)
@@ -82,11 +80,7 @@ impl Messages {
 }
 
 /// Collects the messages, nested ones included, by their full names.
-fn collect(
-    scope: &str,
-    declared: Vec<DescriptorProto>,
-    messages: &mut BTreeMap<String, DescriptorProto>,
-) {
+fn collect(scope: &str, declared: Vec<DescriptorProto>, messages: &mut BTreeMap<String, DescriptorProto>) {
     for mut message in declared {
         let name = format!("{scope}.{}", message.name());
         collect(&name, std::mem::take(&mut message.nested_type), messages);

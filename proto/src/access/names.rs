@@ -7,7 +7,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -16,9 +15,9 @@ use covey_state::access::project::{SEPARATOR, Scope};
 use prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field};
 use prost_types::field_descriptor_proto::Type;
 
+use super::Trait;
 use super::fields::{Malformed, Messages, take_content};
 use super::table::{NAMES, Row};
-use super::Trait;
 
 /// The maximum number of names in a request. Qualifying them enlarges it before its memory is reserved.
 const NAMES_MAX: usize = 100_000;
@@ -81,9 +80,12 @@ pub fn kind_of(word: &str) -> Option<ObjectKind> {
 }
 
 impl NameFields {
-    /// The name fields of a call's request and of its response. An HTTP route has none, and neither has a call that delegates.
+    /// The name fields of a call's request and of its response. An HTTP route has none.
     pub(super) fn of_call(messages: &Messages, row: &Row) -> [Self; 2] {
-        let Some(types) = messages.types(row.call).filter(|_| !row.traits.contains(&Trait::Delegates)) else {
+        let Some(types) = messages
+            .types(row.call)
+            .filter(|_| !row.traits.contains(&Trait::Verbatim))
+        else {
             return Default::default();
         };
         let [mut request, response] = types.map(|message| Self::below(messages, message, &mut Vec::new()));
@@ -146,7 +148,7 @@ impl NameFields {
             if let Form::Name(kind) | Form::Label(kind) = form {
                 visit(kind, &stored);
             }
-            Ok(stored.into_owned())
+            Ok(stored)
         })
     }
 
@@ -155,9 +157,7 @@ impl NameFields {
     /// # Errors
     /// When the message is malformed.
     pub fn display(&self, scope: &Scope, message: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
-        self.rewrite(message, out, &mut |form, stored| {
-            Ok(form.display(scope, stored).into_owned())
-        })
+        self.rewrite(message, out, &mut |form, stored| Ok(form.display(scope, stored)))
     }
 
     fn rewrite(
@@ -201,30 +201,30 @@ impl NameFields {
 }
 
 impl Form {
-    fn resolve<'a>(self, scope: &Scope, name: &'a str) -> Cow<'a, str> {
+    fn resolve(self, scope: &Scope, name: &str) -> String {
         match self {
-            Self::Name(_) => scope.resolve(name),
-            Self::Label(_) => scope.resolve_label(name),
+            Self::Name(_) => scope.resolve(name).into_owned(),
+            Self::Label(_) => scope.resolve_label(name).into_owned(),
             Self::Reference | Self::Vertex => match self.split(name) {
                 Some((before, form, inner, after)) => {
-                    format!("{before}/{}{after}", form.resolve(scope, inner)).into()
+                    format!("{before}/{}{after}", form.resolve(scope, inner))
                 }
-                None => name.into(),
+                None => name.to_owned(),
             },
-            Self::Mixed => name.into(),
+            Self::Mixed => name.to_owned(),
         }
     }
 
-    fn display<'a>(self, scope: &Scope, stored: &'a str) -> Cow<'a, str> {
+    fn display(self, scope: &Scope, stored: &str) -> String {
         match self {
-            Self::Name(_) => scope.display(stored),
-            Self::Label(_) | Self::Mixed => scope.display_label(stored).into(),
+            Self::Name(_) => scope.display(stored).into_owned(),
+            Self::Label(_) | Self::Mixed => scope.display_label(stored).into_owned(),
             Self::Reference | Self::Vertex => match self.split(stored) {
                 Some((before, form, inner, after)) => {
-                    format!("{before}/{}{after}", form.display(scope, inner)).into()
+                    format!("{before}/{}{after}", form.display(scope, inner))
                 }
                 // The subject of a finding about a deployment is its name alone.
-                None => scope.display_label(stored).into(),
+                None => scope.display_label(stored).into_owned(),
             },
         }
     }
@@ -242,4 +242,3 @@ impl Form {
         })
     }
 }
-

@@ -39,7 +39,6 @@ const fn all(action: Action, kind: ObjectKind) -> RequiredPermission {
     to(action, kind, "").or(Extent::Project)
 }
 
-
 /// Permission on the object named in this field. If it names none, the service filters its response or checks the object itself.
 const fn some(action: Action, kind: ObjectKind, name: &'static str) -> RequiredPermission {
     to(action, kind, name).or(Extent::Some)
@@ -50,9 +49,7 @@ const fn by_service(action: Action, kind: ObjectKind) -> RequiredPermission {
     to(action, kind, "").or(Extent::ByService)
 }
 
-
 impl RequiredPermission {
-    
     /// Sets the objects that it is required on if the request names none.
     const fn or(self, extent: Extent) -> Self {
         Self { extent, ..self }
@@ -60,15 +57,26 @@ impl RequiredPermission {
 }
 
 const fn row(call: &'static str, permissions: &'static [RequiredPermission]) -> Row {
-    Row { requirement: AccessRequirement::Permissions(permissions), ..public(call) }
+    Row {
+        requirement: AccessRequirement::Permissions(permissions),
+        ..public(call)
+    }
 }
 
 const fn public(call: &'static str) -> Row {
-    Row { call, requirement: AccessRequirement::Public, traits: &[], request_name: None }
+    Row {
+        call,
+        requirement: AccessRequirement::Public,
+        traits: &[],
+        request_name: None,
+    }
 }
 
 const fn authenticated(call: &'static str) -> Row {
-    Row { requirement: AccessRequirement::Authenticated, ..public(call) }
+    Row {
+        requirement: AccessRequirement::Authenticated,
+        ..public(call)
+    }
 }
 
 /// Every call.
@@ -76,9 +84,6 @@ pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
     let tables = [RPCS, ROWS, mlflow::ROWS, feast::ROWS];
     tables.into_iter().flatten()
 }
-
-
-
 
 /// The standard gRPC services, and the HTTP routes of the node and of the inference protocols. Formatted manually.
 #[rustfmt::skip]

@@ -19,7 +19,6 @@ fn required_permissions(name: &str, message: &impl prost::Message) -> Vec<String
     permissions.into_iter().map(text).collect()
 }
 
-
 #[test]
 fn every_path_resolves_to_a_message_field_or_route_parameter() {
     let messages = Messages::load();

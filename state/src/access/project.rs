@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::access::usage::UsageFlush;
 use crate::id::Timestamp;
 
-pub use self::name::{DEFAULT_PROJECT, SEPARATOR, Scope, local_name, project_of, qualify, split};
+pub use self::name::{
+    DEFAULT_PROJECT, LocalName, SEPARATOR, Scope, StoredName, local_name, project_of, qualify, split,
+};
 pub use self::quota::Quota;
 
 /// The namespace that every cluster has from the start.

@@ -1,6 +1,6 @@
 //! Rollouts: shifting a deployment's traffic to a new version, step by step.
 //!
-//! Invariants, maintained by `plan/deployment/rollout.rs`:
+//! Invariants, maintained by `state/plan/src/serving/deployment/rollout.rs`:
 //! - at every log position, exactly one version serves each entity;
 //! - a rollout advances through its steps, one entry each, and ends once, by promotion or rollback;
 //! - only [`evaluate`] interprets evidence, and the state machine calls it regardless of who proposed the entry;

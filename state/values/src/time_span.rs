@@ -19,8 +19,9 @@ pub const DAY: i64 = 24 * HOUR;
 const MILLISECOND: i64 = SECOND / 1_000;
 
 /// A non-negative duration, in microseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize, schemars::JsonSchema)]
 #[serde(try_from = "String")]
+#[schemars(description = "A duration such as 90s, 15m, 3h or 7d.", extend("pattern" = "^[0-9]+(ms|s|m|h|d)$"))]
 pub struct TimeSpan(i64);
 
 impl TimeSpan {

@@ -69,7 +69,7 @@ pub(super) async fn check_condition(audit: &Audit, catalog: &ControlState, rule:
     let scope = Scope::new(project);
     let names =
         names.filter(|name| !rule.applies_to(name) && (scope.is_default() || project_of(name) == project));
-    let names: Vec<String> = names.map(|name| scope.display_label(name).to_owned()).collect();
+    let names: Vec<String> = names.map(|name| scope.display_label(name).into_owned()).collect();
     let found = reasons.into_iter().map(|reason| match reason {
         ("of", problem) => ineffective(
             "of",

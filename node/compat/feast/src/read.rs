@@ -13,7 +13,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
-use covey_state::access::project::{Scope, local_name};
+use covey_state::access::project::{LocalName, Scope, local_name};
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::{FeatureService, ViewSelection};
 use covey_state::{DataType, Value};
@@ -29,7 +29,7 @@ pub(super) struct OnlineFeaturesRequest {
     features: Option<Vec<String>>,
     /// Takes precedence over `features`.
     #[serde(default)]
-    feature_service: Option<String>,
+    feature_service: Option<LocalName<'static>>,
     #[serde(default)]
     full_feature_names: bool,
     /// An extension for the online store: also returns rows whose event time is in the future, as other Feast stores do.
@@ -159,7 +159,7 @@ fn selections(scope: &Scope, features: &[String]) -> Result<Vec<ViewSelection>, 
             .iter_mut()
             .find(|selection| local_name(&selection.view) == local_name(&view));
         match existing {
-            Some(existing) if existing.view != view => {
+            Some(existing) if existing.view != *view => {
                 let (other, view) = (scope.display(&existing.view), scope.display(&view));
                 let reason = format!(
                     "views `{other}` and `{view}` would give the same feature names; read them separately"

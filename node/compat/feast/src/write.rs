@@ -13,6 +13,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::DataType;
+use covey_state::access::project::LocalName;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
 use serde::Deserialize;
@@ -38,14 +39,14 @@ const SECONDS_MIN: f64 = 1e8;
 /// Rows for a feature view.
 #[derive(Debug, Deserialize)]
 pub(super) struct WriteRequest {
-    pub(super) feature_view_name: String,
+    pub(super) feature_view_name: LocalName<'static>,
     pub(super) df: DataFrame,
 }
 
 /// Rows for a push source, which is a view or stream here.
 #[derive(Debug, Deserialize)]
 pub(super) struct FeastPushRequest {
-    pub(super) push_source_name: String,
+    pub(super) push_source_name: LocalName<'static>,
     pub(super) df: DataFrame,
     #[serde(default)]
     to: Option<String>,
@@ -69,7 +70,7 @@ pub(super) async fn write(
     ctx: &Context,
     caller: &Caller,
     visibility: &Visibility,
-    name: &str,
+    name: &LocalName<'_>,
     df: DataFrame,
 ) -> Result<(), Failure> {
     let view = caller.scope().resolve(name).into_owned();

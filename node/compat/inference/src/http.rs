@@ -46,7 +46,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Model {
                 .model
                 .split_at(path.model.find(':').unwrap_or(path.model.len()));
             let stored = scope.resolve(name);
-            if stored != name {
+            if *stored != *name {
                 path.model = format!("{stored}{method}");
             }
         }

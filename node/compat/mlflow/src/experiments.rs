@@ -62,7 +62,7 @@ fn new_name(request: &MlflowRequest, name: &str) -> Result<String, Failure> {
 /// Removes the project from the name in a conflict, because callers match on its message.
 fn with_local_name(request: &MlflowRequest, mut failure: Failure) -> Failure {
     if let Failure::Rejected(Rejection::Exists { name, .. }) = &mut failure {
-        *name = request.scope().display_label(name).to_owned();
+        *name = request.scope().display_label(&*name).into_owned();
     }
     failure
 }

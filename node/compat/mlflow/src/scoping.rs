@@ -32,7 +32,7 @@ impl MlflowRequest {
     pub(super) fn artifact_path(&self) -> Result<ArtifactPath, MlflowError> {
         let mut path = ArtifactPath::parse(self.fields.string_or_empty("path")?)?;
         if let ArtifactPath::Version { model, .. } = &mut path {
-            *model = self.scope().resolve(model).into_owned();
+            *model = self.scope().resolve(&*model).into_owned();
         }
         Ok(path)
     }
@@ -69,7 +69,7 @@ impl MlflowRequest {
         if self.project_default().is_some_and(|name| name == experiment.name) {
             experiment.id = Experiment::DEFAULT;
         }
-        experiment.name = self.scope().display_label(&experiment.name).to_owned();
+        experiment.name = self.scope().display_label(&experiment.name).into_owned();
         experiment
     }
 

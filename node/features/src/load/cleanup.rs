@@ -17,7 +17,6 @@ use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::time_span::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
-use tokio_util::sync::CancellationToken;
 
 use super::{abandon, broadcast, commit_step, internal_caller};
 
@@ -28,37 +27,32 @@ const GRACE_MICROS: i64 = 10 * SECOND;
 /// How long a load may be open, in microseconds.
 const OPEN_MICROS_MAX: i64 = DAY;
 
-/// Runs until `stop` is cancelled.
-pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Runs as long as the node does.
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let work = async {
-            loop {
-                tick.tick().await;
-                let catalog = ctx.control.current();
-                for (name, view) in catalog
-                    .views
-                    .iter()
-                    .filter(|_| ctx.groups.leads(GroupId::CONTROL))
-                {
-                    if let Err(failure) = clean_up_view(&ctx, view).await {
-                        tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
-                    }
-                }
-                for view in &catalog.deleted_views {
-                    if !view.loads.is_empty()
-                        && ctx.groups.leads(GroupId::CONTROL)
-                        && let Err(failure) = purge(&ctx, view).await
-                    {
-                        tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
-                    }
+        let mut task = ctx.periodic("replaced rows", POLL_INTERVAL);
+        loop {
+            task.tick().await;
+            let catalog = ctx.control.current();
+            for (name, view) in catalog
+                .views
+                .iter()
+                .filter(|_| ctx.groups.leads(GroupId::CONTROL))
+            {
+                if let Err(failure) = clean_up_view(&ctx, view).await {
+                    task.fail();
+                    tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
                 }
             }
-        };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = work => {}
+            for view in &catalog.deleted_views {
+                if !view.loads.is_empty()
+                    && ctx.groups.leads(GroupId::CONTROL)
+                    && let Err(failure) = purge(&ctx, view).await
+                {
+                    task.fail();
+                    tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
+                }
+            }
         }
     })
 }

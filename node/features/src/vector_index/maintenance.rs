@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
@@ -44,9 +45,8 @@ const SCANNED_ROWS_MAX: usize = 8_192;
 const LINKED_ROWS_MAX: usize = 128;
 /// Allows for searches from the workers of other runtimes.
 const SPARE_THREADS: usize = 4;
-/// The delay after a failed step. It doubles while the index has to be discarded.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(600);
+/// The delays before an index is updated or built again.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(600));
 /// The time between inspections of a graph. A rebuild begins at the second one after a vector was removed.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
@@ -130,7 +130,7 @@ async fn maintain_until(ctx: Context, index: Arc<Index>, changed: Arc<Notify>, s
 }
 
 async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
-    let (mut load, mut backoff): (Option<Load>, Duration) = (None, RETRY_MIN);
+    let (mut load, mut discards): (Option<Load>, u32) = (None, 0);
     let mut inspection = Instant::now() + INSPECTION_INTERVAL;
     loop {
         let epoch = index.update_groups(&ctx.control.current());
@@ -156,7 +156,7 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
                 continue;
             }
             Ok(Next::Link | Next::Wait) => {
-                backoff = RETRY_MIN;
+                discards = 0;
                 // A timeout leads to the inspection.
                 let is_split = move |catalog: &ControlState| catalog.slots.epoch != epoch;
                 tokio::select! {
@@ -171,7 +171,7 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
                     error = chain(&failure),
                     "cannot update a vector index yet"
                 );
-                RETRY_MIN
+                RETRY.first
             }
             Err(Interruption::Discard(failure)) => {
                 tracing::warn!(
@@ -185,8 +185,8 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
                 };
                 let discarded = Arc::clone(index);
                 ctx.compute.run(move || discarded.discard(state)).await;
-                backoff = RETRY_MAX.min(backoff * 2);
-                backoff
+                discards += 1;
+                RETRY.delay(discards)
             }
         };
         // sleep: free memory and a repaired store send no event.

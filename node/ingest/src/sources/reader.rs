@@ -15,7 +15,7 @@ use covey_state::rows::source::{Source, SourceRecord};
 use covey_state::{ClusterFeature, GroupId, Key};
 use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::session::IngestSession;
 use super::share::{Share, lane_count};
@@ -47,13 +47,12 @@ struct ReaderState {
 
 /// Reads this node's share of every source, for as long as it leads the corresponding groups.
 pub async fn run_readers(context: Context) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut task = context.periodic("sources", POLL_INTERVAL);
     let (mut tasks, mut known) = (JoinSet::new(), BTreeMap::new());
     let mut readers: BTreeMap<String, (Assignment, AbortHandle)> = BTreeMap::new();
     let memory = Arc::new(TopicMemory::new(context.memory.requests.clone()));
     loop {
-        ticks.tick().await;
+        task.tick().await;
         while tasks.try_join_next().is_some() {}
         refresh_sources(&context, &mut known).await;
         let mut wanted = assignments(&context, &known);

@@ -19,7 +19,7 @@ use covey_state::topology::backup::{Attempt, AttemptResult, BackupCommand, Backu
 use covey_state::{GroupId, Timestamp};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, interval};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -37,11 +37,10 @@ const PROBLEM_CHARS_MAX: usize = 500;
 /// Takes the backups that are due while this node is responsible for them.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = context.periodic("backups", CHECK_INTERVAL);
         let mut looked_up_at = Instant::now();
         loop {
-            ticks.tick().await;
+            task.tick().await;
             if looked_up_at.elapsed() >= LOOKUP_INTERVAL {
                 replace_deleted(&context).await;
                 looked_up_at = Instant::now();
@@ -51,6 +50,7 @@ pub fn run(context: Context) -> BoxFuture<'static, ()> {
             };
             if let Err(failure) = run_attempt(&context, &name, attempt).await {
                 let reason = chain(&failure);
+                task.fail();
                 tracing::warn!(
                     schedule = name,
                     reason,
@@ -58,7 +58,7 @@ pub fn run(context: Context) -> BoxFuture<'static, ()> {
                 );
             }
             // Lets the cached catalog catch up with the result.
-            ticks.reset();
+            task.postpone(CHECK_INTERVAL);
         }
     })
 }

@@ -9,8 +9,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::{GroupId, NodeId};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{Instant, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 
 use super::{Survey, placed_members};
 
@@ -23,27 +22,25 @@ const PAUSE_FACTOR: u32 = 20;
 /// Groups that one node surveys concurrently.
 const SURVEYS_MAX: usize = 4;
 
-/// Surveys the groups that this node leads until `stop` is cancelled.
-pub fn run_replication_monitor(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Surveys the groups that this node leads.
+pub fn run_replication_monitor(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut polls = interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = context.periodic("artifact repair", POLL_INTERVAL);
         // When each led group is next due; `None` while its survey runs.
         let mut due: BTreeMap<GroupId, Option<Instant>> = BTreeMap::new();
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
-                () = stop.cancelled() => return,
                 Some((group, pause)) = running.next() => {
                     due.insert(group, Some(Instant::now() + pause));
                 }
-                now = polls.tick() => {
+                () = task.tick() => {
                     let led = context.groups.data_groups().filter(|group| context.groups.leads(*group));
                     let led: BTreeSet<GroupId> = led.collect();
                     context.metrics.artifacts.retain(&led);
                     due.retain(|group, at| at.is_none() || led.contains(group));
                     for group in led {
-                        due.entry(group).or_insert(Some(now));
+                        due.entry(group).or_insert(Some(Instant::now()));
                     }
                 }
             }

@@ -10,7 +10,7 @@ use covey_state::GroupId;
 use covey_state::slot::SLOTS;
 use covey_state::topology::Weight;
 use covey_state::topology::split::{Shard, SplitCommand, SplitPolicy};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{PENDING_MAX, check_disk_space, propose};
 use crate::Membership;
@@ -55,15 +55,17 @@ struct Planner {
 impl Membership {
     /// Reserves splits whenever this node leads the control group.
     pub(crate) async fn run_split_planner(self) {
-        let (mut changes, mut planner) = (self.context.control.changes(), Planner::default());
+        let mut task = self
+            .context
+            .periodic("split planner", POLL_INTERVAL)
+            .on_change(&self.context.control);
+        let mut planner = Planner::default();
         loop {
+            task.tick().await;
             // Only the leader of the control group has observations.
             match self.context.liveness.snapshot() {
                 Some(observed) => self.reserve_splits(&mut planner, &observed.weights).await,
                 None => planner = Planner::default(),
-            }
-            if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
-                return;
             }
         }
     }

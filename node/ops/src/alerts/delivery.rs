@@ -12,7 +12,7 @@ use covey_runtime::group_client::{collect, same_kind};
 use covey_state::monitoring::alerting::AlertRuleState;
 use covey_state::{Digest, GroupId, Key, Timestamp};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::message::Message;
 use super::{RULES_MAX, read_rules, rule_states};
@@ -97,14 +97,14 @@ pub fn run_alertmanager_refresh(context: Context) -> BoxFuture<'static, ()> {
                 .is_some_and(|it| it.format == AlertFormat::Alertmanager)
         };
         let managers: Vec<&str> = receivers.names().filter(is_manager).collect();
-        let mut ticks = interval(QUORUM_CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = context.periodic("alertmanager refresh", QUORUM_CHECK_INTERVAL);
         loop {
-            ticks.tick().await;
+            task.tick().await;
             if !managers.is_empty()
                 && context.groups.hosts(GroupId::CONTROL)
                 && let Err(failure) = refresh(&context, &managers).await
             {
+                task.fail();
                 tracing::warn!(reason = chain(&failure), "failed to read the firing alerts");
             }
         }

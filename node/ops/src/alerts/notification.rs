@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::config::AlertFormat;
 use covey_state::Timestamp;
 use covey_state::monitoring::alerting::AlertRuleState;
 use covey_state::time_span::DAY;
 use tokio::time::Instant;
 
-/// The backoff after a failed attempt. It doubles up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_secs(2);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The delays after failed attempts.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(2), Duration::from_secs(60));
 /// The resend interval for Alertmanager, which applies its own repeat rules.
 const ALERTMANAGER_RESEND_INTERVAL: Duration = Duration::from_secs(60);
 /// How long delivery is retried after an alert resolves, in microseconds.
@@ -87,7 +87,9 @@ impl Notifier {
                 Some(DeliveryState::Delivered(at)) => {
                     (!notification.is_resolution && *at + interval <= now, 0)
                 }
-                Some(DeliveryState::Failed { attempts, at }) => (*at + backoff(*attempts) <= now, *attempts),
+                Some(DeliveryState::Failed { attempts, at }) => {
+                    (*at + RETRY.delay(attempts.saturating_sub(1)) <= now, *attempts)
+                }
             };
             if is_due {
                 self.states
@@ -187,13 +189,6 @@ fn notifications_for(rule_state: &AlertRuleState) -> impl Iterator<Item = Notifi
             receiver: receiver.clone(),
         })
     })
-}
-
-fn backoff(failed: u32) -> Duration {
-    let doubled = 1_u32
-        .checked_shl(failed.saturating_sub(1).min(16))
-        .unwrap_or(u32::MAX);
-    BACKOFF_MIN.saturating_mul(doubled).min(BACKOFF_MAX)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use covey_state::topology::NodeState;
 use covey_state::{ClusterFeature, ClusterVersion, GroupId, NodeId, Timestamp};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use self::record::{Outage, SUBJECT};
 use super::delivery::local_rules;
@@ -32,21 +32,21 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Raises an alert for each `node` and `replicas` rule while the control group has no quorum, and resolves it afterwards.
 pub fn run_outage_alerts(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = interval(EVALUATION_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut task = context.periodic("outage alerts", EVALUATION_INTERVAL);
         let mut outages = Outage::load(&context.config.data_dir).await;
         let mut alerts = AlertLoop::new(context);
         loop {
             tokio::select! {
-                _ = ticks.tick() => {
-                    if let Err(failure) = evaluate(&mut alerts, &mut outages).await {
-                        tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
-                    }
-                }
-                Some(Ok((notification, outcome))) = alerts.deliveries.join_next() => {
-                    alerts.record_delivery(notification, outcome);
-                }
-            }
+                            () = task.tick() => {
+                                if let Err(failure) = evaluate(&mut alerts, &mut outages).await {
+                                    task.fail();
+            tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
+                                }
+                            }
+                            Some(Ok((notification, outcome))) = alerts.deliveries.join_next() => {
+                                alerts.record_delivery(notification, outcome);
+                            }
+                        }
         }
     })
 }

@@ -13,7 +13,7 @@ use covey_state::access::project::ProjectCommand;
 use covey_state::access::usage::{Counters, FLUSHED_OBJECTS_MAX, UsageFlush, UsedObject};
 use covey_state::{ClusterFeature, Command, GroupId, RequestId, ViewId};
 use futures::future::{BoxFuture, join_all};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use uuid::Uuid;
 
 /// The interval between flushes. A crash loses the usage since the last one.
@@ -28,10 +28,13 @@ type Addressed = (GroupId, RequestId, UsageFlush);
 /// Flushes periodically until the node stops.
 pub fn run_flusher(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        // Each pass batches a minute of usage into one log entry per group.
+        let mut task = context.periodic("usage", FLUSH_INTERVAL).delayed();
         loop {
-            // sleep: batches a minute of usage into one log entry per group.
-            sleep(FLUSH_INTERVAL).await;
-            flush(&context).await;
+            task.tick().await;
+            if !flush(&context).await {
+                task.fail();
+            }
         }
     })
 }

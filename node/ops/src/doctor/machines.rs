@@ -1,7 +1,7 @@
-//! Per-node findings: reachability, disks, clocks, limits, memory and certificates. Pure.
+//! Per-node findings: reachability, disks, clocks, limits, memory, certificates and background tasks. Pure.
 
 use covey_files::format_timestamp;
-use covey_proto::node::v1::Machine;
+use covey_proto::node::v1::{FailingTask, Machine};
 use covey_proto::v1::{Finding, Node, Severity};
 use covey_runtime::byte_count::ByteCount;
 use covey_state::Timestamp;
@@ -17,6 +17,8 @@ const CLOCK_WARNING_MS: i64 = 1_000;
 const OPEN_FILES_MIN: u64 = 16_384;
 /// How long before expiry a certificate triggers a warning, in microseconds.
 const EXPIRY_WARNING_MICROS: i64 = 30 * DAY;
+/// How long a background task must fail to trigger a warning. Shorter failures are normal during elections and restarts.
+const TASK_FAILURE_SECONDS: u64 = 300;
 
 /// All findings for a node.
 pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) -> Vec<Finding> {
@@ -29,7 +31,11 @@ pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) ->
         return vec![finding(severity, ("node", &subject(node)), what, next)];
     }
     let machine_findings = machine.into_iter().flat_map(|machine| {
-        let found = [open_files(node, machine), memory(node, machine)];
+        let found = [
+            open_files(node, machine),
+            memory(node, machine),
+            tasks(node, machine),
+        ];
         found.into_iter().flatten()
     });
     let found = [disk(node), clock(node), certificate(now, node)];
@@ -118,6 +124,21 @@ fn memory(node: &Node, machine: &Machine) -> Option<Finding> {
     Some(finding(Severity::Warning, ("memory", &subject(node)), what, next))
 }
 
+fn tasks(node: &Node, machine: &Machine) -> Option<Finding> {
+    let describe = |task: &FailingTask| match task.last_success_seconds {
+        Some(seconds) => format!("{} (last success {} min ago)", task.name, seconds / 60),
+        None => format!("{} (no success since the node started)", task.name),
+    };
+    let failing = machine
+        .failing_tasks
+        .iter()
+        .filter(|it| it.failing_seconds >= TASK_FAILURE_SECONDS);
+    let failing: Vec<String> = failing.map(describe).collect();
+    let what = format!("background tasks keep failing: {}", failing.join(", "));
+    let next = "see the warnings in its log, which `covey debug bundle` collects";
+    (!failing.is_empty()).then(|| finding(Severity::Warning, ("tasks", &subject(node)), what, next))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,6 +182,35 @@ mod tests {
         assert_eq!(
             summarize(&unreachable, &machine()),
             [(Severity::Warning, "node".to_owned())]
+        );
+    }
+
+    #[test]
+    fn task_is_reported_with_its_last_success_once_it_has_failed_for_minutes() {
+        let task = |name: &str, failing_seconds, last_success_seconds| FailingTask {
+            name: name.to_owned(),
+            failing_seconds,
+            last_success_seconds,
+        };
+        let failing_tasks = vec![
+            task("retention", 600, Some(1_230)),
+            task("alerts", 299, None),
+            task("backfill", 300, None),
+        ];
+        let found = examine(
+            NOW,
+            &node(),
+            Some(&Machine {
+                failing_tasks,
+                ..machine()
+            }),
+        );
+        let texts: Vec<&str> = found.iter().map(|it| it.what.as_str()).collect();
+        assert_eq!(
+            texts,
+            [
+                "background tasks keep failing: retention (last success 20 min ago), backfill (no success since the node started)"
+            ]
         );
     }
 

@@ -16,8 +16,7 @@ use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader};
 use covey_storage::StateDb;
 use futures::future::{BoxFuture, join_all};
-use tokio::time::{Instant, interval_at, timeout_at};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, timeout_at};
 
 use crate::garbage;
 
@@ -26,13 +25,15 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(600);
 /// How long one pass may take.
 const PASS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Purges this node's files periodically until `stop` is cancelled.
-pub fn run_purger(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Purges this node's files periodically.
+pub fn run_purger(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = interval_at(Instant::now() + PURGE_INTERVAL, PURGE_INTERVAL);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        let mut task = ctx.periodic("erasure", PURGE_INTERVAL).delayed();
+        loop {
+            task.tick().await;
             let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
             if let Err(failure) = purge_local(&ctx, &caller, BTreeMap::new()).await {
+                task.fail();
                 tracing::warn!(
                     error = chain(&failure),
                     "files may still hold erased entities; retrying"

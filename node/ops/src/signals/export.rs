@@ -58,10 +58,9 @@ async fn wait_until(condition: impl Fn() -> bool) {
 
 /// Removes the series of deleted objects, because the next measurement may be minutes away.
 async fn remove_orphans(context: &Context) {
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut task = context.periodic("orphaned metrics", TICK);
     loop {
-        ticks.tick().await;
+        task.tick().await;
         let catalog = context.control.current();
         context
             .metrics
@@ -111,10 +110,9 @@ async fn refresh(context: &Context) {
     };
     let signals = AlertSignal::ALL.into_iter().filter(is_exported);
     let mut schedule: Vec<(AlertSignal, Instant)> = signals.map(|signal| (signal, Instant::now())).collect();
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut task = context.periodic("cluster metrics", TICK);
     loop {
-        ticks.tick().await;
+        task.tick().await;
         let mut fence = Readings::default();
         fence.sample(
             SignalGauge::Fenced,

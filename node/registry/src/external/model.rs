@@ -22,7 +22,7 @@ use tonic::{Code, Request, Status};
 
 use super::description::{Description, Invocation};
 use super::process::{Plan, describe_status};
-use super::watchdog::{BACKOFF_MAX, Health, ProcessWatchdog, State};
+use super::watchdog::{Health, ProcessWatchdog, RETRY, State};
 use super::workdir::WorkDir;
 use super::workers::WorkerPool;
 use super::{container, worker_messages};
@@ -200,7 +200,7 @@ impl ExternalModel {
 
     /// Waits until a process is ready, up to the deadline or the maximum restart time.
     pub async fn wait_for_recovery(&self, deadline: Instant) {
-        let deadline = deadline.min(Instant::now() + BACKOFF_MAX + self.description.start_timeout());
+        let deadline = deadline.min(Instant::now() + RETRY.max + self.description.start_timeout());
         let ready: Vec<_> = self
             .watchdogs()
             .into_iter()

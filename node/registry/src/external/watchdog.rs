@@ -5,6 +5,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::error::{Failure, chain};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -13,9 +14,8 @@ use tonic::transport::Channel;
 
 use super::process::{ModelProcess, Plan};
 
-/// The initial and maximum restart backoff.
-const BACKOFF_MIN: Duration = Duration::from_millis(500);
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The delays before restarts.
+pub(super) const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(500), Duration::from_secs(60));
 /// The uptime after which the backoff resets.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(120);
 
@@ -143,7 +143,7 @@ struct Supervisor {
 
 impl Supervisor {
     async fn run(mut self, mut running: ModelProcess, stop: CancellationToken) {
-        let mut backoff = BACKOFF_MIN;
+        let mut retries = 0;
         loop {
             let started = Instant::now();
             let (reason, has_failed) = tokio::select! {
@@ -161,10 +161,10 @@ impl Supervisor {
             running.stop().await;
             // A process that is replaced has served requests, so it is not in a crash loop.
             if !has_failed || started.elapsed() >= BACKOFF_RESET_AFTER {
-                backoff = BACKOFF_MIN;
+                retries = 0;
             }
             running = tokio::select! {
-                running = self.restart(&mut backoff) => running,
+                running = self.restart(&mut retries) => running,
                 () = stop.cancelled() => return,
             };
             // These concern the previous process.
@@ -182,11 +182,11 @@ impl Supervisor {
     }
 
     /// Tries to start the process until it runs.
-    async fn restart(&self, backoff: &mut Duration) -> ModelProcess {
+    async fn restart(&self, retries: &mut u32) -> ModelProcess {
         loop {
             // sleep: backs off from a crash loop.
-            sleep(*backoff).await;
-            *backoff = BACKOFF_MAX.min(*backoff * 2);
+            sleep(RETRY.delay(*retries)).await;
+            *retries += 1;
             match ModelProcess::start(&self.plan, self.number).await {
                 Ok(running) => return running,
                 Err(failure) => {

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use covey_state::Digest;
 use futures::future::BoxFuture;
 use tokio::time::{MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 
 use super::{Artifacts, blocking};
+use crate::context::Context;
 use crate::error::chain;
 
 /// How often all chunks are read.
@@ -37,14 +37,13 @@ impl CorruptChunks {
     }
 }
 
-/// Scrubs all chunks periodically until `stop` is cancelled.
-pub fn run_scrubber(artifacts: Artifacts, stop: CancellationToken) -> BoxFuture<'static, ()> {
+/// Scrubs all chunks periodically.
+pub fn run_scrubber(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut passes = interval(SCRUB_INTERVAL);
-        while stop.run_until_cancelled(passes.tick()).await.is_some() {
-            if stop.run_until_cancelled(artifacts.check_all()).await.is_none() {
-                return;
-            }
+        let mut task = context.periodic("artifact scrub", SCRUB_INTERVAL);
+        loop {
+            task.tick().await;
+            context.artifacts.check_all().await;
         }
     })
 }

@@ -1,4 +1,4 @@
-//! The groups that this node leads and that have new log entries. Actors use this to continue the jobs and pipeline runs of a
+//! The groups that this node leads and that have new log entries. Tasks use this to continue the jobs and pipeline runs of a
 //! group.
 
 use std::collections::BTreeSet;
@@ -8,11 +8,11 @@ use covey_state::GroupId;
 
 use super::GroupClient;
 
-/// After this many calls of `poll_changed`, all led groups count as changed, because an actor's work for one of them may have been
+/// After this many calls of `poll_changed`, all led groups count as changed, because a task's work for one of them may have been
 /// interrupted.
 const POLLS_PER_FULL_PASS: u64 = 25;
 
-/// Tracks, for one actor, changes in the groups that this node leads, without visiting the unchanged ones.
+/// Tracks, for one task, changes in the groups that this node leads, without visiting the unchanged ones.
 pub struct LedGroups {
     groups: GroupClient,
     polls: u64,

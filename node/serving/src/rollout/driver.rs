@@ -13,7 +13,7 @@ use covey_state::serving::rollout::{
     ActiveRollout, Evidence, ManualAction, Progress, RolloutChange, Verdict, evaluate, legacy,
 };
 use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, Rejection, Timestamp};
-use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::evidence::{gather, storable};
@@ -24,45 +24,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for checking one rollout.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The actor type.
-pub(crate) struct Driver;
-
-/// The message that triggers a check of all rollouts.
-pub(crate) struct CheckRollouts;
-
-impl Actor for Driver {
-    type Msg = CheckRollouts;
-    type State = Context;
-    type Arguments = Context;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<CheckRollouts>,
-        context: Context,
-    ) -> Result<Context, ActorProcessingErr> {
-        cast!(myself, CheckRollouts)?;
-        Ok(context)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<CheckRollouts>,
-        _message: CheckRollouts,
-        context: &mut Context,
-    ) -> Result<(), ActorProcessingErr> {
-        if context.groups.leads(GroupId::CONTROL) {
-            let catalog = context.control.current();
-            let deployments = catalog.deployments.values();
-            for record in
-                deployments.filter(|record| record.spec.rollout.is_some() || record.progress.is_some())
-            {
-                check_rollout(context, record).await;
+/// Checks all rollouts while this node leads the control group.
+pub fn run(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut task = context.periodic("rollouts", POLL_INTERVAL).delayed();
+        loop {
+            task.tick().await;
+            if context.groups.leads(GroupId::CONTROL) {
+                let catalog = context.control.current();
+                let deployments = catalog.deployments.values();
+                for record in deployments.filter(|it| it.spec.rollout.is_some() || it.progress.is_some()) {
+                    check_rollout(&context, record).await;
+                }
             }
         }
-        // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
-        myself.send_after(POLL_INTERVAL, || CheckRollouts);
-        Ok(())
-    }
+    })
 }
 
 /// Proposes the next change of a rollout, if one is due.

@@ -126,7 +126,11 @@ async fn copy_version(
             .into_iter()
             .filter(|it| !it.is_empty() && !it.contains('/'))
         {
-            *name = format!("{}/{}", origin.scope.project(), origin.scope.display_label(name));
+            *name = format!(
+                "{}/{}",
+                origin.scope.project(),
+                origin.scope.display_label(&*name)
+            );
         }
         let versions = std::mem::take(&mut lineage.view_versions).into_iter();
         lineage.view_versions = versions

@@ -80,8 +80,10 @@ impl TrackedRun {
             .metrics
             .iter()
             .map(|(name, value)| point(name, *value, job.step));
-        let name = Scope::new(project_of(&job.spec.model)).display_label(&job.id);
-        let mut tags = BTreeMap::from([("covey.job".to_owned(), name.to_owned())]);
+        let name = Scope::new(project_of(&job.spec.model))
+            .display_label(&job.id)
+            .into_owned();
+        let mut tags = BTreeMap::from([("covey.job".to_owned(), name.clone())]);
         let end = match &job.state {
             JobState::Pending | JobState::Running => None,
             JobState::Succeeded { version } => {

@@ -1,4 +1,4 @@
-//! An actor that advances one run of a pipeline: it does the work of the current stage, and records the next stage in the log.
+//! Advances one run of a pipeline: it does the work of the current stage, and records the next stage in the log.
 //!
 //! Invariants: the id of every request to the log is derived from the run and its stage, so repeating a stage, here or on the
 //! next leader, changes nothing. A temporary failure leaves the run in its stage. Each stage has the current permissions of the
@@ -17,7 +17,6 @@ use covey_state::jobs::job::{Job, JobSpec, JobState};
 use covey_state::jobs::pipeline::{FinishGate, GateResult, Pipeline, PipelineRun, Stage};
 use covey_state::registry::ModelVersion;
 use covey_state::{ClusterFeature, Command, Rejection};
-use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
 use super::{PredictStep, deterministic_caller, gate, leakage, ranges};
@@ -29,19 +28,13 @@ const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum length of a recorded failure reason, in bytes.
 const REASON_BYTES_MAX: usize = 1_000;
 
-/// The actor type.
-pub(super) struct Runner;
-
-/// The message that continues the run.
-pub(super) struct AdvanceRun;
-
-/// The arguments of the actor, which are also its whole state; everything else is in the log.
-pub(super) struct RunnerState {
-    pub(super) context: Context,
-    pub(super) authorizer: Authorizer,
-    pub(super) predict: PredictStep,
-    pub(super) pipeline: String,
-    pub(super) number: u64,
+/// Identifies a run, whose state is in the log.
+pub(crate) struct RunExecutor {
+    pub(crate) context: Context,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) predict: PredictStep,
+    pub(crate) pipeline: String,
+    pub(crate) number: u64,
 }
 
 /// The result of one step.
@@ -54,47 +47,27 @@ enum Step {
     Wait,
 }
 
-impl Actor for Runner {
-    type Msg = AdvanceRun;
-    type State = RunnerState;
-    type Arguments = RunnerState;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<AdvanceRun>,
-        state: RunnerState,
-    ) -> Result<RunnerState, ActorProcessingErr> {
-        cast!(myself, AdvanceRun)?;
-        Ok(state)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<AdvanceRun>,
-        _message: AdvanceRun,
-        state: &mut RunnerState,
-    ) -> Result<(), ActorProcessingErr> {
-        match state.advance().await {
-            Ok(true) => {
-                myself.send_after(JOB_POLL_INTERVAL, || AdvanceRun);
-            }
-            Ok(false) => myself.stop(None),
-            Err(error) => {
-                let (pipeline, run) = (&state.pipeline, state.number);
-                tracing::warn!(
-                    pipeline,
-                    run,
-                    error = chain(&error),
-                    "pipeline run interrupted; it will be resumed"
-                );
-                myself.stop(None);
+impl RunExecutor {
+    /// Advances the run until it ends, fails temporarily, or another node leads its group.
+    pub(crate) async fn run(self) {
+        let (pipeline, run) = (&self.pipeline, self.number);
+        loop {
+            match self.advance().await {
+                // sleep: the job of the current stage may be in another group.
+                Ok(true) => tokio::time::sleep(JOB_POLL_INTERVAL).await,
+                Ok(false) => return,
+                Err(error) => {
+                    return tracing::warn!(
+                        pipeline,
+                        run,
+                        error = chain(&error),
+                        "pipeline run interrupted; it will be resumed"
+                    );
+                }
             }
         }
-        Ok(())
     }
-}
 
-impl RunnerState {
     /// Does the work of the current stage. Returns false if the run has ended or another node leads its group.
     async fn advance(&self) -> Result<bool, Failure> {
         let groups = &self.context.groups;

@@ -6,15 +6,12 @@ use super::*;
 use crate::access::call;
 use crate::v1;
 
-
-
 /// A request of project `risk` with stored names.
 fn resolved(name: &str, message: &[u8]) -> Result<Vec<u8>, Malformed> {
     let (fields, mut out) = (&call(name).unwrap().request_names, Vec::new());
     fields.resolve(&Scope::new("risk"), message, &mut out, |_, _| {})?;
     Ok(out)
 }
-
 
 #[test]
 fn nested_names_are_resolved_and_other_fields_are_preserved() {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use covey_state::id::NodeId;
 use covey_state::jobs::custom_job::{LOG_BYTES_MAX, is_claimable};
-use covey_state::jobs::job::{FinishPrediction, Job, JobSpec, JobState};
+use covey_state::jobs::job::{FinishPrediction, Job, JobKind, JobSpec, JobState};
 use covey_state::key::Key;
 use covey_state::machine::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use covey_state::machine::output::CommandOutput;
@@ -21,7 +21,6 @@ use covey_state::machine::validation::{
     conflict, ensure, wrong_state,
 };
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
-use covey_state::record::Record;
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::OutputFiles;
 
@@ -66,13 +65,7 @@ pub(crate) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> PlanRes
         owner: draft.owner.cloned(),
         files: covey_state::registry::output_files::OutputFiles::default(),
     };
-    // Lets schedulers determine a job's kind without reading the job.
-    let open = match (&spec.run, &spec.batch, &spec.build) {
-        (Some(_), ..) => Record::Time(draft.now),
-        (None, Some(batch), _) => Record::Number(batch.rows),
-        (None, None, Some(build)) => Record::Number(build.rows),
-        (None, None, None) => Record::Marker,
-    };
+    let open = JobKind::of(spec, draft.now).to_record();
     draft.put(key, job);
     draft.put(Key::OpenJob(id.to_owned()), open);
     Ok(CommandOutput::Done)

@@ -5,12 +5,70 @@
 //! exists.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 /// The project that every cluster has from the start.
 pub const DEFAULT_PROJECT: &str = "default";
 /// Separates project and name.
 pub const SEPARATOR: char = '.';
+
+/// A name as the members of a project write and read it. It is not a string, so it cannot be looked up before [`Scope::resolve`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct LocalName<'a>(Cow<'a, str>);
+
+/// A name as records and keys hold it. It can be used as a string, but cannot be resolved again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredName<'a>(Cow<'a, str>);
+
+macro_rules! name_conversions {
+    ($name:ident) => {
+        impl<'a> From<&'a str> for $name<'a> {
+            fn from(name: &'a str) -> Self {
+                Self(name.into())
+            }
+        }
+
+        impl<'a> From<&'a String> for $name<'a> {
+            fn from(name: &'a String) -> Self {
+                Self(name.into())
+            }
+        }
+
+        impl<'a> From<&'a $name<'_>> for $name<'a> {
+            fn from(name: &'a $name<'_>) -> Self {
+                Self::from(&*name.0)
+            }
+        }
+
+        impl fmt::Display for $name<'_> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.fmt(f)
+            }
+        }
+
+        impl $name<'_> {
+            pub fn into_owned(self) -> String {
+                self.0.into_owned()
+            }
+        }
+    };
+}
+
+name_conversions!(LocalName);
+name_conversions!(StoredName);
+
+impl Deref for StoredName<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
 
 /// The stored name of a project's object.
 pub fn qualify(project: &str, name: &str) -> String {
@@ -56,36 +114,44 @@ impl Scope {
     }
 
     /// The stored name for a name in a request. `OTHER.NAME` refers to another project, and an empty name stays empty.
-    pub fn resolve<'a>(&self, name: &'a str) -> Cow<'a, str> {
-        match name.split_once(SEPARATOR) {
-            Some((DEFAULT_PROJECT, local)) if !local.is_empty() && !local.contains(SEPARATOR) => local.into(),
-            Some(_) => name.into(),
+    pub fn resolve<'a>(&self, name: impl Into<LocalName<'a>>) -> StoredName<'a> {
+        let name = name.into();
+        match name.0.split_once(SEPARATOR) {
+            Some((DEFAULT_PROJECT, local)) if !local.is_empty() && !local.contains(SEPARATOR) => {
+                StoredName(local.to_owned().into())
+            }
+            Some(_) => StoredName(name.0),
             None => self.resolve_label(name),
         }
     }
 
     /// The name in a response for a stored name: the inverse of [`Self::resolve`].
-    pub fn display<'a>(&self, stored: &'a str) -> Cow<'a, str> {
+    pub fn display<'a>(&self, stored: impl Into<StoredName<'a>>) -> LocalName<'a> {
+        let stored = stored.into();
         if self.is_default() || stored.is_empty() || stored.contains(SEPARATOR) {
-            self.display_label(stored).into()
+            self.display_label(stored)
         } else {
-            format!("{DEFAULT_PROJECT}{SEPARATOR}{stored}").into()
+            LocalName(format!("{DEFAULT_PROJECT}{SEPARATOR}{stored}").into())
         }
     }
 
     /// The stored name for a job ID or an experiment name in a request. It may contain dots, so it is always qualified.
-    pub fn resolve_label<'a>(&self, label: &'a str) -> Cow<'a, str> {
-        match &self.0 {
-            Some(project) if !label.is_empty() => qualify(project, label).into(),
-            Some(_) | None => label.into(),
-        }
+    pub fn resolve_label<'a>(&self, label: impl Into<LocalName<'a>>) -> StoredName<'a> {
+        let LocalName(label) = label.into();
+        StoredName(match &self.0 {
+            Some(project) if !label.is_empty() => qualify(project, &label).into(),
+            Some(_) | None => label,
+        })
     }
 
     /// The job ID or experiment name in a response: the inverse of [`Self::resolve_label`].
-    pub fn display_label<'a>(&self, stored: &'a str) -> &'a str {
-        let own = self.0.as_deref().and_then(|project| stored.strip_prefix(project));
-        own.and_then(|rest| rest.strip_prefix(SEPARATOR))
-            .unwrap_or(stored)
+    pub fn display_label<'a>(&self, stored: impl Into<StoredName<'a>>) -> LocalName<'a> {
+        let StoredName(stored) = stored.into();
+        let own = self
+            .0
+            .as_deref()
+            .and_then(|project| stored.strip_prefix(project)?.strip_prefix(SEPARATOR));
+        LocalName(own.map(str::to_owned).map_or(stored, Cow::Owned))
     }
 }
 
@@ -104,22 +170,22 @@ mod tests {
             ("risk", "", ""),
         ] {
             let scope = Scope::new(project);
-            assert_eq!(scope.resolve(written), stored);
-            assert_eq!(scope.display(stored), written);
+            assert_eq!(scope.resolve(written).to_string(), stored);
+            assert_eq!(scope.display(stored).to_string(), written);
         }
     }
 
     #[test]
     fn label_with_a_dot_stays_in_its_project() {
         let scope = Scope::new("risk");
-        assert_eq!(scope.resolve_label("ads.v2"), "risk.ads.v2");
-        assert_eq!(scope.display_label("risk.ads.v2"), "ads.v2");
+        assert_eq!(scope.resolve_label("ads.v2").to_string(), "risk.ads.v2");
+        assert_eq!(scope.display_label("risk.ads.v2").to_string(), "ads.v2");
     }
 
     #[test]
     fn default_qualifier_cannot_hide_another_one() {
         assert_eq!(
-            Scope::new("risk").resolve("default.ads.cards"),
+            Scope::new("risk").resolve("default.ads.cards").to_string(),
             "default.ads.cards"
         );
     }

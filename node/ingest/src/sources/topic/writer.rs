@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use covey_features::push::PushId;
 use covey_files::{Batch, DuplicateCounter, FileReadError};
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::error::Failure;
 use covey_sources::kafka::{DecodedRows, Oversized, PartitionState};
 use covey_state::rows::dead_letter::RawMessage;
@@ -68,7 +69,7 @@ pub(super) struct PartitionWriter {
     behind_since: Option<Timestamp>,
     fetcher: Option<Fetcher>,
     /// When to start the next fetcher, and the pause after its failure.
-    retry: (Instant, Duration),
+    retry: (Instant, u32),
 }
 
 /// Whether this node reads a partition. One node compares the rows of all partitions, because equal rows are counted across them.
@@ -93,7 +94,7 @@ impl PartitionWriter {
             end: Arc::new(AtomicI64::new(mark.and_then(|mark| mark.end).unwrap_or(-1))),
             behind_since: None,
             fetcher: None,
-            retry: (Instant::now(), RETRY_PAUSE_MIN),
+            retry: (Instant::now(), 0),
             stored,
         }
     }
@@ -132,7 +133,7 @@ impl PartitionWriter {
         let every = Duration::from_micros(poll.session.record.source.every_micros.unsigned_abs());
         match event {
             Event::Batch(batch) => {
-                (self.issue, self.error, self.retry.1) = (None, None, RETRY_PAUSE_MIN);
+                (self.issue, self.error, self.retry.1) = (None, None, 0);
                 return self.write(poll, *batch).await;
             }
             Event::Resumed(checkpoint, lost) => {
@@ -146,8 +147,8 @@ impl PartitionWriter {
                 }
                 self.checkpoint.is_recreated |= is_recreated;
                 (self.issue, self.error) = (Some(MarkIssue::Failed(error.to_string())), Some(error));
-                (self.fetcher, self.retry) =
-                    (None, (Instant::now() + self.retry.1, every.min(self.retry.1 * 2)));
+                let pause = RetryPolicy::new(RETRY_PAUSE_MIN, every).delay(self.retry.1);
+                (self.fetcher, self.retry) = (None, (Instant::now() + pause, self.retry.1 + 1));
             }
             Event::Absent => {
                 (self.issue, self.error) = (None, None);
