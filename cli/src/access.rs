@@ -9,7 +9,6 @@ use covey_cli_core::error::{CliError, chain};
 use covey_cli_core::output::{Output, print_notice};
 use covey_client::{Builder, Client, ConnectError, Files, Identity};
 use covey_proto::metadata::ALL_PROJECTS;
-use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::access::project::DEFAULT_PROJECT;
 use futures::future::BoxFuture;
@@ -237,23 +236,7 @@ async fn require_project_support(client: &Client) -> Result<(), CliError> {
     else {
         return Ok(());
     };
-    require_projects(client, project).await
-}
-
-/// Rejects a node from before projects, unless `project` is empty. It would grant a role that is limited to one cluster-wide.
-pub(crate) async fn require_projects(client: &Client, project: &str) -> Result<(), CliError> {
-    if project.is_empty() {
-        return Ok(());
-    }
-    let mut projects = client.in_project(ALL_PROJECTS).projects();
-    match projects.list_projects(v1::ListProjectsRequest::default()).await {
-        Err(status) if status.code() == tonic::Code::Unimplemented => Err(CliError::rejected(
-            format!("project `{project}` cannot be used, because the node does not support projects"),
-            "upgrade the cluster, or name no project",
-        )),
-        // The command's own request reports any other error.
-        Ok(_) | Err(_) => Ok(()),
-    }
+    Ok(covey_definitions::require_projects(client, project).await?)
 }
 
 /// Reports the first stale response of a subcommand.

@@ -1,15 +1,9 @@
 //! Conversions between text on the command line, typed values, and the tables that nodes return.
 
-use std::collections::BTreeMap;
-
 use covey_cli_core::error::CliError;
+pub(crate) use covey_definitions::{ParameterValue, parse_timestamp, split_parameters};
 use covey_ml::algorithm::ALGORITHMS;
-use covey_state::{Timestamp, Value};
-
-/// Parses a timestamp option, in any notation that is accepted in data files.
-pub(crate) fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
-    covey_files::parse_timestamp(text).map_err(|reason| format!("`{text}` {reason}"))
-}
+use covey_state::Value;
 
 /// Parses a `key=value` argument.
 pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
@@ -17,20 +11,6 @@ pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("`{text}` is not NAME=VALUE")),
     }
-}
-
-/// The value of a hyper-parameter.
-#[derive(Debug, Clone, PartialEq, serde::Deserialize)]
-#[serde(untagged, expecting = "expected a number or a string")]
-pub(crate) enum ParameterValue {
-    /// A number.
-    Number(f64),
-    /// A string.
-    Text(String),
-    /// A boolean, which only `is_unbalance` accepts.
-    Flag(bool),
-    /// No value, sent as the string `None`.
-    Null,
 }
 
 /// Parses a `name=value` argument, whose value is a number or a string.
@@ -59,25 +39,6 @@ fn is_number(name: &str) -> bool {
     })
 }
 
-/// Separates numeric from string hyper-parameters.
-pub(crate) fn split_parameters(
-    parameters: impl IntoIterator<Item = (String, ParameterValue)>,
-) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
-    let (mut numbers, mut strings) = (BTreeMap::new(), BTreeMap::new());
-    for (name, setting) in parameters {
-        match setting {
-            ParameterValue::Number(number) => drop(numbers.insert(name, number)),
-            ParameterValue::Text(text) => drop(strings.insert(name, text)),
-            ParameterValue::Flag(flag) if name == "is_unbalance" => {
-                numbers.insert(name, f64::from(flag));
-            }
-            ParameterValue::Flag(flag) => drop(strings.insert(name, flag.to_string())),
-            ParameterValue::Null => drop(strings.insert(name, "None".to_owned())),
-        }
-    }
-    (numbers, strings)
-}
-
 /// Decodes the named columns of a table returned by a node.
 pub(crate) fn columns_of(table: covey_proto::v1::Table) -> Result<Vec<(String, Vec<Value>)>, CliError> {
     let (names, columns) = covey_proto::convert::table::from_wire(table).map_err(|error| {
@@ -91,6 +52,8 @@ pub(crate) fn columns_of(table: covey_proto::v1::Table) -> Result<Vec<(String, V
 
 #[cfg(test)]
 mod tests {
+    use covey_state::Timestamp;
+
     use super::*;
 
     #[test]

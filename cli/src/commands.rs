@@ -250,6 +250,9 @@ pub enum ClientCommand {
         after_help = "Examples:\n  covey plan -f definitions\n  covey plan -f definitions --atomic --output json"
     )]
     Plan(apply::Definitions),
+    /// Print the JSON Schema of the YAML definitions, for editors
+    #[command(after_help = "Examples:\n  covey schema > covey.schema.json")]
+    Schema,
     /// Show which objects depend on which
     Lineage(lineage::Lineage),
     /// Permanently delete a view, entity, dataset, model, share, project or namespace
@@ -353,6 +356,10 @@ impl ClientCommand {
                 Self::Pipeline(command) => command.run(access).await,
                 Self::Apply(command) => command.run(access).await,
                 Self::Plan(definitions) => definitions.plan(access).await,
+                Self::Schema => {
+                    covey_cli_core::output::print_json(&covey_definitions::json_schema());
+                    Ok(())
+                }
                 Self::Lineage(command) => command.run(access).await,
                 Self::Delete(command) => command.run(access).await,
                 Self::Rollback(command) => command.run(access).await,

@@ -15,7 +15,6 @@ mod commands;
 mod consistency;
 mod contexts;
 mod curve;
-mod definition;
 mod metrics;
 mod session;
 

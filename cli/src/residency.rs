@@ -55,30 +55,6 @@ pub(crate) async fn warn_about_drain(client: &Client, node: &str) {
     }
 }
 
-/// The regions of a request, sorted as the cluster lists them.
-pub(crate) fn regions(mut names: Vec<String>) -> v1::Regions {
-    names.sort_unstable();
-    names.dedup();
-    v1::Regions { names }
-}
-
-/// Creates or changes a namespace. Fails if the node is too old to know about its regions.
-pub(crate) async fn put_namespace(
-    client: &Client,
-    request: v1::PutNamespaceRequest,
-) -> Result<v1::Namespace, CliError> {
-    let regions = request.regions.clone();
-    let reply = client.cluster().put_namespace(request).await?;
-    let namespace = reply.into_inner().namespace.unwrap_or_default();
-    if regions.is_some_and(|regions| regions.names != namespace.regions) {
-        return Err(CliError::rejected(
-            format!("the node ignored the regions of namespace `{}`", namespace.name),
-            "upgrade the cluster to release 0.3 or later",
-        ));
-    }
-    Ok(namespace)
-}
-
 /// Why some data of a namespace may still be outside its regions; empty if none is.
 pub(crate) async fn pending(client: &Client, name: &str) -> Result<Vec<String>, CliError> {
     let request = v1::ListNamespacesRequest {

@@ -22,6 +22,10 @@ pub const DISOWNED: &str = "covey-disowned";
 pub const FENCED: &str = "covey-fenced";
 /// A machine-readable error code, such as `not_found` or `busy`.
 pub const CODE: &str = "covey-code";
+/// What to do about an error, if the usual advice for its code does not apply.
+pub const NEXT_STEP: &str = "covey-next-step";
+/// Set on the error of a call that a node has made for its caller.
+pub const DELEGATED: &str = "covey-delegated";
 /// Set on an `unavailable` error when no reachable node has part of an artifact: [`ARTIFACT_LOST`], or `unreachable` if a node
 /// that did not respond may have it.
 pub const MISSING_ARTIFACT: &str = "covey-missing-artifact";

@@ -122,9 +122,23 @@ impl From<BackupError> for CliError {
 
 impl From<Status> for CliError {
     fn from(status: Status) -> Self {
+        let error = Self::for_code(&status);
+        match status
+            .metadata()
+            .get(metadata::NEXT_STEP)
+            .and_then(|it| it.to_str().ok())
+        {
+            Some(next_step) => error.with_hint(next_step),
+            None => error,
+        }
+    }
+}
+
+impl CliError {
+    fn for_code(status: &Status) -> Self {
         let what = status.message().to_owned();
-        let name = code_of(&status).to_owned();
-        if hangs_up(&status) {
+        let name = code_of(status);
+        if hangs_up(status) {
             let next = "check that the node is running and whether the request took effect; a node with TLS requires --ca, and a --cert of its own cluster";
             return Self::unavailable(what, next);
         }

@@ -1,24 +1,20 @@
 //! `covey apply`: applies YAML definitions. All files are read and checked before the first request.
 
-mod compare;
-mod execute;
+mod local;
 mod plan;
-mod project;
-mod prune;
-mod settings;
 
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, print_line, print_notice};
+use covey_cli_core::output::{self, Listing, Output, print_line, print_notice, warn};
+use covey_cli_core::progress;
+use covey_client::Client;
+use covey_definitions::{Defined as _, Object, failure_status, is_unsupported};
+use covey_proto::metadata::ALL_PROJECTS;
+use covey_proto::v1;
+use tokio::time::Instant;
 
 use crate::access::Access;
-use crate::definition::{self, Object};
-
-use covey_client::Client;
-use covey_proto::metadata::ALL_PROJECTS;
-
-use prune::Prunable;
 
 /// Options of `covey apply`.
 #[derive(Debug, clap::Args)]
@@ -55,6 +51,20 @@ pub struct Definitions {
     prune: Vec<Prunable>,
 }
 
+/// A kind that can be pruned.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+#[value(rename_all = "PascalCase")]
+enum Prunable {
+    AlertRule,
+    Monitor,
+    Pipeline,
+    Deployment,
+    FeatureService,
+    Source,
+    Share,
+    Project,
+}
+
 impl Apply {
     /// The command for this file or directory, with default options.
     pub(crate) fn for_path(file: PathBuf) -> Self {
@@ -84,53 +94,67 @@ impl Definitions {
         plan::run(&self, access, print_line).await
     }
 
-    /// The defined objects, sorted by kind.
-    fn load(&self, access: &Access) -> Result<Vec<Object>, CliError> {
-        if !self.prune.is_empty() && access.selected_project() == Some(ALL_PROJECTS) {
+    /// The request for the files. They are validated here, so that errors are found without a cluster.
+    fn load(&self, access: &Access) -> Result<v1::ApplyRequest, CliError> {
+        let project = access.selected_project().unwrap_or_default();
+        if !self.prune.is_empty() && project == ALL_PROJECTS {
             let message = "--prune cannot be used with the project `*`";
             return Err(CliError::usage(message, "select one project with --project"));
         }
-        let mut objects: Vec<Object> = Vec::new();
-        for path in &self.file {
-            objects.extend(definition::load(path)?);
-        }
-        objects.sort_by_key(Object::kind);
-        definition::reject_duplicates(&objects)?;
-        project::reject_qualified_names(&objects, access.selected_project())?;
-        Ok(objects)
+        let objects = covey_definitions::load(&self.file)?;
+        covey_definitions::reject_qualified_names(&objects, project)?;
+        Ok(v1::ApplyRequest {
+            definitions: objects.into_iter().map(covey_definitions::definition).collect(),
+            project: project.to_owned(),
+            atomic: self.atomic,
+            prune: self.prune.iter().map(|kind| format!("{kind:?}")).collect(),
+            ..Default::default()
+        })
     }
 
     async fn apply(self, access: &Access) -> Result<(), CliError> {
-        let objects = self.load(access)?;
+        let mut request = self.load(access)?;
         let client = access.connect().await?;
-        let changes = compare::changes(&client, &objects).await?;
-        settings::print(&settings::plan_readers(&client, &objects, self.atomic).await);
+        let steps = plan::plan(
+            &client,
+            &v1::ApplyRequest {
+                compare_only: true,
+                ..request.clone()
+            },
+        )
+        .await?
+        .steps;
+        let (mut removed, mut reports) = (Vec::new(), Vec::new());
+        let outcome = apply_all(&client, &mut request, &mut removed, &mut reports).await;
         let mut listing = Listing::new(&["kind", "name", "change", "version"]);
-        let (mut applied, mut moves) = (Vec::new(), Vec::new());
-        let mut outcome = execute::apply_objects(&client, &objects, self.atomic, |position, version| {
-            let object = &objects[position];
-            applied.extend(settings::applied(object, version));
-            moves.extend(assigned_alias(object).map(|(model, alias)| (model, alias, version)));
+        let applied = request
+            .applied
+            .iter()
+            .map(|it| (&steps[it.position as usize], it.version));
+        for (step, version) in applied.chain(removed.iter().map(|it| (it, 0))) {
+            // A dataset is rebuilt if the same files have changed its features.
+            let change = if step.version > 0 && step.version != version {
+                "update"
+            } else {
+                &step.change
+            };
             listing.row([
-                object.kind().name().into(),
-                object.name().into(),
-                changes[position].resulting_in(version).text().into(),
-                covey_cli_core::output::version(version),
+                step.kind.as_str().into(),
+                step.name.as_str().into(),
+                change.into(),
+                output::version(version),
             ]);
-        })
-        .await;
-        if outcome.is_ok() {
-            outcome = self.prune_undefined(&client, &objects, &mut listing).await;
         }
         if outcome.is_ok() || (access.output == Output::Table && !listing.is_empty()) {
             listing.print(access.output);
         }
-        if outcome.is_ok() {
-            settings::check(&client, applied).await;
-        }
+        reports.iter().for_each(print_settings);
         // Checked last, because the files may also change the deployments.
-        for (model, alias, version) in moves {
-            crate::takeover::confirm(&client, model, alias, version).await;
+        let objects: Vec<&Object> = objects(&request).collect();
+        for applied in &request.applied {
+            if let Some((model, alias)) = assigned_alias(objects[applied.position as usize]) {
+                crate::takeover::confirm(&client, model, alias, applied.version).await;
+            }
         }
         outcome.map_err(|error| {
             if listing.is_empty() {
@@ -140,41 +164,68 @@ impl Definitions {
             }
         })
     }
+}
 
-    /// Removes and lists the objects that the files do not define.
-    async fn prune_undefined(
-        &self,
-        client: &Client,
-        objects: &[Object],
-        listing: &mut Listing,
-    ) -> Result<(), CliError> {
-        if self.prune.is_empty() {
+/// Calls `Apply` until it is done. With a node of an earlier release, its steps run here.
+async fn apply_all(
+    client: &Client,
+    request: &mut v1::ApplyRequest,
+    removed: &mut Vec<v1::ApplyStep>,
+    reports: &mut Vec<v1::SettingsReport>,
+) -> Result<(), CliError> {
+    loop {
+        let spinner = progress::spinner("applying");
+        let reply = match client.in_project("").definitions().apply(request.clone()).await {
+            Err(status) if is_unsupported(&status) => {
+                covey_definitions::apply(client, request, Instant::now() + client.timeout()).await
+            }
+            reply => reply.map(tonic::Response::into_inner),
+        };
+        spinner.finish_and_clear();
+        let reply = reply?;
+        reply.warnings.iter().for_each(|warning| warn(warning));
+        request.applied.extend(reply.applied);
+        removed.extend(reply.removed);
+        reports.extend(reply.settings);
+        if let Some(failure) = reply.failure {
+            return Err(failure_status(failure).into());
+        }
+        let delegated = (0..)
+            .zip(objects(request))
+            .find(|(position, _)| reply.delegated == Some(*position));
+        if let Some((position, object)) = delegated {
+            let version = local::apply(client, object)
+                .await
+                .map_err(|error| error.during(&object.title()))?;
+            request.applied.push(v1::AppliedDefinition { position, version });
+        }
+        if reply.done {
             return Ok(());
         }
-        for object in prune::find_undefined(client, &self.prune, objects).await? {
-            prune::remove(client, &object).await?;
-            let (kind, name) = (object.kind().name(), object.name());
-            listing.row([
-                kind.into(),
-                name.into(),
-                REMOVED.into(),
-                covey_cli_core::output::version(0),
-            ]);
-        }
-        Ok(())
     }
+}
+
+fn objects(request: &v1::ApplyRequest) -> impl Iterator<Item = &Object> {
+    request.definitions.iter().filter_map(|it| it.object.as_ref())
 }
 
 /// The model and the alias that an object points to its version.
 fn assigned_alias(object: &Object) -> Option<(&str, &str)> {
-    if let Object::Model(import) = object {
-        Some((&import.model, import.alias.as_deref()?))
-    } else if let Object::Training(_, spec) = object {
-        Some((&spec.model, &spec.alias))
-    } else {
-        None
+    match object {
+        Object::Model(model) => Some((&model.name, model.alias.as_deref()?)),
+        Object::Training(job) => job.spec.as_ref().map(|spec| (&*spec.model, &*spec.alias)),
+        _ => None,
     }
 }
 
-/// The change label for pruned objects.
-const REMOVED: &str = "remove";
+fn print_settings(report: &v1::SettingsReport) {
+    for it in &report.warnings {
+        warn(&format!(
+            "{} `{}`: {}: {}\n  next: {}",
+            it.kind, it.name, it.field, it.problem, it.fix
+        ));
+    }
+    if report.incomplete {
+        print_notice("some definitions were not checked for settings without effect; run `covey doctor`");
+    }
+}

@@ -7,7 +7,7 @@ mod options;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, print_notice, warn};
+use covey_cli_core::output::{Card, Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_client::with_long_timeout;
@@ -111,24 +111,7 @@ impl std::str::FromStr for VersionedName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (name, version) = match text.split_once('@') {
-            None => (text, 0),
-            Some((name, digits)) => {
-                let number = digits.parse().ok().filter(|number| *number > 0);
-                (
-                    name,
-                    number.ok_or_else(|| format!("`{digits}` in `{text}` is not a version"))?,
-                )
-            }
-        };
-        if name.is_empty() {
-            Err(format!("`{text}` has no name"))
-        } else {
-            Ok(Self {
-                name: name.to_owned(),
-                version,
-            })
-        }
+        covey_definitions::parse_versioned_name(text).map(|(name, version)| Self { name, version })
     }
 }
 
@@ -287,32 +270,6 @@ async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Resu
         if reply.compared_by_row { "the rows differ" } else { "the bytes differ" },
         "the history that it read may have expired; inspect the recorded version with `covey dataset download`",
     ))
-}
-
-/// The version that needs no rebuild, if any. Prints a warning if it lacks new rows.
-pub(crate) async fn up_to_date(
-    client: &Client,
-    request: v1::CheckDatasetRequest,
-) -> Result<Option<u64>, CliError> {
-    let spec = request.spec.clone().unwrap_or_default();
-    let reply = match client.features().check_dataset(request).await {
-        // Older servers have no revisions, and with authentication they deny unknown calls.
-        Err(status)
-            if matches!(
-                status.code(),
-                tonic::Code::Unimplemented | tonic::Code::PermissionDenied
-            ) =>
-        {
-            let built = versions(client, &spec.name).await?.into_iter();
-            return Ok(built
-                .filter(|it| it.spec.as_ref() == Some(&spec))
-                .map(|it| it.version)
-                .max());
-        }
-        reply => reply?.into_inner(),
-    };
-    reply.warnings.iter().for_each(|warning| warn(warning));
-    Ok(Some(reply.version).filter(|version| *version > 0))
 }
 
 #[cfg(test)]

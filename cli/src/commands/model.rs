@@ -17,7 +17,7 @@ use covey_proto::v1::get_version_request::Which;
 use serde_json::{Map, Value as Json};
 
 pub(crate) use external::External;
-pub(crate) use import::{Import, ModelRegistration};
+pub(crate) use import::Import;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json, version};

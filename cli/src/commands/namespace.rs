@@ -186,10 +186,10 @@ impl Namespace {
                 }
                 let request = v1::PutNamespaceRequest {
                     groups,
-                    regions: (!regions.is_empty()).then(|| residency::regions(regions)),
+                    regions: (!regions.is_empty()).then(|| covey_definitions::regions(regions)),
                     ..policy.into_request(&name)
                 };
-                residency::put_namespace(&client, request).await?;
+                covey_definitions::put_namespace(&client, request).await?;
                 if wait.micros() > 0 {
                     wait_until_created(&client, &name, wait.duration()).await?;
                 }
@@ -197,7 +197,7 @@ impl Namespace {
             }
             Self::Set { name, policy } => {
                 find(&client, &name).await?;
-                let changed = residency::put_namespace(&client, policy.into_request(&name)).await?;
+                let changed = covey_definitions::put_namespace(&client, policy.into_request(&name)).await?;
                 card(&changed).print(access.output);
                 print_notice("replicas move automatically; see `covey status`");
             }
@@ -312,9 +312,9 @@ async fn restrict(client: &Client, name: &str, regions: Vec<String>, wait: TimeS
         home: existing.home,
         survive: existing.survive,
         groups: 0,
-        regions: Some(residency::regions(regions)),
+        regions: Some(covey_definitions::regions(regions)),
     };
-    residency::put_namespace(client, request).await?;
+    covey_definitions::put_namespace(client, request).await?;
     if wait.micros() > 0 {
         residency::wait_until_confined(client, name, wait.duration()).await?;
     }

@@ -81,19 +81,6 @@ pub(crate) async fn shares(client: &Client) -> Result<Vec<v1::Share>, CliError> 
     Ok(reply.into_inner().shares)
 }
 
-/// Ends the share of a view with all projects.
-pub(crate) async fn unshare(client: &Client, view: &str) -> Result<(), tonic::Status> {
-    let share = Some(v1::Share {
-        view: view.to_owned(),
-        ..v1::Share::default()
-    });
-    client
-        .projects()
-        .share_view(v1::ShareViewRequest { share, force: false })
-        .await?;
-    Ok(())
-}
-
 async fn show(client: &Client, name: &str, output: Output) -> Result<(), CliError> {
     let (mut projects, usage_of) = (client.in_project(ALL_PROJECTS).projects(), name.to_owned());
     let reply = projects

@@ -23,7 +23,38 @@ impl ClientCommand {
             Self::Top(_) | Self::Doctor(_) => access.explicit_project().is_none(),
             Self::Cost(_) => access.selected_project().is_none(),
             Self::Auth(it) => !matches!(it, auth::Auth::CanI { .. }),
-            _ => false,
+            Self::Feature(_)
+            | Self::Source(_)
+            | Self::Sql(_)
+            | Self::Feast(_)
+            | Self::Dataset(_)
+            | Self::Train(_)
+            | Self::Job(_)
+            | Self::Experiment(_)
+            | Self::Run(_)
+            | Self::Model(_)
+            | Self::Deploy(_)
+            | Self::Rollout(_)
+            | Self::Rollback(_)
+            | Self::Predict(_)
+            | Self::Recommend(_)
+            | Self::Predictions(_)
+            | Self::Label(_)
+            | Self::Drift(_)
+            | Self::Alert(_)
+            | Self::Pipeline(_)
+            | Self::Apply(_)
+            | Self::Plan(_)
+            | Self::Lineage(_)
+            | Self::Delete(_)
+            | Self::Logout(_)
+            | Self::Context(_)
+            | Self::Token(_)
+            | Self::Owner(_)
+            | Self::Cert(_)
+            | Self::Audit(_)
+            | Self::Version(_)
+            | Self::Schema => false,
         };
         let access = if is_cluster_wide { access.across_projects() } else { access.clone() };
         Access {

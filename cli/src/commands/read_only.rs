@@ -46,7 +46,25 @@ impl ClientCommand {
             Self::Token(it) => matches!(it, token::Token::List),
             Self::Auth(it) => matches!(it, auth::Auth::Roles | auth::Auth::Bindings),
             Self::Audit(it) => matches!(it, audit::Audit::List(_)),
-            Self::Rebalance(_) | Self::Reclaim(_) | Self::ReplicationFactor(_) | Self::Verify(_) | Self::Backup(_) | Self::Sql(_) | Self::Feast(_) | Self::Train(_) | Self::Rollback(_) | Self::Predictions(_) | Self::Label(_) | Self::Apply(_) | Self::Plan(_) | Self::Delete(_) | Self::Logout(_) | Self::Context(_) | Self::Cert(_) | Self::Version(_) => false,
+            Self::Rebalance(_)
+            | Self::Reclaim(_)
+            | Self::ReplicationFactor(_)
+            | Self::Verify(_)
+            | Self::Backup(_)
+            | Self::Sql(_)
+            | Self::Feast(_)
+            | Self::Train(_)
+            | Self::Rollback(_)
+            | Self::Predictions(_)
+            | Self::Label(_)
+            | Self::Apply(_)
+            | Self::Plan(_)
+            | Self::Schema
+            | Self::Delete(_)
+            | Self::Logout(_)
+            | Self::Context(_)
+            | Self::Cert(_)
+            | Self::Version(_) => false,
         }
     }
 }

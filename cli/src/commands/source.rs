@@ -57,24 +57,6 @@ pub(crate) async fn list(client: &Client) -> Result<Vec<Listed>, CliError> {
     Ok(reply.into_inner().sources)
 }
 
-/// Declares a source. A node of an earlier release ignores the options, and so does not return them.
-pub(crate) async fn apply(client: &Client, source: &v1::Source) -> Result<(), CliError> {
-    let request = v1::ApplySourceRequest {
-        source: Some(source.clone()),
-    };
-    let applied = client.sources().apply_source(request).await?.into_inner();
-    if applied.options == source.options {
-        return Ok(());
-    }
-    Err(CliError::rejected(
-        format!(
-            "source `{}` was applied without its options, which this node does not support",
-            source.name
-        ),
-        "remove the source, upgrade the cluster, and apply it again",
-    ))
-}
-
 fn listing(sources: Vec<Listed>) -> Listing {
     let mut listing = Listing::new(&[
         "source",

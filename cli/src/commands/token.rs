@@ -67,7 +67,7 @@ impl Token {
                     project: token_project(access)?,
                     ..v1::CreateTokenRequest::default()
                 };
-                crate::access::require_projects(&client, &request.project).await?;
+                covey_definitions::require_projects(&client, &request.project).await?;
                 let created = client.access().create_token(request).await;
                 let token = match created {
                     Ok(reply) => reply.into_inner(),

@@ -2,6 +2,7 @@
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{print_notice, warn};
+use covey_definitions::{FOLDS, SearchMethod, TRIALS};
 use covey_ml::algorithm::ALGORITHMS;
 use covey_proto::v1;
 
@@ -9,7 +10,6 @@ use super::dataset::VersionedName;
 use super::job;
 use crate::access::Access;
 use crate::cell::{self, ParameterValue};
-use crate::definition::search::{self, SearchMethod};
 
 /// Options of `covey train`.
 #[derive(Debug, clap::Args)]
@@ -60,10 +60,10 @@ struct SearchOptions {
     #[arg(long, value_name = "METHOD")]
     search: Option<SearchMethod>,
     /// Number of hyperparameter candidates to evaluate
-    #[arg(long, default_value_t = search::TRIALS, requires = "search")]
+    #[arg(long, default_value_t = TRIALS, requires = "search")]
     trials: u32,
     /// Number of cross-validation folds
-    #[arg(long, default_value_t = search::FOLDS, requires = "search")]
+    #[arg(long, default_value_t = FOLDS, requires = "search")]
     folds: u32,
     /// Metric to optimize in the hyperparameter search [default: the algorithm's loss]
     #[arg(long, requires = "search")]

@@ -1,5 +1,6 @@
-//! The gRPC service `covey.v1.Definitions`: dry runs, impact analysis, lineage and deletion.
+//! The gRPC service `covey.v1.Definitions`: parsing, planning and applying, impact analysis, lineage and deletion.
 
+use axum::Router;
 use covey_auth::Visibility;
 use covey_auth::work::ChangeAccess;
 use covey_http::admission::Guard;
@@ -17,6 +18,7 @@ use covey_state::jobs::pipeline::Pipeline;
 use covey_state::monitoring::alerting::AlertCommand;
 use tonic::{Request, Response, Status};
 
+use crate::delegation;
 use crate::dependencies::{self, Dependencies};
 use crate::dry_run::{self, DryRun, Mode};
 use crate::impact::{Impact, may_discard_data};
@@ -28,12 +30,14 @@ type DeleteResult = Result<Response<v1::DeleteReply>, Status>;
 /// The implementation of the service.
 pub struct DefinitionsApi {
     context: Context,
+    /// The services that planning and applying call, behind admission control.
+    api: Router,
 }
 
 impl DefinitionsApi {
     /// The service of a running node.
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, api: Router) -> Self {
+        Self { context, api }
     }
 
     /// Plans the definitions. The dependency graph is read only if a command satisfies `needs_graph`.
@@ -116,6 +120,37 @@ impl DefinitionsApi {
 }
 
 impl Definitions for DefinitionsApi {
+    async fn parse_documents(
+        &self,
+        request: Request<v1::ParseDocumentsRequest>,
+    ) -> Result<Response<v1::ParseDocumentsReply>, Status> {
+        let request = request.into_inner();
+        self.context
+            .compute
+            .run(move || covey_definitions::parse_documents(&request))
+            .await
+            .map(Response::new)
+    }
+
+    async fn plan_apply(
+        &self,
+        request: Request<v1::ApplyRequest>,
+    ) -> Result<Response<v1::PlanApplyReply>, Status> {
+        let (client, _) = delegation::client(&self.api, &request);
+        covey_definitions::plan(&client, request.get_ref())
+            .await
+            .map(Response::new)
+            .map_err(delegation::passed_on)
+    }
+
+    async fn apply(&self, request: Request<v1::ApplyRequest>) -> Result<Response<v1::ApplyReply>, Status> {
+        let (client, deadline) = delegation::client(&self.api, &request);
+        covey_definitions::apply(&client, request.get_ref(), deadline)
+            .await
+            .map(Response::new)
+            .map_err(delegation::passed_on)
+    }
+
     async fn check_definitions(
         &self,
         request: Request<v1::CheckDefinitionsRequest>,

@@ -5,6 +5,7 @@ pub mod alerting;
 pub mod cluster;
 mod conversion;
 pub mod definitions;
+mod delegation;
 mod dependencies;
 pub mod dry_run;
 pub mod features;

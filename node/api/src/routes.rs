@@ -2,7 +2,7 @@
 //!
 //! A generated server and its handlers are compiled in the crate that adds it to a router, so that happens only here.
 
-use covey_auth::Authorizer;
+use axum::Router;
 use covey_http::AdmissionControl;
 use covey_membership::Membership;
 use covey_proto::v1::access_server::AccessServer;
@@ -60,10 +60,10 @@ pub fn add_public(
     routes: Routes,
     context: &Context,
     membership: &Membership,
-    authorizer: &Authorizer,
+    gate: &AdmissionControl,
 ) -> Routes {
     let cluster = ClusterApi::new(context.clone(), membership.clone());
-    let access = AccessApi::new(context.clone(), authorizer.clone());
+    let access = AccessApi::new(context.clone(), gate.authorizer().clone());
     let services = routes
         .add_service(AccessServer::new(access.clone()))
         .add_service(AuditServer::new(access))
@@ -74,14 +74,22 @@ pub fn add_public(
         .add_service(FlightApi::server(context.clone()))
         .add_service(ProjectsServer::new(ProjectsApi::new(context.clone())))
         .add_service(SourcesServer::new(SourcesApi::new(context.clone())))
-        .add_service(sized!(DefinitionsServer::new(DefinitionsApi::new(
-            context.clone()
-        ))))
         .add_service(sized!(RegistryServer::new(RegistryApi::new(context.clone()))))
         .add_service(sized!(TrainingServer::new(TrainingApi::new(context.clone()))))
         .add_service(sized!(ServingServer::new(ServingApi::new(context.clone()))))
         .add_service(sized!(MonitoringServer::new(MonitoringApi::new(context.clone()))))
         .add_service(sized!(TrackingServer::new(TrackingApi::new(context.clone()))));
     let online = FeaturesApi::online_routes(context.clone());
-    Routes::from(services.into_axum_router().merge(online))
+    let others = Routes::from(services.into_axum_router().merge(online));
+    let with_definitions = |api| {
+        others
+            .clone()
+            .add_service(sized!(DefinitionsServer::new(DefinitionsApi::new(
+                context.clone(),
+                api
+            ))))
+    };
+    // `Apply` calls a copy of the services, which avoids a reference cycle.
+    let api = covey_http::with_admission(with_definitions(Router::new()), gate.clone());
+    with_definitions(api.into_axum_router())
 }

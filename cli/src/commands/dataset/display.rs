@@ -68,7 +68,7 @@ pub(super) fn card(manifest: &v1::DatasetManifest) -> Card {
         .with("weight column", manifest.weight_column.clone())
         .with(
             "label policy",
-            crate::definition::labels::policy_json(manifest.label_policy.as_ref()),
+            crate::commands::deploy::labels::policy_json(manifest.label_policy.as_ref()),
         )
         .with("mature until", timestamp_json(manifest.label_cutoff_micros))
         .with("rows", manifest.rows)

@@ -5,10 +5,9 @@ use std::path::Path;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, print_notice};
 use covey_client::Client;
+use covey_definitions::Object;
 use covey_proto::v1;
 use covey_state::serving::approval::DeploymentChange;
-
-use crate::definition::{self, Object};
 
 /// Approves one change, for another user to make.
 pub(crate) async fn approve(
@@ -38,7 +37,7 @@ pub(super) async fn approve_spec(client: &Client, spec: v1::DeploymentSpec) -> R
 
 /// The declaration of a deployment in a YAML file or directory.
 pub(super) fn declared_in(path: &Path, name: &str) -> Result<v1::DeploymentSpec, CliError> {
-    let found = definition::load(path)?
+    let found = covey_definitions::load(&[path.to_owned()])?
         .into_iter()
         .find_map(|object| match object {
             Object::Deployment(spec) if spec.name == name => Some(spec),

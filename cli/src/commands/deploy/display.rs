@@ -7,8 +7,8 @@ use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::time_span::format_time_span;
 use serde_json::Value as Json;
 
+use super::labels::policy_json;
 use super::{approval, desired_replicas, ensemble, outputs, rollout, scaling};
-use crate::definition::labels::policy_json;
 
 /// One row per deployment.
 pub(super) fn listing(deployments: &[v1::Deployment]) -> Listing {

@@ -2,11 +2,10 @@
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::Card;
+use covey_definitions::normalize_rollout as normalize;
 use covey_proto::v1;
 use covey_proto::v1::rollout::Step;
 use covey_state::TimeSpan;
-
-use crate::definition::rollout::normalize;
 
 /// Parses the steps into a rollout with default limits.
 pub(super) fn steps(text: &str) -> Result<v1::Rollout, CliError> {

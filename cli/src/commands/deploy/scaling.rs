@@ -2,11 +2,10 @@
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::Card;
+use covey_definitions::scaling_micros as micros;
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use covey_state::time_span::format_time_span;
-
-use crate::definition::scaling::micros;
 
 /// Parses the limits and the target.
 pub(super) fn parse(text: &str) -> Result<v1::Scaling, CliError> {

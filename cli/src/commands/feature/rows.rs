@@ -30,12 +30,17 @@ pub(crate) enum AsOf {
 impl FromStr for AsOf {
     type Err = String;
 
-    /// A string that starts with a digit or sign is a timestamp. Anything else is a column name.
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.starts_with(|first: char| first.is_ascii_digit() || "+-".contains(first)) {
-            true => cell::parse_timestamp(text).map(Self::Fixed),
-            false if text.is_empty() => Err("expected a timestamp or a column name".to_owned()),
-            false => Ok(Self::Column(text.to_owned())),
+        covey_definitions::parse_as_of(text).map(Self::from)
+    }
+}
+
+impl From<covey_proto::v1::batch_prediction::AsOf> for AsOf {
+    fn from(wire: covey_proto::v1::batch_prediction::AsOf) -> Self {
+        use covey_proto::v1::batch_prediction::AsOf::{AsOfColumn, AsOfMicros};
+        match wire {
+            AsOfColumn(name) => Self::Column(name),
+            AsOfMicros(micros) => Self::Fixed(Timestamp::from_micros(micros)),
         }
     }
 }

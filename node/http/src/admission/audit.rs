@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use covey_auth::{Authorizer, Presented};
+use covey_proto::metadata::DELEGATED;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use http_body_util::BodyExt as _;
@@ -37,7 +38,10 @@ pub(super) fn observe(
     response: Response,
 ) -> Response {
     if let Some(code) = status_code(&response).filter(|code| *code != Code::Ok) {
-        rejected(authorizer, call.label(), caller, presented, code);
+        // A call that the node has made for the caller has its own record.
+        if !response.headers().contains_key(DELEGATED) {
+            rejected(authorizer, call.label(), caller, presented, code);
+        }
         return response;
     }
     if call.is_http || caller.sender().is_none() {

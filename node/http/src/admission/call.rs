@@ -23,8 +23,6 @@ const OPERATOR_SERVICES: [&str; 3] = [
     covey_proto::v1::access_server::SERVICE_NAME,
 ];
 
-
-
 /// The prefix of MLflow routes. Some of them share a path and differ only in the HTTP method.
 const MLFLOW_PREFIX: &str = "api/";
 /// The same routes are also mounted under this prefix, and count as the same calls.
@@ -148,8 +146,7 @@ impl Call {
             return false;
         };
         let reads = |action| matches!(action, Action::Describe | Action::Read | Action::Predict);
-        !permissions.iter().all(|permission| reads(permission.action))
-            && !self.is(Trait::ReadOnly)
+        !permissions.iter().all(|permission| reads(permission.action)) && !self.is(Trait::ReadOnly)
     }
 
     /// Whether the call only displays data, and so may return stale results on request.
@@ -157,8 +154,7 @@ impl Call {
         let Some(AccessRequirement::Permissions(permissions)) = self.rule.map(|rule| rule.requirement) else {
             return false;
         };
-        permissions.iter().all(|it| it.action == Action::Describe)
-            || self.is(Trait::Display)
+        permissions.iter().all(|it| it.action == Action::Describe) || self.is(Trait::Display)
     }
 
     /// Classifies a request by its path, HTTP method and matched route.
@@ -204,6 +200,11 @@ impl Call {
     /// Whether it is a stream of online reads, each of which is admitted separately.
     pub(super) const fn is_read_stream(&self) -> bool {
         self.is_online_read && self.streams.request
+    }
+
+    /// Whether it consists of other requests, which are admitted separately.
+    pub(super) fn only_carries_requests(&self) -> bool {
+        self.is_read_stream() || self.is(Trait::Delegates)
     }
 
     /// Whether the call is allowed without authentication.

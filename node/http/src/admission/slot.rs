@@ -24,7 +24,7 @@ use crate::connection::Delivery;
 const IN_FLIGHT_MAX: usize = 2_048;
 /// The limit for unauthenticated response streams, such as health watches.
 const PUBLIC_STREAMS_MAX: usize = 1_024;
-/// The limit for open streams of online reads. Each request on them also takes a slot while it runs.
+/// The limit for open streams of online reads, and calls that delegate. Each of their requests also takes a slot while it runs.
 const READ_STREAMS_MAX: usize = 4_096;
 
 /// The retry delay for requests rejected by these limits.
@@ -63,7 +63,7 @@ impl AdmissionControl {
             return Err(Failure::Rejected(Rejection::NodeRemoved(node)));
         }
         let (slots, limit) = match (call.is_limited, call.is_public() && call.streams.reply) {
-            (true, _) if call.is_read_stream() => (&self.slots.read_streams, READ_STREAMS_MAX),
+            (true, _) if call.only_carries_requests() => (&self.slots.read_streams, READ_STREAMS_MAX),
             (true, _) => (&self.slots.requests, IN_FLIGHT_MAX),
             (false, true) => (&self.slots.public_streams, PUBLIC_STREAMS_MAX),
             (false, false) => {
@@ -97,7 +97,7 @@ impl AdmissionControl {
             let permit = slot.permit.as_ref();
             let free = permit.map_or(usize::MAX, |permit| permit.semaphore().available_permits());
             let (authorizer, requester) = (&self.authorizer, guard.requester());
-            slot.rate_permit = Some(match (call.is_read_stream(), call.is_limited) {
+            slot.rate_permit = Some(match (call.only_carries_requests(), call.is_limited) {
                 (true, _) => authorizer.acquire_stream_permit(requester, free)?,
                 (false, false) => authorizer.acquire_permit(requester, free)?,
                 (false, true) => {

@@ -2,36 +2,21 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
-from typing import Any
+import contextlib
+from dataclasses import dataclass, field
 
-from ..definitions import Dataset, Definition, Pipeline, Training
-from ..offline import datasets
+from ..errors import PermissionDeniedError, UnsupportedError, warn
 from ..presentation.display import Card
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values.arguments import check_version
+from ..values.arguments import Names, check_version
 from ..wire import definitions_pb2 as wire
 from ..wire import serving_pb2 as serving
-from . import projects
-from .applying import sort_definitions, warn_about_settings
+from . import documents, legacy, model_files
+from .applying import error_of
 from .declared import invalidate_schemas
-
-# The request field for each kind that the server can plan, in the order of its response.
-_PLANNED = {
-    "Namespace": "namespaces",
-    "Project": "projects",
-    "Entity": "entities",
-    "FeatureView": "views",
-    "Share": "shares",
-    "FeatureService": "services",
-    "Pipeline": "pipelines",
-    "Deployment": "deployments",
-    "Monitor": "monitors",
-    "Role": "roles",
-    "RoleBinding": "bindings",
-}
-_NOT_VALIDATED = "not validated, because its project does not exist yet"
+from .documents import Declared
+from .settings import warn_about_settings
 
 
 @dataclass(frozen=True)
@@ -40,7 +25,7 @@ class Change(Card):
 
     kind: str
     name: str
-    # "create", "update", "unchanged" or "reject"; "not compared" for sources, models and training jobs.
+    # "create", "update", "unchanged", "reject" or "remove"; "not compared" for a batch prediction.
     action: str
     # Why the definition would be rejected.
     rejection: str = ""
@@ -56,52 +41,39 @@ class Change(Card):
     warnings: list[str] = field(default_factory=list)
 
 
-def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
+def plan(*definitions: Declared, atomic: bool = False, prune: Names = None) -> Plan[list[Change]]:
     """Returns what `apply` would change and what depends on it, like `covey plan`. Changes nothing.
 
     Emits a warning for each setting that would have no effect.
 
     Args:
-        definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
+        definitions: Objects such as `covey.Entity`, and paths of YAML files or directories, in any order.
         atomic: Whether to plan an atomic apply.
+        prune: Kinds, such as `"Monitor"`, whose other objects in the project would be removed.
     """
-    ordered: list[Any] = sort_definitions(definitions)
-    yield from projects.reject_qualified_names(ordered)
-    is_new_project = yield from projects.is_pending(ordered)
-    request = wire.CheckDefinitionsRequest(atomic=atomic)
-    for definition in ordered:
-        if is_new_project and not isinstance(definition, projects.CLUSTER_KINDS):
-            continue
-        if name := _PLANNED.get(type(definition).__name__):
-            getattr(request, name).append(definition.wire())
-    method = replace(api.PLAN_DEFINITIONS, is_cluster_wide=is_new_project)
-    reply = yield from effects.call(method, request)
-    # The server does not see the datasets that these definitions would build.
-    defined = {each.name for each in ordered if isinstance(each, Dataset)}
-    awaited = {(it.name, "dataset") for it in ordered if isinstance(it, Pipeline) and it.dataset in defined}
-    found = [each for each in reply.settings.warnings if (each.name, each.field) not in awaited]
-    warn_about_settings(found, reply.settings.incomplete)
-    stale = {dataset for change in reply.changes for dataset in change.stale_datasets}
-    planned, changes = iter(reply.changes), []
-    for definition in ordered:
-        kind = type(definition).__name__
-        label = definition.id if isinstance(definition, Training) else definition.name
-        if is_new_project and not isinstance(definition, projects.CLUSTER_KINDS):
-            changes.append(Change(kind, label, "create", warnings=[_NOT_VALIDATED]))
-        elif kind in _PLANNED:
-            changes.append(_change(kind, label, next(planned)))
-        elif isinstance(definition, Dataset):
-            changes.append(Change(kind, definition.name, (yield from _dataset_action(definition, stale))))
-        else:
-            changes.append(Change(kind, label, "not compared"))
-    return changes
+    request = yield from documents.request(definitions, atomic, prune)
+    try:
+        reply = yield from effects.call(api.PLAN_APPLY, request)
+    except UnsupportedError:
+        reply = yield from legacy.plan(request)
+    if reply.HasField("dry_run_failure"):
+        raise error_of(reply.dry_run_failure)
+    for notice in reply.notices:
+        warn(notice)
+    warn_about_settings(reply.settings.warnings, reply.settings.incomplete)
+    for step in reply.steps:
+        if (step.kind, step.change) == ("Model", "not compared"):
+            with contextlib.suppress(PermissionDeniedError):
+                step.change = yield from model_files.action(request.definitions[step.position].model)
+    return [_change(step) for step in reply.steps]
 
 
-def _change(kind: str, name: str, planned: wire.PlannedChange) -> Change:
+def _change(step: wire.ApplyStep) -> Change:
+    planned = step.details
     return Change(
-        kind,
-        name,
-        planned.action or "reject",
+        step.kind,
+        step.name,
+        "reject" if step.change == "rejected" else step.change,
         planned.rejection,
         {each.field: (each.before, each.after) for each in planned.fields},
         list(planned.deployments),
@@ -109,13 +81,6 @@ def _change(kind: str, name: str, planned: wire.PlannedChange) -> Change:
         list(planned.stale_datasets),
         list(planned.warnings),
     )
-
-
-def _dataset_action(dataset: Dataset, stale: set[str]) -> Plan[str]:
-    version = yield from datasets.up_to_date(dataset.wire(), definitions_only=True)
-    if version and f"{dataset.name}@{version}" not in stale:
-        return "unchanged"
-    return "update" if (yield from datasets.versions(dataset.name)) else "create"
 
 
 def lineage(of: str = "") -> Plan[list[tuple[str, str]]]:

@@ -102,7 +102,8 @@ class Scaling(Normalized):
 
     The target is one of `queue_ms` (time waiting for a replica), `latency_ms` (request latency), `in_flight`
     (requests per replica) or `cpu` (fraction of one CPU per replica). The deployment scales down only
-    after fewer replicas have been sufficient for the duration `calm`. `processor` is an alias of `cpu`.
+    after fewer replicas have been sufficient for the duration `stabilization`. `processor` is an alias
+    of `cpu`, and `calm` of `stabilization`.
     """
 
     max: int
@@ -113,6 +114,7 @@ class Scaling(Normalized):
     cpu: float | None = None
     processor: float | None = None
     calm: Duration | None = None
+    stabilization: Duration | None = None
 
     def wire(self) -> serving.Scaling:
         """Converts this definition to its protobuf message."""
@@ -121,6 +123,10 @@ class Scaling(Normalized):
                 "autoscaling requires exactly one target",
                 "pass `queue_ms`, `latency_ms`, `in_flight` or `cpu`",
             )
+        if self.calm is not None and self.stabilization is not None:
+            raise InvalidError("`calm` is an alias of `stabilization`", "pass only one of them")
+        field = "stabilization" if self.calm is None else "calm"
+        period = getattr(self, field)
         return serving.Scaling(
             min=self.min,
             max=self.max,
@@ -128,7 +134,7 @@ class Scaling(Normalized):
             latency_micros=None if self.latency_ms is None else round(self.latency_ms * 1_000),
             in_flight=self.in_flight,
             processor=self.processor if self.cpu is None else self.cpu,
-            calm_micros=None if self.calm is None else duration_micros("calm", self.calm),
+            calm_micros=None if period is None else duration_micros(field, period),
         )
 
 

@@ -11,8 +11,12 @@ from ..wire import sources_pb2 as sources
 
 
 def apply_source(definition: Source) -> Plan[None]:
+    """Declares a source."""
+    return declare_source(definition.wire())
+
+
+def declare_source(source: sources.Source) -> Plan[None]:
     """Declares a source. A node of an earlier release ignores the options, and so does not return them."""
-    source = definition.wire()
     applied = yield from effects.call(api.APPLY_SOURCE, sources.ApplySourceRequest(source=source))
     if applied.options != source.options:
         raise UnsupportedError(

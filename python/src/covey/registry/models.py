@@ -186,9 +186,12 @@ def register(
     inputs: Sequence[str],
     reference: registry.Artifact | None,
     alias: str | None,
+    *,
+    files: Sequence[registry.Artifact] = (),
 ) -> Plan[Logged]:
     """Registers an uploaded file as the next version of a model. `service` is a name and a revision."""
     request = _request(name, service, inputs, alias)
+    request.files.extend(files)
     if reference is not None:
         request.reference.CopyFrom(reference)
     return (yield from _import(request, file))

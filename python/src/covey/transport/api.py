@@ -35,6 +35,9 @@ DELETE_PROJECT = method("Projects/DeleteProject", projects.DeleteProjectReply, i
 SHARE_VIEW = method("Projects/ShareView", projects.Share)
 LIST_SHARES = method("Projects/ListShares", projects.ListSharesReply)
 
+PARSE_DOCUMENTS = method("Definitions/ParseDocuments", definitions.ParseDocumentsReply, is_cluster_wide=True)
+PLAN_APPLY = method("Definitions/PlanApply", definitions.PlanApplyReply, is_cluster_wide=True)
+APPLY = method("Definitions/Apply", definitions.ApplyReply, is_cluster_wide=True)
 PLAN_DEFINITIONS = method("Definitions/PlanDefinitions", definitions.PlanDefinitionsReply)
 CHECK_SETTINGS = method("Definitions/CheckSettings", definitions.SettingsReport)
 GET_LINEAGE = method("Definitions/GetLineage", definitions.GetLineageReply)

@@ -89,6 +89,8 @@ def convert_error(error: grpc.RpcError) -> errors.Error:
     """Converts an RPC error to a Covey exception."""
     trailers = trailers_of(error)
     converted = errors.from_status(error.code(), error.details() or "", code_of(trailers))
+    if next_step := dict(trailers).get("covey-next-step"):
+        return type(converted)(converted.reason, str(next_step), converted.code)
     if not any(name == "covey-degraded" for name, _ in trailers):
         return converted
     if error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):

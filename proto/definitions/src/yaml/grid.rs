@@ -1,0 +1,40 @@
+//! The `grid` of a dataset's spine in YAML.
+
+use covey_proto::v1::spine::GridSpine;
+use covey_state::TimeSpan;
+use covey_state::jobs::dataset::{self, LabelFunction};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// The origins, horizons and label of a forecast.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct GridDefinition {
+    period: TimeSpan,
+    horizons: Vec<u32>,
+    every: Option<TimeSpan>,
+    function: Option<String>,
+    delay: Option<TimeSpan>,
+}
+
+impl GridDefinition {
+    /// The validated spine over a view and a time range in microseconds.
+    pub(super) fn spine(self, view: String, from: i64, until: i64) -> Result<GridSpine, String> {
+        let spine = GridSpine {
+            view,
+            from_micros: from,
+            until_micros: until,
+            every_micros: self.every.unwrap_or(self.period).micros(),
+            period_micros: self.period.micros(),
+            horizons: self.horizons,
+            function: self
+                .function
+                .unwrap_or_else(|| LabelFunction::Sum.name().to_owned()),
+            delay_micros: self.delay.map_or(0, TimeSpan::micros),
+        };
+        match dataset::GridSpine::try_from(spine.clone()) {
+            Ok(_) => Ok(spine),
+            Err(error) => Err(error.within("spine").to_string()),
+        }
+    }
+}

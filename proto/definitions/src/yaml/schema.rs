@@ -1,0 +1,89 @@
+//! The JSON Schema of a YAML document, derived from the parser's types.
+
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
+use schemars::{Schema, SchemaGenerator};
+use serde_json::{Value as Json, json};
+
+use super::{
+    access, alert, catalog, local, monitor, namespace, operation, program, project, service, source,
+};
+use crate::Kind;
+
+/// The schema, in the draft that most editors support. It checks structure and types, but not the rules between fields.
+pub fn json_schema() -> Json {
+    let settings = SchemaSettings::draft07().with(|it| (it.inline_subschemas, it.meta_schema) = (true, None));
+    let generator = settings
+        .with_transform(RecursiveTransform(allow_empty_fields))
+        .into_generator();
+    let case = |kind: Kind| {
+        let mut fields = of_kind(kind, generator.clone()).to_value();
+        fields["properties"]["kind"] = json!({"const": kind.to_string()});
+        fields["title"] = json!(kind.to_string());
+        json!({"if": {"required": ["kind"], "properties": {"kind": {"const": kind.to_string()}}}, "then": fields})
+    };
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "Covey definition",
+        "type": "object",
+        "required": ["kind"],
+        "properties": {"kind": {"enum": Kind::ALL.map(|it| it.to_string())}},
+        "allOf": Kind::ALL.map(case),
+    })
+}
+
+fn of_kind(kind: Kind, generator: SchemaGenerator) -> Schema {
+    match kind {
+        Kind::Namespace => generator.into_root_schema_for::<namespace::NamespaceDefinition>(),
+        Kind::Project => generator.into_root_schema_for::<project::ProjectDefinition>(),
+        Kind::Entity => generator.into_root_schema_for::<catalog::EntityDefinition>(),
+        Kind::FeatureView => generator.into_root_schema_for::<catalog::ViewDefinition>(),
+        Kind::Share => generator.into_root_schema_for::<project::ShareDefinition>(),
+        Kind::FeatureService => generator.into_root_schema_for::<service::ServiceDefinition>(),
+        Kind::Source => generator.into_root_schema_for::<source::SourceDefinition>(),
+        Kind::Model => generator.into_root_schema_for::<local::ModelDefinition>(),
+        Kind::Dataset => generator.into_root_schema_for::<operation::DatasetDefinition>(),
+        Kind::Training => generator.into_root_schema_for::<operation::TrainingDefinition>(),
+        Kind::Pipeline => generator.into_root_schema_for::<operation::PipelineDefinition>(),
+        Kind::Deployment => generator.into_root_schema_for::<operation::DeploymentDefinition>(),
+        Kind::Monitor => generator.into_root_schema_for::<monitor::MonitorDefinition>(),
+        Kind::AlertRule => generator.into_root_schema_for::<alert::AlertDefinition>(),
+        Kind::Role => generator.into_root_schema_for::<access::RoleDefinition>(),
+        Kind::RoleBinding => generator.into_root_schema_for::<access::BindingDefinition>(),
+        Kind::BatchPrediction => generator.into_root_schema_for::<local::BatchDefinition>(),
+        Kind::Job => generator.into_root_schema_for::<program::JobDefinition>(),
+    }
+}
+
+/// Accepts `field:` without a value for every optional field, and removes the formats that only describe Rust types.
+fn allow_empty_fields(schema: &mut Schema) {
+    schema.remove("format");
+    let required = schema
+        .get("required")
+        .and_then(Json::as_array)
+        .cloned()
+        .unwrap_or_default();
+    let properties = schema.get_mut("properties").and_then(Json::as_object_mut);
+    for (name, property) in properties.into_iter().flatten() {
+        if required.contains(&json!(name)) {
+            continue;
+        }
+        if let Some(kind) = property.get_mut("type").filter(|it| it.is_string()) {
+            *kind = json!([kind.take(), "null"]);
+        }
+        if let Some(values) = property.get_mut("enum").and_then(Json::as_array_mut) {
+            values.extend((!values.contains(&Json::Null)).then_some(Json::Null));
+        }
+    }
+}
+
+/// Adds the other names of a field, which the derived schema omits.
+pub(super) fn aliases(field: &'static str, others: &'static [&'static str]) -> impl FnMut(&mut Schema) {
+    move |schema| {
+        if let Some(properties) = schema.get_mut("properties") {
+            for other in others {
+                properties[other] = properties[field].clone();
+            }
+        }
+    }
+}
