@@ -4,6 +4,10 @@
 //! a [`StateMachine`] that executes each committed entry and stages its effect ([`PlanMachine`] in Covey). The consensus library
 //! (openraft) appears in no public signature, storage format or wire format.
 //!
+//! A *group* is one Raft log with its state, and a *replica* is one node's copy of it. For example, a node that follows group 3
+//! proposes an entry. Its host forwards the entry to that group's leader, which replicates it. Once a majority of the voters has synced
+//! the entry, each replica applies it in log order, and the proposer receives the leader's response.
+//!
 //! Invariants: an acknowledged entry is synced on a quorum; state and the position it was applied to reach disk in one batch; a
 //! log is purged only below what is durable in the state; a storage fault stops one group on this node and nothing else; every
 //! queue has a limit in [`HostConfig`], and the error for a full queue names it.

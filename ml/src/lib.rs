@@ -1,6 +1,11 @@
 //! Models and their mathematics: preprocessing, exact distributed training, self-describing artifacts,
 //! quality metrics, reference profiles and drift statistics.
 //!
+//! A `Frame` is a columnar batch of rows, and training runs in *rounds* over the partitions of a training set. For example, in a round
+//! of a logistic regression, workers compute partial sums over their partitions, and the coordinator adds them in partition order and
+//! advances one step. The result is the model's artifact and its *reference profile*: the histograms of the training data, against
+//! which drift is measured.
+//!
 //! This crate is pure: no clock, environment, files, network or threads of its own, and no unseeded randomness; data come in as
 //! `Frame`s and go out as plain values. The same input gives the same bytes on every node and, because transcendental functions
 //! come from `libm` and sums are computed in a fixed order, on every machine. The exceptions (linfa's trees) are documented.

@@ -5,6 +5,9 @@
 //!
 //! Actions mean the same for every kind: `describe` shows definitions and status, `read` and `write` access data, and `alter`
 //! creates, updates and deletes. Any permission on an object implies `describe`. A role is held cluster-wide or in one project.
+//!
+//! A *binding* assigns a role to users and groups. For example, if `alice` is bound only to a role that grants `read` on the views
+//! `card_*`, she may read and describe `card_payments`, but may neither push to it nor read `merchants`.
 
 mod built_in;
 mod command;

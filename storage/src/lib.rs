@@ -6,6 +6,10 @@
 //! * [`statedb`]: one RocksDB for the state of all groups, which implements [`covey_state::StateReader`];
 //! * [`artifacts`]: a directory of chunks named by their SHA-256.
 //!
+//! For example, registering a 3 MiB model stores three chunks in `artifacts` and appends the command to its group's log in `raftdb`.
+//! Once that entry commits, one batch in `statedb` writes the version's record and the *applied index*, the log position from which a
+//! restart resumes.
+//!
 //! Their files are encrypted if the operator supplies a key (`encryption.rs`).
 //!
 //! Invariants: a write that requests a sync is acknowledged only after it. Every stored value has a checksum that is verified on

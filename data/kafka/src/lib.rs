@@ -1,5 +1,9 @@
 //! Reads Kafka topics with librdkafka, and decodes their JSON, Avro and Protobuf messages into rows.
 //!
+//! Partitions are assigned manually, and the caller tracks their offsets. For example, a source resumes partition 0 of `payments` at
+//! offset 500. The message there begins with a zero byte and the schema ID 7, so the decoder fetches that Avro schema from the schema
+//! registry, caches it, and decodes the message to JSON. `covey-sources` then matches its fields to the view's columns by name.
+//!
 //! It implements [`covey_sources::kafka`]. Only the binary depends on this crate, so enabling it does not recompile the server.
 
 mod avro;

@@ -1,5 +1,9 @@
 //! Reads the logs of Delta Lake and Iceberg tables.
 //!
+//! A table's *log* is its metadata, which records the data files and deleted rows of each version, or *snapshot*. For example, after a
+//! compaction has merged two Parquet files, the directory holds all three. The latest snapshot lists only the new one, so no row is
+//! read twice.
+//!
 //! It implements [`covey_sources::lake`]. Only the binary depends on this crate, so enabling it does not recompile the server.
 
 mod delta;

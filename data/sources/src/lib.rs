@@ -1,10 +1,13 @@
 //! Reads external data sources: directories, S3-compatible stores, Delta Lake and Iceberg tables, and Kafka topics.
 //!
-//! This crate finds files and messages; `covey-files` parses them into rows. Invariants: nothing outside the given address and
-//! its [`Access`] is read, whatever a table's metadata says; a table's files are read only through its log.
-//! Backups in an object store are written and read through [`Bucket`].
+//! This crate finds files and messages; `covey-files` parses them into rows. An *address* names a directory, a bucket prefix or a
+//! topic. For example, `s3://lake/payments` may hold plain Parquet files, which are listed, or a Delta table, whose *log* records the
+//! files that belong to each version. Backups in an object store are written and read through [`Bucket`].
 //!
 //! Topics and table logs are read by `covey-kafka` and `covey-lake`, which the binary registers in [`kafka`] and [`lake`].
+//!
+//! Invariants: nothing outside the given address and its [`Access`] is read, whatever a table's metadata says; a table's files are read
+//! only through its log.
 
 mod bucket;
 pub mod http;

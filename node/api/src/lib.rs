@@ -1,4 +1,9 @@
 //! Covey's gRPC services and Arrow Flight. Handlers convert messages and call the service crates.
+//!
+//! A request arrives here after admission control in `covey-http`, which attaches its `Caller`: the user, request ID and deadline. For
+//! example, the handler of `Features.Push` converts the request's Arrow table to the view's column types, passes the rows to
+//! `covey-features`, and replies with the accepted count and the rejected rows. Operations that span services, such as dry runs and
+//! impact analysis, are also here.
 
 pub mod access;
 pub mod alerting;

@@ -1,6 +1,9 @@
 //! Runtime access control: authenticates and authorizes requests, and maintains the audit trail.
 //!
-//! RBAC rules are part of the control group's state. Each node uses its local copy, so authorization never waits for a Raft log.
+//! RBAC rules are part of the control group's state. Each node uses its local copy, so authorization never waits for a Raft log. For
+//! example, a push to the view `payments` carries a bearer token. The node authenticates the token, and checks that one of the caller's
+//! roles allows `write` on that view. If none does, it denies the request and buffers a record for the audit log.
+//!
 //! Invariant: while authentication is on, an unauthenticated request has no effect and reaches no service.
 
 mod audit_buffer;

@@ -1,6 +1,9 @@
-//! Drift monitoring: served rows are counted in the fixed bins of their model version, sent through the log window by window,
-//! scored against the training data or earlier windows, and reported in alerts. Labels that arrive later show how good the
-//! predictions were.
+//! Drift monitoring and live quality: compares served data with a reference, and predictions with the labels that arrive later.
+//!
+//! Each node counts served values in histogram bins that are fixed per model version, and *flushes* the counts through the log into a
+//! *window*, a period of one day by default. A closed window is scored against its *reference*: the training data or earlier windows.
+//! For example, if 10% of the training payments were in the top bin of `amount` and 60% of Monday's are, Monday's report marks `amount`
+//! as drifted, which can raise an alert.
 //!
 //! Invariant: a served row is in exactly one window of the log once it has been flushed, however often a flush is sent;
 //! rows that a node had served and not yet flushed when it was killed are in none.

@@ -1,5 +1,11 @@
 //! Chooses the group to which a prediction or label is written, from cluster version 3.
 //!
+//! A deployment's *home group* is the group of its name, and held its whole prediction log before that version. The first routed write
+//! *spreads* the log: from then on, an id hashes to a slot, and a new id goes to the group that owns the slot. Stored ids never move,
+//! so each id is first looked up in its *former groups*: those that owned the slot before a split, and the home group if it holds ids
+//! from before the spread. For example, group 2 logs the prediction `p1`, and a split then gives its slot to group 5. New ids of that
+//! slot go to group 5, but the label for `p1` goes to group 2.
+//!
 //! Invariant: an id stays in the group that holds it. Groups reject new ids that belong elsewhere, so an id that is not found in its
 //! former groups cannot appear there later.
 

@@ -1,8 +1,9 @@
 //! The feature store on top of the consensus groups: writing rows, reading feature vectors, and building training sets.
 //!
-//! The groups make all exact decisions. This module translates names to positions, splits requests into one command or query for
-//! each group, and assembles the responses. Online reads and training sets use the same code ([`lookup`]), so that served features
-//! equal training features.
+//! The groups make all exact decisions. This crate translates names to positions, splits requests into one command or query for each
+//! group, and assembles the responses. For example, a push of 1,000 payments is divided by the hash of each card's key, each data group
+//! commits its part, and the response adds up their counts. A *feature vector* holds the requested features of one entity, such as a
+//! card. Online reads and training sets compute it with the same code ([`lookup`]), so that served features equal training features.
 
 pub mod arrays;
 pub mod backfill;

@@ -1,7 +1,9 @@
 //! Approximate nearest neighbor indexes. A node derives one per declared index from all of its replicas, in memory only.
 //!
-//! A changed row passes through three stages: the store's row feed lists it, the index's table holds a copy, and the graph links
-//! its vector. A search reads listed rows from the store, scans the unlinked ones and walks the graph for the rest.
+//! A changed row passes through three stages: the store's *row feed* lists its key, the index's *table* holds a copy of its vector and
+//! filter columns, and the HNSW *graph* links that vector to its neighbors. A search reads listed rows from the store, scans the
+//! unlinked ones and walks the graph for the rest. For example, a search right after a push of a new embedding for item 42 finds the
+//! item in the feed and scores it from the store, without waiting for the graph.
 //!
 //! Invariant: a search sees every change that was applied before it began, whatever its stage, and scores are exact.
 

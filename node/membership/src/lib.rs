@@ -1,5 +1,9 @@
 //! Group placement and membership: the leader of group 0 assigns groups to nodes, every node runs the reconciliation passes of
 //! [`covey_cluster::Membership`], and the nodes exchange their addresses and state.
+//!
+//! A group's *placement* is the set of nodes that should hold its replicas, and its *membership* is the set that does. For example,
+//! when node `n3` is decommissioned, the placement of its groups changes. Each group's leader adds the replacement as a learner (a
+//! non-voting replica), waits for it to catch up and store the group's artifacts, makes it a voter, and removes `n3`.
 
 pub mod activity;
 pub mod admin;

@@ -5,6 +5,12 @@
 //! 3. Each lost data group restarts from its best replica, or from a state that the client loads.
 //! 4. The control group's leader repairs those groups in the background.
 //!
+//! The *best* replica is the intact one with the newest log. A *fenced* node is rejected by its peers if it returns. A *history* is the
+//! period between restores or recoveries, each of which can drop acknowledged writes. For example, group 3 has voters on `n1`, `n2` and
+//! `n3`, and the last two are destroyed. It restarts with `n1` as its only member, without the writes that `n1` had not received, and
+//! placement then adds replicas. The repair repeats the schemas, deletions and erasures that it has missed. Groups that still have a
+//! quorum lose nothing.
+//!
 //! Invariants: every node is either declared lost or responds; each step may be repeated.
 
 mod load;

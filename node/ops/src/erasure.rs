@@ -3,6 +3,11 @@
 //! The groups are searched for matching records, which are erased by commands (`state/src/governance/erasure.rs`). A node that was down
 //! learns of the erasure from the log, and purges its files when it returns. A dry run is the same search without the commands.
 //!
+//! For example, erasing `card_id=card-7` first adds the card to the suppression list, so that sources cannot bring its rows back. It
+//! then erases the card's rows, its logged predictions and the training sets that hold it. Finally, each node *purges*: it removes the
+//! old values from its Raft logs, state files and artifact chunks. A model that was trained on the card is only reported, because
+//! versions are immutable.
+//!
 //! Invariants: nothing is reported as erased before it is committed; a request can be repeated at any time, and covers data added
 //! since; anything that may still hold the entities' data is reported.
 

@@ -1,5 +1,9 @@
 //! Garbage-collects local artifact chunks.
 //!
+//! An artifact is stored as content-addressed *chunks*, which files can share. A chunk is *unreferenced* if no record in any data group
+//! needs it. For example, deleting a model version leaves its chunks on disk. Each node's periodic pass notes those that no other
+//! file uses, and deletes them once they have stayed unreferenced for the grace period, 24 hours by default.
+//!
 //! Chunks of erased files and of finished batch partitions are removed at once. Any other unreferenced chunk is removed after a grace
 //! period, which protects uploads, builds and backups in progress, unless it is [`held`] for the operator.
 //!

@@ -1,5 +1,9 @@
 //! Shared infrastructure of a node: configuration, errors, the catalog cache, Raft group and peer clients, memory budgets and metrics.
 //!
+//! Services take a `Context`, which holds the node's components, and a `Caller`, which holds a request's user, ID and deadline. For
+//! example, a push finds its view in `control`, this node's copy of the control group's state, reserves its size in `memory`, and
+//! proposes its rows through `groups`, which retries with the same request ID until the deadline.
+//!
 //! Every service crate depends on this one. Keep domain logic out of it.
 
 pub mod artifacts;

@@ -1,9 +1,9 @@
 //! Serving: places deployments on nodes, runs their replicas under supervision, and handles prediction requests.
 //!
-//! The control group stores the desired state of each deployment. The leader of the control group decides the placement
-//! (`placement`). Every node reconciles its part into actors: one that follows the target version, and one for each replica. A
-//! prediction reads its features from one snapshot and scores them, on this node if it has a replica, otherwise on a node that
-//! has one.
+//! A *deployment* serves a model version or follows an alias, and a *replica* is one serving instance of it. The control group stores
+//! its desired state, and that group's leader assigns the replicas to nodes (`placement`). Every node reconciles its part into actors:
+//! one that follows the target version, and one for each replica. For example, a prediction for `card-7` arrives at a node without a
+//! replica, which forwards it to a node that has one. That node reads the card's features from one snapshot and scores them.
 //!
 //! Invariant: requests are served as long as one replica is reachable, despite version changes, restarts and node failures.
 

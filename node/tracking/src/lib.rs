@@ -1,7 +1,9 @@
 //! Experiments and runs, for Covey's own API and the MLflow API.
 //!
-//! Experiments are stored in the control group. A run is stored in the data group of its id, in the home of its
-//! experiment's project, and a search queries the groups of that home.
+//! A *run* records the parameters, metrics and files of one training attempt, and an *experiment* is a named set of runs. Experiments
+//! are stored in the control group. A run is stored in its project's *home*, the data groups that hold the project's named objects, and
+//! its id selects the group. For example, logging `auc` for a run writes to that one group, and a search for `metrics.auc > 0.9`
+//! queries all groups of the home.
 //!
 //! Every write is idempotent: a parameter is written once, a tag is set, and a metric point is stored once.
 

@@ -1,5 +1,9 @@
 //! The suppression list (ADR 0069): keyed hashes of erased entities, each with the time of its erasure.
 //!
+//! A row is *suppressed*, or dropped on arrival, if its entity has an entry and its event time is not after the erasure. For example,
+//! `card-7` is erased on 1 March, and a source later reads February's file again: the card's rows are dropped, but its payment of 2
+//! March is stored. Pushed rows are suppressed only if the entry's level is `Pushes`.
+//!
 //! The control group holds the list. Data groups hold copies under the same keys, so they drop suppressed rows in log order.
 //!
 //! Invariants: no join key value is stored; a copy has every change up to its [`SuppressionList::revision`].

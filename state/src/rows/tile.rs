@@ -1,5 +1,9 @@
 //! Window tiles: un-windowed partial aggregates of one entity's rows over one hop of event time.
 //!
+//! A *hop* is an aligned range of a day, an hour, five minutes, 15 seconds or a second. Its tile holds mergeable values, such as the
+//! count and sum, so all windows of a view share it. For example, a read of a busy card's 7-day sum merges the tiles of six whole days
+//! with narrower tiles at both edges. A hop with few rows has no tile (`TILE_ROWS_MIN`), and its rows are read from history instead.
+//!
 //! Invariant: a tile is a function of the set of rows in its hop, not of their arrival order; a tile rebuilt
 //! from history equals the stored one in every value it yields.
 

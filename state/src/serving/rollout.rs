@@ -1,5 +1,11 @@
 //! Rollouts: shifting a deployment's traffic to a new version, step by step.
 //!
+//! The *stable* version serves every entity that is not routed to the new one, the *candidate*. Each *step* gives the candidate a share
+//! of the entities, and its *evidence* is the errors, latency and prediction differences on requests sent to both versions, and their
+//! quality on labels. For example, with the shares 0, 0.05 and 0.5, version 2 is first only compared (shadow mode), then serves 5% and
+//! 50% of the cards, and is then *promoted* to serve all. If it exceeds a limit in any step, it is *rolled back*, and version 1 serves
+//! all cards again.
+//!
 //! Invariants, maintained by `state/plan/src/serving/deployment/rollout.rs`:
 //! - at every log position, exactly one version serves each entity;
 //! - a rollout advances through its steps, one entry each, and ends once, by promotion or rollback;

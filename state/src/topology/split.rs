@@ -1,5 +1,10 @@
 //! Online shard splits (ADR 0063): a data group gives half of its slots to a new group.
 //!
+//! An entity's key hashes to one of 16,384 *slots*, and a group's *shard* is the set of slots that it owns. For example, group 2 owns
+//! the slots `1 mod 4`. In a split, this *parent* keeps `1 mod 8`, and its replicas copy the entities of `5 mod 8` to a new *child*
+//! group in the background. One log entry, the *cut*, then hands those slots over. The parent rejects later requests for them, and
+//! nodes retry at the child.
+//!
 //! A group's own [`ShardState`] decides which slots it owns. The control group's [`SlotTable`] follows it, and is what nodes route
 //! by.
 //!

@@ -1,6 +1,10 @@
 //! The backup layout, on disk or in an S3-compatible store. Written by `covey backup` and by backup schedules, and
 //! read by `covey restore`.
 //!
+//! A backup is a *manifest* that lists files by their hash: artifacts, *group chunks* (parts of a group's exported state) and *log
+//! pages* (ranges of its Raft log). For example, if two nightly backups hold the same model, its file is stored once and both manifests
+//! list it, so deleting the older backup leaves the newer one complete.
+//!
 //! ```text
 //! DIRECTORY/
 //!   files/ab/ab41…                content-addressed (SHA-256), shared by all backups: artifacts, group chunks, log pages

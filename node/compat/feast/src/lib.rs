@@ -3,6 +3,8 @@
 //! A feature view maps to a view and is its own push source; a feature service maps to a service. There is one store for online
 //! and offline data, so nothing is materialized. The Feast client retries all requests on overload, so writes store only missing
 //! rows.
+//!
+//! For example, `POST /get-online-features` for `rides:fare` is an online read of the feature `fare` in the view `rides`.
 
 mod error;
 mod read;

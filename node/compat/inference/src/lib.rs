@@ -1,7 +1,8 @@
 //! The Open Inference Protocol with the extensions of the Triton Inference Server, over gRPC and HTTP: converts requests and replies
 //! for serving.
 //!
-//! Model names are deployment names. Each deployment also has MLflow's scoring protocol, in `invocations`.
+//! Model names are deployment names. For example, `POST /v2/models/fraud/infer` is a prediction of the deployment `fraud`, with tensors
+//! as its input and output columns. Each deployment also has MLflow's scoring protocol, in `invocations`.
 
 mod explain;
 mod http;

@@ -1,7 +1,8 @@
 //! The MLflow REST API, for unmodified clients: experiments, runs, artifacts and the model registry.
 //!
-//! Runs, experiments and registered models are shared with Covey's own API. Every write is safe to retry. Create calls return 429
-//! only if they had no effect, because clients retry on that status.
+//! Runs, experiments and registered models are shared with Covey's own API. For example, a metric that a script logs with
+//! `mlflow.log_metric` appears in `covey run show`. Every write is safe to retry. Create calls return 429 only if they had no effect,
+//! because clients retry on that status.
 //!
 //! Traces, prompts, evaluation and other LLM features are not supported; see docs/integrations/mlflow.md.
 

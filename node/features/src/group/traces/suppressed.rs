@@ -1,4 +1,8 @@
-//! Finds the entities of a group's suppression list among its stored join keys, by hashing those.
+//! Finds the entities that are on the suppression list and have data in a group.
+//!
+//! The list holds only keyed hashes of erased entities, but an erasure needs their join keys. So this scan hashes each join key that
+//! the group stores, and looks the hash up in the list. For example, a backup from before the erasure of `card-7` is restored with a
+//! newer list. The scan finds that the hash of `card-7` has an entry, and returns that key so that the card is erased again.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
