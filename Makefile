@@ -330,12 +330,13 @@ lake-test: release python-environment ## follow LAKE_SEQUENCES=10 random Delta a
 	@cd python && COVEY_LAKE_SEQUENCES=$(LAKE_SEQUENCES) COVEY_LAKE_SEED=$(FIRST) COVEY_LAKE_STEPS=30 \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_lake_property.py
 
-# It runs in the tests' environment for the Kafka, Delta and Iceberg clients.
+# It uses the tests' launcher, and their Kafka, Delta and Iceberg clients.
 .PHONY: sources-bench
 sources-bench: release python-environment ## benchmark a Kafka source and table polling; BROKERS=HOST:PORT replaces the mock cluster
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@python=$$(cd python/tests && $(PYTHON)/environment/bin/python -c 'import test_sources; print(test_sources.python())') && \
-		$$python python/benchmarks/sources.py $(RELEASE) $(if $(BROKERS),--brokers $(BROKERS)) --output bench-results/sources.json
+		PYTHONPATH=python/tests:$$($$python -c 'import site; print(site.getsitepackages()[0])') \
+		$(PYTHON)/environment/bin/python python/benchmarks/sources.py $(RELEASE) $(if $(BROKERS),--brokers $(BROKERS)) --output bench-results/sources.json
 
 .PHONY: backup-bench
 backup-bench: release python-environment ## benchmark backups and restores, and the size of an incremental backup

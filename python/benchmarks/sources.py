@@ -1,7 +1,7 @@
 """Measures a Kafka source's throughput and latency, the CPU time of polling a table, and peak memory.
 
 Usage: python sources.py COVEY [--brokers HOST:PORT] [--output FILE]. Needs confluent-kafka, deltalake and
-pyiceberg. Prints one JSON object.
+pyiceberg, and `python/tests` in PYTHONPATH. Prints one JSON object.
 """
 
 from __future__ import annotations
@@ -10,19 +10,20 @@ import argparse
 import http.client
 import json
 import multiprocessing
+import os
 import random
-import socket
-import subprocess
 import tempfile
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import deltalake
+import launcher
 import pyarrow as pa
 import pyarrow.parquet as pq
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -35,37 +36,19 @@ COMMITS, POLL_SECONDS = (100, 10_000), 6
 POLLERS = {"delta": 20, "iceberg_hint": 20, "iceberg_listing": 1}
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 Results = dict[str, float]
+wait = partial(launcher.wait_for, is_done=bool, timeout=TIMEOUT_SECONDS, poll=0.1)
 
 
 class Node:
-    """One node, used through the CLI."""
+    """The benchmark's CLI commands and measurements on one node."""
 
-    def __init__(self, binary: str, directory: Path, brokers: str) -> None:
-        self.directory, self.address, self._binary = directory, free_address(), binary
-        options = [f"--data-dir={directory / 'node'}", "--init=bench", f"--memory={MEMORY_MIB}MiB"]
-        options += [f"--api-listen={self.address}", f"--peer-listen={free_address()}"]
-        options += [f"--allow-source={directory}", f"--allow-source=kafka://{brokers}"]
-        self._log = directory / "node.log"
-        with self._log.open("wb") as log:
-            self._process = subprocess.Popen([binary, "start", *options], stdout=log, stderr=log)  # noqa: S603
-
-    def wait_until_ready(self) -> None:
-        """Also declares the entity of all views."""
-        wait(lambda: " ready " in self._log.read_text() or self._process.poll() is not None)
+    def __init__(self, node: launcher.Node) -> None:
+        self.directory, self.address, self._pid = node.directory.parent, node.endpoint, node.pid
         self.apply({"kind": "Entity", "name": "card", "join_keys": [{"name": "card_id", "type": "int64"}]})
-
-    def close(self) -> None:
-        """Kills the node."""
-        self._process.kill()
-        self._process.wait()
 
     def run(self, *arguments: str) -> Any:
         """Runs a subcommand and returns its JSON output."""
-        command = [self._binary, *arguments, f"--endpoint=http://{self.address}", "--output=json"]
-        result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
-        if result.returncode:
-            raise RuntimeError(result.stderr)
-        return json.loads(result.stdout or "null")
+        return launcher.cli(self.address, *arguments)
 
     def apply(self, *definitions: dict[str, Any]) -> None:
         """Applies definitions."""
@@ -105,30 +88,15 @@ class Node:
     def cpu_ms_per_second(self) -> float:
         """Measures the node's CPU time while this process is idle."""
         # Linux derives the id of a process's CPU clock from its pid.
-        clock = (~self._process.pid << 3) | 2
+        clock = (~self._pid << 3) | 2
         before = time.clock_gettime(clock)
         time.sleep(POLL_SECONDS)
         return (time.clock_gettime(clock) - before) * 1e3 / POLL_SECONDS
 
     def peak_mib(self) -> float:
         """The node's peak RSS."""
-        status = Path(f"/proc/{self._process.pid}/status").read_text()
+        status = Path(f"/proc/{self._pid}/status").read_text()
         return int(status.split("VmHWM:")[1].split()[0]) / 1_024
-
-
-def free_address() -> str:
-    """An unused loopback address."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
-def wait(is_done: Callable[[], bool]) -> None:
-    """Polls a condition."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise TimeoutError
-        time.sleep(0.1)
 
 
 def payments(count: int) -> list[dict[str, Any]]:
@@ -321,12 +289,18 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=600_000)
     parser.add_argument("--output", type=Path, help="also write the results to this file")
     arguments = parser.parse_args()
+    os.environ["COVEY_BINARY"] = arguments.covey
     with (
         tempfile.TemporaryDirectory() as directory,
         kafka(arguments.brokers) as brokers,
-        closing(Node(arguments.covey, Path(directory), brokers)) as node,
+        launcher.running(
+            Path(directory) / "node",
+            f"--memory={MEMORY_MIB}MiB",
+            f"--allow-source={directory}",
+            f"--allow-source=kafka://{brokers}",
+        ) as server,
     ):
-        node.wait_until_ready()
+        node = Node(server)
         # Polls come first, since ingestion leaves compactions running.
         results = polls(node)
         rows = payments(arguments.rows)

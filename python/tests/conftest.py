@@ -31,6 +31,5 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[Shell]:
     """A shell for documented commands. Its background processes are killed after the test."""
-    shell = Shell(tmp_path)
-    yield shell
-    shell.stop()
+    with Shell(tmp_path) as shell:
+        yield shell

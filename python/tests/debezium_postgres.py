@@ -12,6 +12,7 @@ from capture.engine import ENCODINGS, Debezium
 from capture.orders import MARKER, Orders
 from capture.postgres import postgres
 from capture.tables import TABLES, Follower
+from launcher import start_in
 from manual import Shell
 from topics.broker import Broker
 from topics.cluster import Covey
@@ -51,7 +52,7 @@ def test_views_equal_their_tables_or_have_a_dead_letter_for_each_difference(
     entries = [{"address": brokers}, {"address": registry.url, "username": USER, "password": PASSWORD}]
     shell.write("connections", json.dumps({"main": entries}))
     flags = f"--connections connections --allow-source {brokers} --allow-source {registry.url}"
-    node.start(0, f"--init capture {flags}")
+    start_in(shell, 1, f"--init capture {flags}")
     options = {"schema_registry": registry.url, "connection": "main"}
     followers = {
         (name, encoding): Follower(node, broker, f"{name}_{encoding}", table.columns, **options)
@@ -76,7 +77,7 @@ def test_views_equal_their_tables_or_have_a_dead_letter_for_each_difference(
                 follower.send([Record(value, key, headers) for (key, value), headers in parts])
             if number == ROUNDS // 2:
                 shell.stop()
-                node.start(0, flags)
+                start_in(shell, 1, flags)
             for (name, _), follower in followers.items():
                 follower.wait()
                 follower.check(orders.rows(name), ids[name], is_exact=TABLES[name].is_exact)

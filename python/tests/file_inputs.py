@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from launcher import start_in
 from manual import Shell
 from topics.cluster import Covey
 
@@ -22,12 +23,9 @@ _numbers = itertools.count()
 @contextlib.contextmanager
 def started(directory: Path) -> Iterator[Covey]:
     """A node with 1 GiB whose sources may read `directory`."""
-    node = Covey(Shell(directory))
-    try:
-        node.start(0, f"--init files --init-groups 1 --memory 1GiB --allow-source {directory}/lake")
-        yield node
-    finally:
-        node.shell.stop()
+    with Shell(directory) as shell:
+        start_in(shell, 1, f"--init files --init-groups 1 --memory 1GiB --allow-source {directory}/lake")
+        yield Covey(shell)
 
 
 @dataclass

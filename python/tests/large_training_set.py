@@ -9,15 +9,14 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
-from lifecycle.cluster import Cluster, Node, Topology
+from launcher import Cluster, Node
 
 import covey
-from covey.node import find_binary
 from covey.offline import datasets
 from covey.presentation.progress import ProgressCallback
 from covey.registry import artifacts
@@ -116,9 +115,7 @@ def check_examples(client: covey.Client, values: np.ndarray) -> None:
 
 def test_a_large_training_set_builds_and_trains_while_nodes_are_killed(tmp_path: Path) -> None:
     values = np.random.default_rng(0).random((ENTITIES, len(FEATURES)))
-    topology = Topology(nodes=3, replication_factor=3, options=("--memory=2GiB",))
-    with closing(Cluster(find_binary(), tmp_path, topology)) as cluster:
-        cluster.start()
+    with Cluster(tmp_path, "--memory=2GiB", nodes=3, replication_factor=3) as cluster:
         cluster.wait_until_replicated()
         spec = store(cluster, values)
         # The client uses the first node.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import json
 import os
 import re
@@ -12,14 +11,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-from covey.node.ports import Reservations
+from launcher import free_address
 
 ROOT = Path(__file__).parents[2]
 # The timeout for a command or condition, allowing for a slow, busy machine.
 _TIMEOUT_SECONDS = 120
 _POLL_SECONDS = 0.1
-_RESERVED = Reservations()
-atexit.register(_RESERVED.close)
 
 
 def blocks(page: str, language: str) -> list[tuple[str, str]]:
@@ -44,11 +41,6 @@ def commands(page: str) -> list[str]:
     return result
 
 
-def free_address() -> str:
-    """An unused local address that no concurrent test gets."""
-    return _RESERVED.reserve_any()
-
-
 class Shell:
     """Runs commands in its own directory, replacing the manual's ports with free ones."""
 
@@ -60,6 +52,12 @@ class Shell:
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
             "COVEY_ENDPOINT": self.localize("http://127.0.0.1:7400"),
         }
+
+    def __enter__(self) -> Shell:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
 
     def localize(self, text: str) -> str:
         """Replaces documented ports with free ones, and system directories with relative paths."""

@@ -13,9 +13,10 @@ import minio_server
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import start_in
 from manual import Shell
 from test_backups import KEY, list_backups, populate, prediction, wait_for_next_second
-from test_sources import STORE, VIEW, start
+from test_sources import STORE, VIEW
 
 import covey
 
@@ -54,7 +55,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 def node(shell: Shell) -> None:
     """MinIO over HTTP, and a node as background process 1."""
     serve(shell, "http")
-    start(shell, 0, "--init cards")
+    start_in(shell, 1, "--init cards")
 
 
 def objects(shell: Shell) -> dict[str, dict[str, Any]]:
@@ -93,8 +94,8 @@ def back_up(shell: Shell, options: str = KEY) -> Any:
 def restore(shell: Shell, source: str = f"{LOCATION} {KEY}") -> None:
     """Replaces the node with one that is restored from a backup."""
     shell.kill(1)
-    shell.run(f"rm -r n0 && covey restore {source} --data-dir n0")
-    start(shell, 0, "")
+    shell.run(f"rm -r n1 && covey restore {source} --data-dir n1")
+    start_in(shell, 1)
 
 
 @pytest.mark.usefixtures("node")
@@ -115,7 +116,7 @@ def test_a_large_artifact_is_uploaded_in_parts_and_restored(shell: Shell, key: s
     if key:
         shell.run("openssl rand -hex 32 > other.key")
         for wrong in ("", "--backup-key-file other.key"):
-            assert "key" in shell.run(f"covey restore {LOCATION} --data-dir n1 {wrong}", code=1)
+            assert "key" in shell.run(f"covey restore {LOCATION} --data-dir n2 {wrong}", code=1)
     restore(shell, f"{LOCATION} {key}")
     shell.wait_for("covey deploy show large", "ready")
     assert (prediction(shell), totals(shell)) == before
@@ -124,7 +125,7 @@ def test_a_large_artifact_is_uploaded_in_parts_and_restored(shell: Shell, key: s
 @pytest.mark.usefixtures("node")
 def test_a_plain_http_endpoint_needs_a_setting_that_the_error_names(shell: Shell) -> None:
     back_up(shell)
-    for command in ("backup create", "backup list", "backup verify", "restore --data-dir n1"):
+    for command in ("backup create", "backup list", "backup verify", "restore --data-dir n2"):
         assert "AWS_ALLOW_HTTP" in shell.run(f"! env -u AWS_ALLOW_HTTP covey {command} {LOCATION} {KEY} 2>&1")
 
 
@@ -141,7 +142,7 @@ def test_an_https_endpoint_needs_a_trusted_certificate(shell: Shell) -> None:
     shell.run("install -D covey-certs/minio.key certs/private.key")
     shell.environment["SSL_CERT_FILE"] = str(shell.directory / "covey-certs/ca.crt")
     serve(shell, "https")
-    start(shell, 0, "--init cards")
+    start_in(shell, 1, "--init cards")
     back_up(shell)
     assert shell.json(f"covey backup verify {LOCATION} {KEY}")["intact"]
     assert "SSL_CERT_FILE" in shell.run(f"env -u SSL_CERT_FILE covey backup list {LOCATION}", code=1)

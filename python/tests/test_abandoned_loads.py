@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from test_changes import wait_until
-from test_project_quotas import CARD, Cluster, cluster  # noqa: F401 (a fixture)
+from launcher import wait_until
+from test_project_quotas import CARD, Scenario, cluster  # noqa: F401 (a fixture)
 
 import covey
 from covey.node import find_binary
@@ -31,7 +31,7 @@ def rows(count: int, first: int = 0) -> pa.Table:
 class Team:
     """A project whose quota has no room for a second copy of its rows."""
 
-    def __init__(self, node: Cluster, name: str, directory: Path, quota: int = QUOTA) -> None:
+    def __init__(self, node: Scenario, name: str, directory: Path, quota: int = QUOTA) -> None:
         self.caller = node.add_project(name, covey.Quota(stored_rows=quota))
         self.used: Callable[[], int | None] = lambda: node.quota(name)["stored_rows"][0]
         self.file = directory / "rows.csv"
@@ -52,14 +52,14 @@ class Team:
         assert self.used() == QUOTA
 
 
-def test_python_abandons_a_load_that_exceeds_the_quota(cluster: Cluster, tmp_path: Path) -> None:  # noqa: F811
+def test_python_abandons_a_load_that_exceeds_the_quota(cluster: Scenario, tmp_path: Path) -> None:  # noqa: F811
     team = Team(cluster, "python", tmp_path)
     with team.caller.connect() as client, pytest.raises(covey.StateError, match="quota `stored_rows`"):
         client.push("cards", rows(STORED), replace=True)
     team.check_quota_is_released()
 
 
-def test_python_abandons_a_cancelled_load(cluster: Cluster, tmp_path: Path) -> None:  # noqa: F811
+def test_python_abandons_a_cancelled_load(cluster: Scenario, tmp_path: Path) -> None:  # noqa: F811
     team = Team(cluster, "cancelled", tmp_path, quota=10_000_000)
 
     async def cancel() -> None:
@@ -74,13 +74,13 @@ def test_python_abandons_a_cancelled_load(cluster: Cluster, tmp_path: Path) -> N
     assert team.used() == STORED
 
 
-def test_the_cli_abandons_a_load_that_exceeds_the_quota(cluster: Cluster, tmp_path: Path) -> None:  # noqa: F811
+def test_the_cli_abandons_a_load_that_exceeds_the_quota(cluster: Scenario, tmp_path: Path) -> None:  # noqa: F811
     team = Team(cluster, "cli", tmp_path)
     assert "quota `stored_rows`" in team.start_replacing(STORED).communicate(timeout=120)[1]
     team.check_quota_is_released()
 
 
-def test_the_cli_abandons_an_interrupted_load(cluster: Cluster, tmp_path: Path) -> None:  # noqa: F811
+def test_the_cli_abandons_an_interrupted_load(cluster: Scenario, tmp_path: Path) -> None:  # noqa: F811
     team = Team(cluster, "interrupted", tmp_path, quota=10_000_000)
     process = team.start_replacing(3_000_000)
     wait_until(lambda: team.used() != STORED)
@@ -89,7 +89,7 @@ def test_the_cli_abandons_an_interrupted_load(cluster: Cluster, tmp_path: Path) 
     assert team.used() == STORED
 
 
-def test_spark_abandons_a_load_with_a_rejected_row(cluster: Cluster, tmp_path: Path) -> None:  # noqa: F811
+def test_spark_abandons_a_load_with_a_rejected_row(cluster: Scenario, tmp_path: Path) -> None:  # noqa: F811
     team = Team(cluster, "spark", tmp_path)
     table = rows(5_000).set_column(1, "cap", pa.array([-1] + [1] * 4_999))
     with team.caller.connect() as client:

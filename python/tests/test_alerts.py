@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 import pytest
 import standardwebhooks
+from launcher import start_in
 from manual import Shell
 
 SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
 PLAIN_SECRET = "0123456789abcdef"
 ENCODED_SECRET = "whsec_" + base64.b64encode(PLAIN_SECRET.encode()).decode()
-START = "covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched"
 CURL = "curl -s --noproxy '*'"
 METRICS = f"{CURL} http://127.0.0.1:7400/metrics"
 DEFINITIONS = """
@@ -58,7 +58,7 @@ def test_standard_webhooks_verifies_an_alert_and_an_unknown_receiver_is_logged(
     shell: Shell, hook: Hook, secret: str, library_secret: str
 ) -> None:
     shell.write("receivers.yaml", json.dumps({"hook": {"url": hook.url, "secret": secret, "token": "t0k"}}))
-    shell.run(f"{START} --alert-receivers receivers.yaml &")
+    start_in(shell, 1, "--init watched --alert-receivers receivers.yaml")
     shell.write("definitions.yaml", DEFINITIONS)
     shell.write("rows.csv", "id,x,event_time\n1,1,2024-01-01T00:00:00Z\n")
     shell.run("covey apply -f definitions.yaml && covey feature push spend --file rows.csv")
@@ -74,7 +74,7 @@ def test_standard_webhooks_verifies_an_alert_and_an_unknown_receiver_is_logged(
 
 
 def test_backup_mirror_and_fence_are_visible(shell: Shell) -> None:
-    shell.run(f"{START} &")
+    start_in(shell, 1, "--init watched")
     shell.run("covey backup create backups")
     shell.run("covey mirror follow --data-dir mirror &")
     shell.wait_for("covey mirror status --data-dir mirror --output json || true", 'Z"')

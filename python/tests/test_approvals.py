@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_changes import cli, wait_until
+from launcher import cli, enable_auth, wait_until
 from test_deployment_service import deploy, register
 
 import covey
@@ -46,10 +46,7 @@ def start_team(directory: Path) -> Iterator[Team]:
     with covey.start(directory / "node", timeout=60) as local:
         assert local.node
         roles = {"boss": "admin", "eve": "engineer", "bob": "engineer"}
-        tokens = {
-            name: cli(local, "token", "create", name, "--role", role)["token"] for name, role in roles.items()
-        }
-        cli(local, "auth", "enable", "--token", tokens["boss"])
+        tokens = enable_auth(local, **roles)
         boss, eve, bob = (covey.connect(local.node.endpoint, token=tokens[it], timeout=60) for it in roles)
         with boss, eve, bob:
             yield Team(local, tokens, boss, eve, bob)

@@ -11,8 +11,8 @@ from typing import Any
 import grpc
 import pyarrow as pa
 import pytest
+from launcher import enable_auth
 from pyarrow import flight
-from test_security import enable_auth
 
 import covey
 from covey.v1 import features_pb2 as features
@@ -55,10 +55,10 @@ def test_streaming_push_and_erasure_accept_arrow_rows(rides: covey.Client) -> No
     assert result["rides__fare"].to_pylist() == [2.5, None, 2.5]
 
 
-def test_personal_data_is_masked_in_arrow_too(rides: covey.Client, tmp_path: Path) -> None:
+def test_personal_data_is_masked_in_arrow_too(rides: covey.Client) -> None:
     assert rides.node
     rides.push("rides", ride(1))
-    tokens = enable_auth(rides.node.endpoint, {"ann": "scientist"}, tmp_path)
+    tokens = enable_auth(rides, ann="scientist")
     for name, phone, status in [("root", "555", "present"), ("ann", None, "masked")]:
         with covey.connect(rides.node.endpoint, token=tokens[name]) as client:
             result = client.features("rides", {"rider": [1]})

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from launcher import start_in, wait_until
 from manual import Shell
 from test_approvals import Team, start_team
-from test_changes import CARDS, deploy_first_version, train, wait_until
+from test_changes import CARDS, deploy_first_version, train
 from test_deployment_service import register
-from test_sources import start
 
 import covey
 
@@ -159,11 +159,11 @@ def test_a_token_and_its_creator_are_one_person_in_a_project(team: Team) -> None
 
 
 def test_a_restored_cluster_records_its_restore(shell: Shell) -> None:
-    start(shell, 0, "--init audited")
+    start_in(shell, 1, "--init audited")
     backup = shell.json("covey backup create backups")["backup"]
     shell.kill(0)
-    shell.run("rm -r n0 && USER=ops covey restore backups --data-dir n0")
-    start(shell, 0, "")
+    shell.run("rm -r n1 && USER=ops covey restore backups --data-dir n1")
+    start_in(shell, 1)
     (record,) = shell.json("covey audit list --operation restore")
     assert (record["by"], record["object"], record["detail"]) == ("ops", "cluster", f"backup {backup}")
     shell.run("covey audit verify")

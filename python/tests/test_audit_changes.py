@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_changes import cli, deploy_first_version
-from test_security import run
+from launcher import cli, enable_auth, run
+from test_changes import deploy_first_version
 
 import covey
 
@@ -67,8 +67,7 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
 def admin(client: covey.Client, monkeypatch: pytest.MonkeyPatch) -> Iterator[covey.Client]:
     """Enables authentication, which custom jobs need."""
     assert client.node
-    monkeypatch.setenv("COVEY_TOKEN", cli(client, "token", "create", "root", "--role", "admin")["token"])
-    cli(client, "auth", "enable")
+    monkeypatch.setenv("COVEY_TOKEN", enable_auth(client)["root"])
     with covey.connect(client.node.endpoint, timeout=60) as connected:
         yield connected
     cli(client, "auth", "disable")
@@ -80,8 +79,7 @@ def submit(client: covey.Client, directory: Path, definitions: str, command: str
 
 
 def audit_output(client: covey.Client, *words: str) -> str:
-    assert client.node
-    return run("audit", *words, "--endpoint", client.node.endpoint, directory=Path.cwd())
+    return run("audit", *words, on=client).stdout
 
 
 def last_changes(client: covey.Client, of: str) -> dict[str, tuple[str, str]]:

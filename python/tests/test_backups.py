@@ -8,8 +8,9 @@ import urllib.request
 import lightgbm
 import numpy as np
 import pytest
+from launcher import start_in
 from manual import Shell
-from test_sources import VIEW, lake, start
+from test_sources import VIEW, lake
 from test_sources import bucket as bucket
 
 pytestmark = pytest.mark.usefixtures("bucket")
@@ -54,7 +55,7 @@ def prediction(shell: Shell) -> float:
 
 
 def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:
-    start(shell, 0, "--init cards")
+    start_in(shell, 1, "--init cards")
     populate(shell)
     before = prediction(shell)
     shell.run("openssl rand -hex 32 > backup.key")
@@ -76,8 +77,8 @@ def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:
     assert "backups/cards/files-of-bob/ab/notes.txt" in object_keys(shell)
 
     shell.kill(1)
-    shell.run(f"rm -r n0 && covey restore {LOCATION} --data-dir n0 {KEY}")
-    start(shell, 0, "")
+    shell.run(f"rm -r n1 && covey restore {LOCATION} --data-dir n1 {KEY}")
+    start_in(shell, 1)
     assert shell.json("covey sql 'select card_id, amount from payments'") == [{"card_id": "c1", "amount": 5}]
     shell.wait_for("covey deploy show large", "ready")
     assert prediction(shell) == before
@@ -87,17 +88,17 @@ def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:
     assert chunk in shell.run(f"covey backup verify {LOCATION} {KEY}", code=1)
     lake(shell, f"corrupt put {chunk}")
     assert "is corrupt" in shell.run(f"covey backup verify {LOCATION} {KEY}", code=1)
-    shell.run(f"covey restore {LOCATION} --data-dir n1 {KEY}", code=1)
+    shell.run(f"covey restore {LOCATION} --data-dir n2 {KEY}", code=1)
     shell.run(f"covey backup remove {LOCATION}/{last}")
     assert object_keys(shell) == ["backups/cards/files-of-bob/ab/notes.txt"]
 
 
 def test_an_interrupted_backup_is_unlisted_and_does_not_block_removal(shell: Shell) -> None:
-    shell.run("covey init --data-dir n0 --name cards --groups 4 --replication-factor 1")
-    start(shell, 0, "")
+    shell.run("covey init --data-dir n1 --name cards --groups 4 --replication-factor 1")
+    start_in(shell, 1)
     assert "s3://none" in shell.run("covey backup create s3://none/cards", code=1)
     complete = shell.json("covey backup create s3://lake")["backup"]
-    start(shell, 1, "--join 127.0.0.1:7400")
+    start_in(shell, 2, "--join 127.0.0.1:7400")
     shell.run("covey node wait n2")
     shell.wait_for("covey group list --endpoint http://127.0.0.1:7410 | grep -c leader; true", "2")
     shell.kill(2)

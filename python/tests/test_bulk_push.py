@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 import uuid
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from launcher import cli
 
 import covey
-from covey import node
 from covey.features import bulk
 
 ROWS = bulk.ROWS_MIN + 2_000
@@ -28,15 +25,6 @@ def payments() -> pa.Table:
     times = pa.array(1_767_225_600_000_000 + number * 1_000_000, pa.timestamp("us", "UTC"))
     amounts = pa.array(number / 4, mask=np.isin(np.arange(ROWS), REJECTED))
     return pa.table({"id": np.where(number % 4, 0, number % 400), "event_time": times, "amount": amounts})
-
-
-def run(client: covey.Client, *arguments: str | Path) -> Any:
-    assert client.node
-    options = ["--endpoint", f"http://{client.node.endpoint}", "--output", "json"]
-    command = [node.find_binary(), *map(str, arguments), *options]
-    process = subprocess.run(command, capture_output=True, check=False)
-    assert process.returncode == 0, process.stderr.decode()
-    return json.loads(process.stdout)
 
 
 @pytest.fixture
@@ -57,7 +45,7 @@ def test_python_stores_each_row_once_and_the_cli_finds_them(
         pushed = client.push(view, table)
     assert (pushed.accepted, pushed.present, list(pushed.refused)) == (ROWS - 3, 0, REJECTED)
     pq.write_table(table, tmp_path / "payments.parquet")
-    again = run(client, "feature", "push", view, "--file", tmp_path / "payments.parquet")
+    again = cli(client, "feature", "push", view, "--file", tmp_path / "payments.parquet")
     assert (again["accepted"], again["present"], again["refused"]) == (0, ROWS - 3, 3)
     [reason] = again["reasons"]
     assert list(reason.values())[:3] == [3, 7, 8]
@@ -67,7 +55,7 @@ def test_the_cli_groups_rows_across_files(client: covey.Client, view: str, tmp_p
     table = payments()
     pq.write_table(table[:30_000], tmp_path / "a.parquet")
     pq.write_table(table[30_000:], tmp_path / "b.parquet")
-    pushed = run(client, "feature", "push", view, "--file", tmp_path)
+    pushed = cli(client, "feature", "push", view, "--file", tmp_path)
     assert (pushed["accepted"], pushed["present"]) == (ROWS - 3, 0)
     by_file = {
         name: list(reason.values())[:2]
@@ -76,5 +64,5 @@ def test_the_cli_groups_rows_across_files(client: covey.Client, view: str, tmp_p
         if name in reason["reason"]
     }
     assert by_file == {"a.parquet": [1, 7], "b.parquet": [2, 2]}
-    [stored] = run(client, "sql", f"select count(*) as n, sum(amount) as total from history.{view}")
+    [stored] = cli(client, "sql", f"select count(*) as n, sum(amount) as total from history.{view}")
     assert stored == {"n": ROWS - 3, "total": np.nansum(table["amount"].to_numpy())}

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
@@ -16,11 +14,12 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
+from launcher import cli, enable_auth, run
+from launcher import wait_until as wait_until  # `markers` imports it from here
 from test_releases import RELEASES
 
 import covey
 from covey import Column
-from covey.node import find_binary
 
 SPINE = covey.Spine(view="payments", since="2025-01-01", until="2025-01-15")
 CARDS = covey.FeatureView(
@@ -48,20 +47,6 @@ ROWS["event_time"] = pd.date_range("2025-01-01", periods=600, freq="h", tz="UTC"
 ROWS["bad"] = ROWS.amount / CAPS.cap > 0.7
 
 
-def cli(client: covey.Client, *words: str) -> Any:
-    assert client.node
-    command = [find_binary(), *words, "--endpoint", client.node.endpoint, "--output", "json"]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert result.returncode == 0 or words[0] == "doctor", result.stderr
-    return json.loads(result.stdout or "null")
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-
-
 def train(client: covey.Client, alias: str | None = None) -> int:
     parameters = {"n_estimators": 10}
     return client.train(
@@ -71,14 +56,6 @@ def train(client: covey.Client, alias: str | None = None) -> int:
 
 def scores(client: covey.Client) -> list[float]:
     return list(client.predict("risk", ROWS[["id", "amount"]][:50])["prediction"].to_pylist())
-
-
-def enable_authentication(client: covey.Client) -> tuple[str, str]:
-    admin, engineer = (
-        cli(client, "token", "create", role, "--role", role)["token"] for role in ("admin", "engineer")
-    )
-    cli(client, "auth", "enable", "--token", admin)
-    return admin, engineer
 
 
 def deploy_first_version(client: covey.Client) -> None:
@@ -214,7 +191,7 @@ def test_pii_stays_masked_under_the_former_name_of_a_column(live: covey.Client) 
     live.apply(
         replace(CARDS, columns=[CARDS.columns[0], Column("years", "int32", pii=True, renamed_from="age")])
     )
-    _, engineer = enable_authentication(live)
+    engineer = enable_auth(live, engineer="engineer")["engineer"]
     with covey.connect(live.node.endpoint, token=engineer) as client:
         assert client.predict("risk", ROWS[:1], features=True)["cards__age"].to_pylist() == [None]
         with pytest.raises(covey.PermissionDeniedError, match="cards__age"):
@@ -231,7 +208,7 @@ def test_dead_letters_stay_masked_after_their_pii_column_is_dropped(live: covey.
     with pytest.warns(UserWarning, match="12345"):
         live.push("cards", CAPS[:2].assign(secret=[1, 12345]), event_time="2024-12-02")
     live.apply(CARDS)
-    admin, engineer = enable_authentication(live)
+    admin, engineer = enable_auth(live, admin="admin", engineer="engineer").values()
     for token, is_visible in ((admin, True), (engineer, False)):
         assert (
             "12345" in json.dumps(cli(live, "feature", "dead-letters", "cards", "--token", token))
@@ -385,11 +362,8 @@ def test_promoting_a_version_that_cannot_load_warns(live: covey.Client, tmp_path
     live.apply(replace(stepwise, alias=None, version=version))
     wait_until(lambda: "intact copy" in live.rollout("risk")["waits_for"])
     assert "intact copy" in cli(live, "deploy", "show", "risk")["new_version_not_ready"]
-    assert live.node
-    promote = [find_binary(), "rollout", "promote", "risk", "--full", "--endpoint", live.node.endpoint]
     serving = live.rollout("risk")["stable"]
-    promote += ["--output", "json"]
-    promoted = subprocess.run(promote, capture_output=True, text=True, timeout=120, check=True)
+    promoted = run("rollout", "promote", "risk", "--full", "--output", "json", on=live)
     assert "may not be loaded" in promoted.stderr
     assert "intact copy" in promoted.stderr
     wait_until(lambda: "load_error" in cli(live, "rollout", "status", "risk"))

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from launcher import start_in
 from manual import Shell
-from test_manual import start, write_flights
+from test_manual import write_flights
 
 PREPARE = [
     "feature push origin_departures --file rows.csv",
@@ -29,7 +30,7 @@ def test_a_copy_is_made_once_and_predicts_identically(shell: Shell) -> None:
     del shell.environment["COVEY_ENDPOINT"]
     shell.environment["COVEY_CONTEXTS"] = str(shell.directory / "contexts.json")
     for number, name in [(2, "prod"), (1, "staging")]:
-        start(shell, number, f"--data-dir {name} --init {name}")
+        start_in(shell, number, f"--init {name}")
         shell.run(f"covey login {name} --endpoint http://127.0.0.1:74{number - 1}0 < /dev/null")
     write_flights(shell)
     for arguments in ["apply -f definitions.yaml", *PREPARE]:

@@ -7,7 +7,6 @@ import contextlib
 import json
 import shutil
 import ssl
-import subprocess
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,17 +14,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_changes import wait_until
-from test_single_sign_on import output, run
+from launcher import create_certificates, output, run, running, tls_options, wait_until
 
 import covey
-from covey import node
 
 ENTITY = covey.Entity(name="card", join_keys={"card": "string"})
 
 
 @dataclass
-class Cluster:
+class Scenario:
     """A TLS node, and the credentials of `root` and of users who may not define an entity."""
 
     endpoint: str
@@ -53,33 +50,26 @@ def assert_acts_as(user: str, settings: dict[str, Any]) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     directory = tmp_path_factory.mktemp("credentials")
-    files = directory / "covey-certs"
-    run("cert", "create-ca", "--cluster=shop", directory=directory).check_returncode()
-    run("cert", "create-node", "n1", "--host=127.0.0.1", directory=directory).check_returncode()
-    options = [f"--tls-ca={files}/ca.crt", f"--tls-cert={files}/n1.crt", f"--tls-key={files}/n1.key"]
-    running = node.run(directory / "node", port=None, stays=False, options=options)
-    try:
-        cluster = Cluster(f"https://{running.endpoint}", files / "ca.crt", {})
+    files = create_certificates(directory, "saved-cert", "given-cert")
+    with running(directory / "node", *tls_options(files)) as node:
+        cluster = Scenario(f"https://{node.endpoint}", files / "ca.crt", {})
         target = flags({"endpoint": cluster.endpoint, "ca": cluster.ca})
         for name in ("saved-cert", "given-cert"):
-            run("cert", "create-client", name, directory=directory).check_returncode()
             cluster.users[name] = {"cert": files / f"{name}.crt", "key": files / f"{name}.key"}
         for name in ("saved-token", "given-token"):
             cluster.users[name] = {
                 "token": output("token", "create", name, "--role=viewer", *target)["token"]
             }
         root = output("token", "create", "root", "--role=admin", *target)["token"]
-        run("auth", "enable", "--token", root, *target).check_returncode()
+        run("auth", "enable", "--token", root, *target)
         cluster.users["root"] = {"token": root}
         yield cluster
-    finally:
-        running.stop()
 
 
 @pytest.fixture
-def proxied(cluster: Cluster) -> Iterator[Cluster]:
+def proxied(cluster: Scenario) -> Iterator[Scenario]:
     """The cluster behind a proxy that requires a client certificate, and presents none to the node."""
     front, back = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     front.load_cert_chain(cluster.ca.with_name("n1.crt"), cluster.ca.with_name("n1.key"))
@@ -103,7 +93,7 @@ def proxied(cluster: Cluster) -> Iterator[Cluster]:
         server = loop.run_until_complete(asyncio.start_server(relay, "127.0.0.1", 0, ssl=front))
         thread = threading.Thread(target=loop.run_forever, daemon=True)
         thread.start()
-        yield Cluster(f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}", cluster.ca, cluster.users)
+        yield Scenario(f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}", cluster.ca, cluster.users)
         loop.call_soon_threadsafe(loop.stop)
         thread.join()
         server.close()
@@ -119,7 +109,7 @@ def _own_contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("saved", ["saved-cert", "saved-token"])
 @pytest.mark.parametrize("given", ["given-cert", "given-token"])
 def test_explicit_credentials_win(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, saved: str, given: str
+    cluster: Scenario, monkeypatch: pytest.MonkeyPatch, saved: str, given: str
 ) -> None:
     cluster.log_in("prod", cluster.users[saved])
     assert_acts_as(saved, {})
@@ -129,81 +119,81 @@ def test_explicit_credentials_win(
     assert_acts_as(given, {"context": "prod"})
 
 
-def test_a_token_does_not_need_the_saved_certificate(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_token_does_not_need_the_saved_certificate(cluster: Scenario, tmp_path: Path) -> None:
     copies = {name: shutil.copy(path, tmp_path) for name, path in cluster.users["saved-cert"].items()}
     cluster.log_in("prod", copies)
     Path(copies["cert"]).unlink()
     assert_acts_as("given-token", cluster.users["given-token"])
 
 
-def test_a_token_ignores_an_expired_saved_certificate(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_token_ignores_an_expired_saved_certificate(cluster: Scenario, tmp_path: Path) -> None:
     copies = {name: shutil.copy(path, tmp_path) for name, path in cluster.users["saved-cert"].items()}
     cluster.log_in("prod", copies)
-    run("cert", "create-client", "brief", "--life=1s", f"--dir={cluster.ca.parent}").check_returncode()
+    run("cert", "create-client", "brief", "--life=1s", f"--dir={cluster.ca.parent}")
     for copy in copies.values():
         shutil.copy(cluster.ca.with_name(f"brief{Path(copy).suffix}"), copy)
-    wait_until(lambda: run("auth", "whoami").returncode != 0)
+    wait_until(lambda: run("auth", "whoami", code=None).returncode != 0)
     assert_acts_as("given-token", cluster.users["given-token"])
 
 
-def test_a_token_passes_a_proxy_with_the_saved_certificate(proxied: Cluster) -> None:
+def test_a_token_passes_a_proxy_with_the_saved_certificate(proxied: Scenario) -> None:
     given = proxied.users["given-token"]
-    assert run("auth", "whoami", *flags({"endpoint": proxied.endpoint, "ca": proxied.ca} | given)).returncode
+    options = flags({"endpoint": proxied.endpoint, "ca": proxied.ca} | given)
+    assert run("auth", "whoami", *options, code=None).returncode
     proxied.log_in("prod", proxied.users["saved-cert"] | proxied.users["saved-token"])
     assert_acts_as("given-token", given)
-    subprocess.run([node.find_binary(), "login", "prod"], input=given["token"], text=True, check=True)
+    run("login", "prod", stdin=given["token"].encode())
     assert_acts_as("given-token", {})
 
 
 @pytest.mark.parametrize("saved", ["saved-cert", "saved-token"])
 def test_an_empty_token_does_not_fall_back_to_a_saved_login(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, saved: str
+    cluster: Scenario, monkeypatch: pytest.MonkeyPatch, saved: str
 ) -> None:
     cluster.log_in("prod", cluster.users[saved])
     with pytest.raises(covey.UnauthenticatedError), covey.connect(token="") as client:
         client.apply(ENTITY)
     monkeypatch.setenv("COVEY_TOKEN", "")
-    assert run("auth", "whoami").returncode == 1
+    run("auth", "whoami", code=1)
     with pytest.raises(covey.UnauthenticatedError), covey.connect() as client:
         client.apply(ENTITY)
 
 
 @pytest.mark.parametrize("saved", ["saved-cert", "saved-token"])
-def test_an_empty_token_works_without_authentication(cluster: Cluster, saved: str) -> None:
+def test_an_empty_token_works_without_authentication(cluster: Scenario, saved: str) -> None:
     cluster.log_in("prod", cluster.users[saved])
     root = flags(cluster.users["root"])
-    run("auth", "disable", *root).check_returncode()
+    run("auth", "disable", *root)
     try:
         with covey.connect(token="") as client:
             assert len(client.list("entity")) == 0
     finally:
-        run("auth", "enable", *root).check_returncode()
+        run("auth", "enable", *root)
 
 
-def test_a_malformed_token_does_not_fall_back_to_a_certificate(cluster: Cluster) -> None:
+def test_a_malformed_token_does_not_fall_back_to_a_certificate(cluster: Scenario) -> None:
     cluster.log_in("prod", cluster.users["saved-cert"])
     for certificate in ([], flags(cluster.users["given-cert"])):
-        assert run("auth", "whoami", "--token=two\nlines", *certificate).returncode == 1
+        run("auth", "whoami", "--token=two\nlines", *certificate, code=1)
     with_newline = cluster.users["given-token"]["token"] + "\n"
     assert output("auth", "whoami", "--token", with_newline)["name"] == "given-token"
 
 
-def test_a_piped_token_wins_over_a_saved_certificate(cluster: Cluster) -> None:
+def test_a_piped_token_wins_over_a_saved_certificate(cluster: Scenario) -> None:
     cluster.log_in("prod", cluster.users["saved-cert"])
-    command = [node.find_binary(), "login", "prod", "--output=json"]
     for piped, user in (("", "saved-cert"), (cluster.users["given-token"]["token"], "given-token")):
-        result = subprocess.run(command, input=piped, capture_output=True, text=True, check=True)
+        result = run("login", "prod", "--output=json", stdin=piped.encode())
         assert json.loads(result.stdout)["name"] == user
         assert_acts_as(user, {})
 
 
-def test_the_selected_context_wins_over_others_of_its_endpoint(cluster: Cluster) -> None:
+def test_the_selected_context_wins_over_others_of_its_endpoint(cluster: Scenario) -> None:
     cluster.log_in("first", cluster.users["saved-token"])
     cluster.log_in("second", cluster.users["given-cert"])
     assert_acts_as("given-cert", {"endpoint": cluster.endpoint})
 
 
-def test_a_binding_by_another_team_keeps_the_implicit_project(cluster: Cluster) -> None:
+def test_a_binding_by_another_team_keeps_the_implicit_project(cluster: Scenario) -> None:
     cluster.log_in("prod", cluster.users["root"])
     files = cluster.ca.parent
     with covey.connect() as root:
@@ -215,7 +205,7 @@ def test_a_binding_by_another_team_keeps_the_implicit_project(cluster: Cluster) 
         subjects = ["user:member", "group:staff"]
         lead.apply(covey.RoleBinding(name="guests", role="engineer", project="ads", subjects=subjects))
     for user, project in (("member", "risk"), ("guest", "ads")):
-        run("cert", "create-client", user, "--group=staff", f"--dir={files}").check_returncode()
+        run("cert", "create-client", user, "--group=staff", f"--dir={files}")
         with covey.connect(cert=files / f"{user}.crt", key=files / f"{user}.key") as client:
             client.apply(covey.Entity(name=user, join_keys={"id": "string"}))
         with covey.connect(project=project) as root:

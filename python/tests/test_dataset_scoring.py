@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
-from test_security import enable_auth
+from launcher import enable_auth
 
 import covey
 
@@ -65,11 +65,11 @@ def test_a_set_without_join_keys_is_scored_only_with_the_models_features(deploye
 
 
 @pytest.mark.filterwarnings("ignore:.*null in every example")
-def test_pii_columns_are_neither_revealed_nor_scored_as_nulls(deployed: covey.Client, tmp_path: Path) -> None:
+def test_pii_columns_are_neither_revealed_nor_scored_as_nulls(deployed: covey.Client) -> None:
     job = deployed.submit_predictions("fraud", dataset="fraud@1")
     deployed.wait_for_job(job)
     assert deployed.node
-    tokens = enable_auth(deployed.node.endpoint, {"ada": "scientist"}, tmp_path)
+    tokens = enable_auth(deployed, ada="scientist")
     with covey.connect(deployed.node.endpoint, token=tokens["ada"]) as scientist:
         with pytest.raises(covey.PermissionDeniedError, match="PII columns"):
             scientist.scan_predictions(job)

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from launcher import cli, enable_auth, wait_until
 from manual import commands
-from test_changes import cli, enable_authentication, wait_until
 
 import covey
 from covey import Column
@@ -187,6 +187,7 @@ def test_raw_content_is_masked_and_erased(tmp_path: Path) -> None:
         wait_for_status(client, "people", rows=1, refused=2)
         cli(client, "feature", "erase", "--entity", "card=c1")
         assert [it["raw"] for it in client.dead_letters("people")] == [b"c12 has swordfish"]
-        for token, is_visible in zip(enable_authentication(client), (True, False), strict=True):
+        tokens = enable_auth(client, engineer="engineer")
+        for token, is_visible in zip(tokens.values(), (True, False), strict=True):
             letters = cli(client, "feature", "dead-letters", "people", "--token", token)
             assert (len(letters), "swordfish" in json.dumps(letters)) == (1, is_visible)

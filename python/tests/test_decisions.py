@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,14 +14,12 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from manual import free_address
+from launcher import cli, enable_auth, running, wait_until
 from sklearn.linear_model import LogisticRegression
-from test_changes import cli, wait_until
 
 import covey
 from covey import Aggregate, Column, Output
 from covey.deployments.serving import Predictions
-from covey.node import find_binary
 
 AMOUNT = Column("amount", "float64", min=0)
 COUNT = Aggregate("amount", "count", "1d")
@@ -286,32 +283,21 @@ def test_a_bad_event_writes_nothing(node: covey.Client, events: list[dict[str, A
 
 
 def test_concurrent_attempts_on_two_nodes_agree(tmp_path_factory: pytest.TempPathFactory) -> None:
-    directory, address = tmp_path_factory.mktemp("pair"), free_address()
+    directory = tmp_path_factory.mktemp("pair")
     with covey.start(directory / "first", timeout=60) as first:
-        assert first.node
         deploy(first)
         first.predict("risk", ROWS)
-        options = [f"--data-dir={directory / 'second'}", f"--api-listen={address}"]
-        options += [
-            f"--peer-listen={free_address()}",
-            f"--join={first.node.endpoint.removeprefix('http://')}",
-        ]
-        with subprocess.Popen([find_binary(), "start", *options], stderr=subprocess.DEVNULL) as process:
-            try:
-                wait_until(lambda: serves(address))
-                with covey.connect(address, timeout=60) as second, ThreadPoolExecutor(4) as pool:
-                    alone = second.predict("risk", event(2), record="paid", request_id="pair-1")
-                    attempts = pool.map(
-                        lambda client: client.predict(
-                            "risk", event(2, 1), record="paid", request_id="pair-2"
-                        ),
-                        [first, second] * 2,
-                    )
-                    results = list(attempts)
-                    wait_until(lambda: len(logged(second, "risk", "pair-")) == 2)
-                    assert counts(second, 2) == [2, 2]
-            finally:
-                process.kill()
+        with running(directory / "second", join=first) as node:
+            wait_until(lambda: serves(node.endpoint))
+            with node.connect() as second, ThreadPoolExecutor(4) as pool:
+                alone = second.predict("risk", event(2), record="paid", request_id="pair-1")
+                attempts = pool.map(
+                    lambda client: client.predict("risk", event(2, 1), record="paid", request_id="pair-2"),
+                    [first, second] * 2,
+                )
+                results = list(attempts)
+                wait_until(lambda: len(logged(second, "risk", "pair-")) == 2)
+                assert counts(second, 2) == [2, 2]
     assert alone["reasons"].to_pylist() == [["SCORE", "COUNTRY"]]
     assert sorted(result.replayed for result in results) == [False, True, True, True]
     assert [result["seen"].to_pylist() for result in results] == [[1]] * 4
@@ -335,8 +321,7 @@ def test_recording_needs_write_permission_and_outputs_inherit_pii(
         writer = [*scorer, covey.Grant(actions=["write"], kinds=["view"], names=["by_*"])]
         client.apply(covey.Role(name="scoring", grants=scorer), covey.Role(name="recording", grants=writer))
         roles = ("admin", "scoring", "recording")
-        tokens = {role: cli(client, "token", "create", role, "--role", role)["token"] for role in roles}
-        cli(client, "auth", "enable", "--token", tokens["admin"])
+        tokens = enable_auth(client, **{role: role for role in roles})
         admin, scoring, recording = (
             covey.connect(client.node.endpoint, token=tokens[role]) for role in roles
         )

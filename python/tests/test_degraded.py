@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import socket
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -16,13 +15,12 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pytest
-from lifecycle.checks import Invariant, eventually, require
-from lifecycle.cluster import Cluster, Node, Topology
+from launcher import Cluster, Node, enable_auth, eventually, run
+from lifecycle.checks import Invariant, require
 from pyarrow import flight
 from test_changes import CAPS, LIVE, SERVICE, deploy_first_version
 
 import covey
-from covey.node import find_binary
 
 pytestmark = pytest.mark.long
 
@@ -64,7 +62,7 @@ class Proxy:
     """Forwards connections to a node's peer port until it is cut."""
 
     def __init__(self, node: Node) -> None:
-        self._target = int(node.options[-1].rsplit(":", 1)[1])
+        self._target = int(node.peer_address.rsplit(":", 1)[1])
         self._sockets = [socket.create_server(("127.0.0.1", 0))]
         self.address = f"127.0.0.1:{self._sockets[0].getsockname()[1]}"
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
@@ -104,8 +102,7 @@ class Proxy:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with closing(Cluster(str(find_binary()), tmp_path, Topology(nodes=3, replication_factor=3))) as cluster:
-        cluster.start()
+    with Cluster(tmp_path, nodes=3, replication_factor=3) as cluster:
         cluster.wait_until_replicated()
         yield cluster
 
@@ -153,8 +150,7 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
         cluster.cli("deploy", name, "--replicas=3")
     cluster.cli("deploy", "risk", "--max-staleness=2s")
     cluster.cli("deploy", "risk", "--max-staleness=none")
-    token = json.loads(cluster.cli("token", "create", "admin", "--role=admin", "--output=json"))["token"]
-    cluster.cli("auth", "enable", f"--token={token}")
+    token = enable_auth(survivor.endpoint, admin="admin")["admin"]
     admin = {"authorization": f"Bearer {token}"}
     healthy = wait_for(survivor, "/v1/models/strict:predict", (200, "predictions"), INSTANCES, token)
 
@@ -183,9 +179,8 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
     fallback = wait_for(survivor, "/v1/models/safe:predict", (200, "predictions"), INSTANCES, token)
     assert json.loads(fallback.text)["predictions"] == [0.125]
     assert fallback.headers["covey-fallback"] == "true"
-    predict = [survivor.binary, "predict", "safe", "--row", "id=1", "amount=5", "--output=json"]
-    predict += [f"--endpoint={survivor.endpoint}", f"--token={token}"]
-    printed = subprocess.run(predict, capture_output=True, text=True, check=True)
+    row = ["--row", "id=1", "amount=5", f"--token={token}"]
+    printed = run("predict", "safe", *row, "--output=json", on=survivor.endpoint)
     assert json.loads(printed.stdout)[0]["is_fallback"] is True
     assert "fallback prediction from a constant" in printed.stderr
 
@@ -195,9 +190,8 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
     assert int(models.headers["covey-staleness-ms"]) >= outage_ms
 
     def predicts(consistency: str) -> bool:
-        command = [survivor.binary, "predict", "risk", "--row", "id=1", "amount=5", "--timeout=1s"]
-        options = [f"--consistency={consistency}", f"--endpoint={survivor.endpoint}", f"--token={token}"]
-        return subprocess.run([*command, *options], capture_output=True, check=False).returncode == 0
+        options = ["--timeout=1s", f"--consistency={consistency}"]
+        return run("predict", "risk", *row, *options, on=survivor.endpoint, code=None).returncode == 0
 
     eventually(lambda: require(Invariant.OUTCOME, predicts("local"), "no local prediction"))
     assert not predicts("linearizable")

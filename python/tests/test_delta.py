@@ -13,6 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 from lakehouse.view import View, as_stored, converge
 from lakehouse.worker import Remote, Row, Worker
+from launcher import start_in
 from manual import Shell
 from test_sources import python
 
@@ -47,8 +48,7 @@ def payments(numbers: Iterable[int], **columns: object) -> list[Row]:
 
 
 def start(shell: Shell) -> None:
-    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start --data-dir node {listen} --memory 512MiB --allow-source {shell.directory} &")
+    start_in(shell, 1, f"--memory 512MiB --allow-source {shell.directory}")
 
 
 @pytest.fixture(scope="module")
@@ -59,13 +59,10 @@ def worker() -> Iterator[Worker]:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    shell = Shell(tmp_path_factory.mktemp("delta"))
-    try:
-        shell.run("covey init --data-dir node --groups 2")
+    with Shell(tmp_path_factory.mktemp("delta")) as shell:
+        shell.run("covey init --data-dir n1 --groups 2")
         start(shell)
         yield shell
-    finally:
-        shell.stop()
 
 
 def create(worker: Worker, path: Path, rows: list[Row]) -> Remote:
@@ -207,7 +204,7 @@ def test_fix_to_the_table_deletes_only_the_dead_letter_of_the_fixed_row(node: Sh
 def test_follow_mode_recovers_without_history(shell: Shell, worker: Worker) -> None:
     path = shell.directory / "table"
     table = create(worker, path, payments(range(10)))
-    shell.run("covey init --data-dir node --groups 2")
+    shell.run("covey init --data-dir n1 --groups 2")
     start(shell)
     view = View(shell, "payments")
     view.add_source(str(path))
@@ -231,7 +228,7 @@ def test_follow_mode_recovers_without_history(shell: Shell, worker: Worker) -> N
     assert_status(shell, view.name, rows=18, deleted=2, corrected=6)
 
     shell.kill(2)
-    shell.run("rm -r node && covey restore backups --data-dir node")
+    shell.run("rm -r n1 && covey restore backups --data-dir n1")
     start(shell)
     assert_equal(view, table.rows())
 

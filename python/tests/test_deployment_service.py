@@ -8,7 +8,7 @@ from typing import Any
 import lightgbm
 import numpy as np
 import pytest
-from test_changes import wait_until
+from launcher import wait_until
 
 import covey
 

@@ -11,7 +11,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from manual import ROOT, blocks, free_address
+from launcher import free_address
+from manual import ROOT, blocks
 
 EXAMPLE = ROOT / "examples" / "quickstart"
 _DEFAULT = "127.0.0.1:7400"

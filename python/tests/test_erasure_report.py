@@ -14,8 +14,8 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from launcher import cli, enable_auth, wait_until
 from sklearn.linear_model import LinearRegression
-from test_changes import cli, wait_until
 from test_project_scope import Caller
 
 import covey
@@ -267,10 +267,7 @@ def erase_everywhere(caller: Caller, card: str) -> set[tuple[str, str]]:
 def test_an_erasure_stays_in_its_project_and_follows_shared_views(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node", timeout=60) as client:
         assert client.node
-        root = Caller(
-            client.node.endpoint, cli(client, "token", "create", "root", "--role", "admin")["token"]
-        )
-        cli(client, "auth", "enable", "--token", root.token)
+        root = Caller(client.node.endpoint, enable_auth(client)["root"])
         for name in ("risk", "ads"):
             root.call("Projects/ApplyProject", project={"name": name})
         owner, reader = (root.create_token(name, "admin", name) for name in ("risk", "ads"))

@@ -11,12 +11,12 @@ import numpy as np
 import pandas as pd
 import pytest
 import test_changes as changes
+from launcher import cli, enable_auth
 from sklearn import metrics
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.neighbors import KNeighborsClassifier
 from sklearn.preprocessing import StandardScaler
 from sklearn.tree import DecisionTreeRegressor
-from test_changes import cli
 
 import covey
 from covey.offline.training import Trained
@@ -247,7 +247,7 @@ def test_evaluation_rejects_other_definitions_and_hidden_pii(tmp_path: Path) -> 
             live.evaluate("risk", "risk", alias="live")
         cap, age = changes.CARDS.columns
         live.apply(replace(changes.CARDS, columns=[cap, replace(age, pii=True)]))
-        admin, engineer = changes.enable_authentication(live)
+        admin, engineer = enable_auth(live, admin="admin", engineer="engineer").values()
         with covey.connect(live.node.endpoint, token=admin) as client:
             assert client.evaluate("risk@1", "risk@1").in_sample
         with covey.connect(live.node.endpoint, token=engineer) as client:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gzip
 import json
-import subprocess
 import uuid
 from dataclasses import dataclass
 from datetime import datetime, timezone
@@ -14,9 +13,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from launcher import run
 
 import covey
-from covey import node
 
 AT = datetime(2026, 1, 1, 8, 30, tzinfo=timezone.utc)
 
@@ -30,12 +29,8 @@ class View:
 
     def run(self, *arguments: str | Path, stdin: bytes = b"", code: int = 0) -> tuple[Any, str]:
         """Runs a command. Returns its JSON output and its standard error."""
-        assert self.client.node
-        options = ["--endpoint", f"http://{self.client.node.endpoint}", "--output", "json"]
-        command = [node.find_binary(), *map(str, arguments), *options]
-        process = subprocess.run(command, input=stdin, capture_output=True, check=False)
-        assert process.returncode == code, process.stderr.decode()
-        return json.loads(process.stdout or "null"), process.stderr.decode()
+        process = run(*arguments, "--output", "json", on=self.client, stdin=stdin, code=code)
+        return json.loads(process.stdout or "null"), process.stderr
 
     def push(self, file: str | Path, *options: str, stdin: bytes = b"", code: int = 0) -> tuple[Any, str]:
         return self.run("feature", "push", self.name, "--file", file, *options, stdin=stdin, code=code)

@@ -12,8 +12,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 from card_payments import declare, deploy, fetch, hour, multiset, payments, read
+from launcher import enable_auth
 from pyarrow import flight
-from test_security import enable_auth
 
 import covey
 from covey.spark.cluster import Cluster
@@ -167,7 +167,7 @@ def test_a_ticket_grants_no_access(tmp_path: Path) -> None:
         join = Exchange.join(cluster, "secret", rows.slice(0, 0), "event_time")
         score = Exchange.score(cluster, "secret", rows.slice(0, 0))
         roles = {"ann": "scientist", "shop": "service", "eve": "viewer"}
-        tokens = enable_auth(owner.node.endpoint, roles, tmp_path)
+        tokens = enable_auth(owner, **roles)
         root, ann, shop, eve = (covey.connect(owner.node.endpoint, token=each) for each in tokens.values())
 
         def run(client: covey.Client, exchange: Exchange) -> pa.Table:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from card_payments import payments
-from test_security import enable_auth
+from launcher import enable_auth
 
 import covey
 from covey.spark.cluster import Cluster
@@ -23,7 +23,7 @@ def test_a_column_that_becomes_pii_is_masked_in_the_next_batch_of_a_join(tmp_pat
             covey.FeatureService(name="paid", views=[covey.Selection("paid")]),
         )
         owner.push("paid", payments(5))
-        tokens = enable_auth(owner.node.endpoint, {"ann": "scientist"}, tmp_path)
+        tokens = enable_auth(owner, ann="scientist")
         with (
             covey.connect(owner.node.endpoint, token=tokens["root"]) as root,
             covey.connect(owner.node.endpoint, token=tokens["ann"]) as ann,

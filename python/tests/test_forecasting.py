@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -11,11 +9,10 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import cli, enable_auth
 from sklearn.metrics import mean_absolute_error, mean_pinball_loss, root_mean_squared_error
-from test_changes import enable_authentication
 
 import covey
-from covey.node import find_binary
 
 START, DAY = pd.Timestamp("2024-01-01", tz="UTC"), pd.Timedelta(days=1)
 HORIZONS = [1, 2, 4]
@@ -77,12 +74,6 @@ def dataset(name: str, until: int, label: str | None = "units", **grid: Any) -> 
 def examples(client: covey.Client, name: str) -> list[tuple[object, ...]]:
     columns = ["fc_shop", "horizon", "target_time", "event_time", "fc_sales__lag2", "weekday", "units"]
     return [tuple(row[column] for column in columns) for row in client.dataset(name)]
-
-
-def cli(client: covey.Client, *arguments: str) -> Any:
-    assert client.node
-    command = [str(find_binary()), "--endpoint", client.node.endpoint, "--output", "json", *arguments]
-    return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -249,7 +240,7 @@ def test_backtest_without_permission_creates_nothing(tmp_path: Path) -> None:
         assert client.node
         fill(client)
         token = cli(client, "token", "create", "scientist", "--role", "scientist")["token"]
-        enable_authentication(client)
+        enable_auth(client)
         with covey.connect(client.node.endpoint, token=token) as scientist:
             with pytest.raises(covey.PermissionDeniedError, match="a backtest creates and deletes"):
                 scientist.backtest("fc_all", folds=1, **SETTINGS)

@@ -6,6 +6,7 @@ import re
 
 import pandas as pd
 import pytest
+from launcher import start_in
 from manual import ROOT, Shell, block, blocks, commands
 
 QUICKSTART = "docs/getting-started/quickstart.md"
@@ -65,7 +66,7 @@ TESTED_PAGES = {
 def start_node(shell: Shell, flags: str = "") -> None:
     """Starts an empty node, with the examples in the working directory."""
     (shell.directory / "examples").symlink_to(ROOT / "examples")
-    shell.run(f"covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init guide {flags} &")
+    start_in(shell, 1, f"--init guide {flags}", directory="covey-data")
 
 
 def files(page: str) -> dict[str, str]:

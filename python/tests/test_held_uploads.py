@@ -7,9 +7,9 @@ import json
 from pathlib import Path
 
 import pytest
-from test_changes import wait_until
+from launcher import cli, run, wait_until
 from test_releases import RELEASES, unpack_binary
-from test_single_sign_on import call, output, run
+from test_single_sign_on import call
 
 import covey
 from covey import node
@@ -25,13 +25,8 @@ def download(client: covey.Client, file: registry.Artifact) -> bytes:
     return client._connection.run(artifacts.download(file))  # noqa: SLF001 (no public method)
 
 
-def target(client: covey.Client) -> str:
-    assert client.node
-    return f"--endpoint=http://{client.node.endpoint}"
-
-
 def held(client: covey.Client, *options: str) -> dict[str, int]:
-    return {row["sha256"]: row["bytes"] for row in output("upgrade", "uploads", target(client), *options)}
+    return {row["sha256"]: row["bytes"] for row in cli(client, "upgrade", "uploads", *options)}
 
 
 def sizes(*contents: bytes) -> dict[str, int]:
@@ -39,7 +34,7 @@ def sizes(*contents: bytes) -> dict[str, int]:
 
 
 def notices(client: covey.Client) -> list[str]:
-    findings = json.loads(run("doctor", target(client), "--output=json").stdout)
+    findings = cli(client, "doctor")
     return [each["severity"] for each in findings if each["topic"] == "uploads"]
 
 
@@ -74,20 +69,20 @@ def test_earlier_uploads_are_held_until_they_are_released(
         wanted = upload(client, b"wanted")
     with start(current) as client:
         wait_until(lambda: notices(client) == ["notice"])
-        assert "covey upgrade uploads" in run("upgrade", "status", target(client)).stderr
+        assert "covey upgrade uploads" in run("upgrade", "status", on=client, code=None).stderr
         assert held(client) == sizes(b"unwanted", b"wanted")
         assert attach(client, wanted) == (200, "")
         assert held(client, "--release") == sizes(b"unwanted")
     with start(earlier) as client:
         upload(client, b"after a rollback")
     with start(current) as client:
-        output("upgrade", "finalize", target(client))
+        cli(client, "upgrade", "finalize")
         assert held(client) == sizes(b"after a rollback")
         upload(client, b"after the upgrade")
     with start(current) as client:
         assert held(client, "--release") == sizes(b"after a rollback")
         assert (held(client), notices(client)) == ({}, [])
-        wait_until(lambda: "release held uploads" in run("audit", "list", target(client)).stdout)
+        wait_until(lambda: "release held uploads" in run("audit", "list", on=client, code=None).stdout)
 
 
 def test_a_new_cluster_holds_nothing_and_reports_a_collected_file(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from lakehouse.view import View, as_stored, converge
 from lakehouse.worker import Remote, Row, Worker
+from launcher import start_cluster_in
 from manual import Shell
 from test_sources import python
 
@@ -49,7 +50,7 @@ def lake(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lake]:
     shell = Shell(tmp_path_factory.mktemp("iceberg"))
     warehouse = shell.directory / "warehouse"
     warehouse.mkdir()
-    with closing(Worker(python())) as worker:
+    with closing(Worker(python())) as worker, shell:
         catalog = worker.create("rest_catalog.Catalog", str(warehouse))
         url = catalog.url()
         connections = {
@@ -59,13 +60,8 @@ def lake(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lake]:
         }
         shell.write("connections.yaml", json.dumps(connections))
         options = f"--allow-source {warehouse} --allow-source {url} --connections connections.yaml"
-        listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-        try:
-            shell.run("covey init --data-dir node --groups 2")
-            shell.run(f"covey start --data-dir node {listen} {options} &")
-            yield Lake(shell, worker, warehouse, catalog)
-        finally:
-            shell.stop()
+        start_cluster_in(shell, 1, "--groups 2", options)
+        yield Lake(shell, worker, warehouse, catalog)
 
 
 @pytest.fixture

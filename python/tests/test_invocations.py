@@ -21,13 +21,12 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from manual import free_address
+from launcher import free_address, wait_until
 from sklearn.compose import make_column_transformer
 from sklearn.datasets import load_wine
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder, StandardScaler
-from test_changes import wait_until
 from zoo.routes import log_flavor, tracking
 from zoo.runner import predict
 

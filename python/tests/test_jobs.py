@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import environments
+from launcher import start_in
 from manual import Shell, block
 
 LIBRARIES = ["mlflow-skinny==3.17.2", "scikit-learn==1.9.1", "skops==0.16.0", "pandas==3.1.2"]
@@ -25,8 +26,7 @@ print("trained")
 
 def test_a_script_logs_its_run_and_its_model_with_the_token_of_its_job(shell: Shell) -> None:
     shell.environment["PATH"] = f"{environments.cached('job', LIBRARIES).parent}:{shell.environment['PATH']}"
-    ports = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start {ports} --init jobs --allow-job-commands &")
+    start_in(shell, 1, "--init jobs --allow-job-commands")
     output = shell.run("covey token create root --role admin --expires 1d")
     shell.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", output)[0]
     shell.run("covey auth enable")

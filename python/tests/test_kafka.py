@@ -10,9 +10,10 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
+from launcher import start_in, wait_for
 from manual import Shell
 from topics.broker import Broker, Topic
-from topics.cluster import CODECS, TIMEOUT_SECONDS, Covey, Kafka, payment
+from topics.cluster import CODECS, Covey, Kafka, payment
 from topics.log import LOG_APPEND_TIME, MILLIS, Partition, Record
 from topics.sasl import MECHANISMS, PASSWORD, TOKEN, USER
 
@@ -30,12 +31,9 @@ def broker() -> Iterator[Broker]:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, kafka: Kafka, broker: Broker) -> Iterator[Covey]:
-    node = Covey(Shell(tmp_path_factory.mktemp("kafka")))
-    try:
-        node.start(0, f"--init kafka --allow-source kafka://{kafka.brokers},{broker.address}")
-        yield node
-    finally:
-        node.shell.stop()
+    with Shell(tmp_path_factory.mktemp("kafka")) as shell:
+        start_in(shell, 1, f"--init kafka --allow-source kafka://{kafka.brokers},{broker.address}")
+        yield Covey(shell)
 
 
 def records(numbers: range) -> list[Record]:
@@ -67,9 +65,7 @@ def test_every_codec_is_read_and_offsets_are_published(node: Covey, kafka: Kafka
         kafka.produce(topic, [(str(number), payment(number)) for number in numbers], codec)
     node.wait("codecs", rows=100 * len(CODECS), pending=0)
     assert node.rows("codecs") == ids(range(100 * len(CODECS)))
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while lag := kafka.lag(topic, topic):
-        assert time.monotonic() < deadline, f"the group still lags by {lag}"
+    wait_for(lambda: kafka.lag(topic, topic), lambda lag: lag == 0)
     assert "librdkafka" not in node.shell.run("cat node-0.log")
 
 
@@ -224,7 +220,7 @@ def test_each_source_authenticates_with_its_own_connection(shell: Shell) -> None
         shell.environment |= {"COVEY_KAFKA_USERNAME": USER, "COVEY_KAFKA_PASSWORD": PASSWORD}
         shell.environment |= {"COVEY_KAFKA_CA": "covey-certs/ca.crt"}
         allowed = f"--allow-source kafkas://{sasl.address},{mutual.address}"
-        node.start(0, f"--init kafka --connections connections {allowed}")
+        start_in(shell, 1, f"--init kafka --connections connections {allowed}")
 
         for name, entry in (invalid | entries).items():
             node.view(name)
@@ -269,10 +265,10 @@ def total(node: Covey) -> int:
 
 def test_kafka_ingestion_is_exactly_once_across_node_crashes(shell: Shell, kafka: Kafka) -> None:
     node, topic, allowed = Covey(shell), kafka.create(), f"--allow-source kafka://{kafka.brokers}"
-    node.start(0, f"--init lake {allowed}")
-    for number in (1, 2):
-        node.start(number, f"--join 127.0.0.1:7400 {allowed}")
-        shell.run(f"covey node wait n{number + 1}")
+    start_in(shell, 1, f"--init lake {allowed}")
+    for number in (2, 3):
+        start_in(shell, number, f"--join 127.0.0.1:7400 {allowed}")
+        shell.run(f"covey node wait n{number}")
     produce_equal(kafka, topic, "none", 100)
     declare_counted(node, kafka.address(topic))
     node.wait("payments", rows=100)
@@ -280,7 +276,7 @@ def test_kafka_ingestion_is_exactly_once_across_node_crashes(shell: Shell, kafka
     for number, codec in enumerate(["gzip", "zstd", "lz4"]):
         produce_equal(kafka, topic, codec, 30_000)
         shell.kill(number)
-        node.start(number, allowed)
+        start_in(shell, number + 1, allowed)
     node.wait("payments", rows=90_100, refused=8)
     assert total(node) == 90_100
     node.wait("payments", '"tombstone": 4')
@@ -288,7 +284,7 @@ def test_kafka_ingestion_is_exactly_once_across_node_crashes(shell: Shell, kafka
 
 def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell, kafka: Kafka) -> None:
     node, topic, allowed = Covey(shell), kafka.create(), f"--allow-source kafka://{kafka.brokers}"
-    node.start(0, f"--init lake {allowed}")
+    start_in(shell, 1, f"--init lake {allowed}")
     produce_equal(kafka, topic, "lz4", 100)
     declare_counted(node, kafka.address(topic))
     node.wait("payments", rows=100)
@@ -297,8 +293,8 @@ def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell, kaf
     # Identical messages in separate batches.
     for _ in range(2):
         produce_equal(kafka, topic, "lz4", 200)
-    shell.run("rm -r n0 && covey restore backups --data-dir n0")
-    node.start(0, allowed)
+    shell.run("rm -r n1 && covey restore backups --data-dir n1")
+    start_in(shell, 1, allowed)
     node.wait("payments", rows=500)
     assert total(node) == 500
 
@@ -307,7 +303,7 @@ def test_an_entity_erased_before_the_backup_stays_erased(shell: Shell, broker: B
     node, log = Covey(shell), partition(range(4))
     flags = f"--allow-source kafka://{broker.address} --max-clock-skew 1s"
     broker.topics["erased"] = Topic([log])
-    node.start(0, f"--init lake {flags}")
+    start_in(shell, 1, f"--init lake {flags}")
     node.view("erased", event_key="payment_id")
     node.source("erased", f"kafka://{broker.address}/erased")
     node.wait("erased", rows=4)
@@ -318,7 +314,7 @@ def test_an_entity_erased_before_the_backup_stays_erased(shell: Shell, broker: B
     shell.run("covey backup create backups")
     shell.kill(0)
     log.add(records(range(4, 6)))
-    shell.run("rm -r n0 && covey restore backups --data-dir n0")
-    node.start(0, flags)
+    shell.run("rm -r n1 && covey restore backups --data-dir n1")
+    start_in(shell, 1, flags)
     node.wait("erased", rows=6)
     assert node.rows("erased") == [(0,), (1,), (3,), (4,), (5,)]

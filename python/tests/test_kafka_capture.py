@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from capture.tables import RECORDING, TABLES, Follower
+from launcher import start_in
 from manual import Shell
 from topics.broker import Broker
 from topics.cluster import Covey
@@ -27,12 +28,9 @@ def broker() -> Iterator[Broker]:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, broker: Broker) -> Iterator[Covey]:
-    node = Covey(Shell(tmp_path_factory.mktemp("capture")))
-    try:
-        node.start(0, f"--init capture --memory 1GiB --allow-source kafka://{broker.address}")
-        yield node
-    finally:
-        node.shell.stop()
+    with Shell(tmp_path_factory.mktemp("capture")) as shell:
+        start_in(shell, 1, f"--init capture --memory 1GiB --allow-source kafka://{broker.address}")
+        yield Covey(shell)
 
 
 def change(op: str, number: int, customer: int = 42, **fields: Any) -> Record:

@@ -16,6 +16,7 @@ from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
+from launcher import start_in
 from manual import Shell
 from topics.cluster import Covey, Kafka, Message, payment
 from topics.log import MILLIS
@@ -42,15 +43,13 @@ def registry() -> Iterator[Registry]:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, kafka: Kafka, registry: Registry) -> Iterator[Covey]:
-    node, brokers = Covey(Shell(tmp_path_factory.mktemp("formats"))), f"kafka://{kafka.brokers}"
+    brokers = f"kafka://{kafka.brokers}"
     entries = [{"address": brokers}, {"address": registry.url, "username": USER, "password": PASSWORD}]
-    node.shell.write("connections", json.dumps({"main": entries}))
     allowed = f"--allow-source {brokers} --allow-source {registry.url}"
-    try:
-        node.start(0, f"--init kafka --connections connections {allowed}")
-        yield node
-    finally:
-        node.shell.stop()
+    with Shell(tmp_path_factory.mktemp("formats")) as shell:
+        shell.write("connections", json.dumps({"main": entries}))
+        start_in(shell, 1, f"--init kafka --connections connections {allowed}")
+        yield Covey(shell)
 
 
 def serialize(kind: Any, registry: Registry, subject: str, schema: Any, value: Any) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from launcher import start_in
 from manual import Shell
 from topics.broker import Broker, Topic
 from topics.cluster import TIMEOUT_SECONDS, Covey, payment
@@ -18,7 +19,7 @@ def test_idle_topics_do_not_stop_a_busy_one(shell: Shell) -> None:
     with Broker() as broker:
         broker.topics = {name: Topic([Partition()]) for name in names}
         node = Covey(shell)
-        node.start(0, f"--init many --memory 1GiB --allow-source kafka://{broker.address}")
+        start_in(shell, 1, f"--init many --memory 1GiB --allow-source kafka://{broker.address}")
         node.view(names[0])
         columns = [{"name": "payment_id", "type": "int64"}]
         views = [

@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import json
 import pkgutil
-import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,8 +13,9 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 from google.protobuf.descriptor import FieldDescriptor
+from launcher import wait_until
 from test_kafka_formats import kafka, node, record, registry, serialize, with_registry
-from topics.cluster import TIMEOUT_SECONDS, Covey, Kafka
+from topics.cluster import Covey, Kafka
 from topics.registry import Registry
 
 __all__ = ["kafka", "node", "registry"]
@@ -168,9 +168,6 @@ def test_schema_that_a_lagging_registry_lacks_is_requested_again(
     value = avro_payment(registry, "lagging", 1)
     schema, reads = registry.schemas.pop(), len(registry.reads)
     follow(node, kafka, registry, "lagging", [value])
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while len(registry.reads) < reads + 2:
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    wait_until(lambda: len(registry.reads) >= reads + 2)
     registry.schemas.append(schema)
     assert node.wait("lagging", rows=1)["refused"] == 0

@@ -17,10 +17,8 @@ pytest.register_assert_rewrite("lakehouse.sequence")
 from lakehouse.operations import OPERATIONS  # noqa: E402 (after the line above)
 from lakehouse.sequence import Sequence  # noqa: E402
 from lakehouse.worker import Worker  # noqa: E402
-from lifecycle.cluster import Cluster, Topology  # noqa: E402
+from launcher import Cluster  # noqa: E402
 from test_sources import python  # noqa: E402
-
-from covey.node import find_binary  # noqa: E402
 
 SEQUENCES = int(os.environ.get("COVEY_LAKE_SEQUENCES", "1"))
 SEED = int(os.environ.get("COVEY_LAKE_SEED", "0"))
@@ -35,10 +33,7 @@ def worker() -> Iterator[Worker]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    topology = Topology(nodes=3, replication_factor=3, groups=4)
-    with closing(Cluster(find_binary(), tmp_path_factory.mktemp("lake"), topology)) as cluster:
-        cluster.files.mkdir()
-        cluster.start()
+    with Cluster(tmp_path_factory.mktemp("lake"), nodes=3, replication_factor=3, groups=4) as cluster:
         yield cluster
 
 

@@ -9,17 +9,14 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from contextlib import closing
 
 import pytest
+from launcher import Cluster
 from lifecycle.checks import Invariant
-from lifecycle.cluster import Cluster
 from lifecycle.registry import Step
 from lifecycle.runner import Run, explore, replay
 from lifecycle.shrinking import shrink
 from test_releases import RELEASES, unpack_binary
-
-from covey.node import find_binary
 
 SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))
 SEED = int(os.environ.get("COVEY_LIFECYCLE_SEED", "0"))
@@ -56,16 +53,14 @@ FAULTS = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with closing(Cluster(find_binary(), tmp_path_factory.mktemp("lifecycle"))) as cluster:
-        cluster.start()
+    with Cluster(tmp_path_factory.mktemp("lifecycle")) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def faulty_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     binary = unpack_binary(FAULTY_RELEASE, tmp_path_factory.mktemp("faulty"))
-    with closing(Cluster(str(binary), binary.parent)) as cluster:
-        cluster.start()
+    with Cluster(binary.parent, binary=str(binary)) as cluster:
         yield cluster
     binary.unlink()
 

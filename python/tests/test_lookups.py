@@ -11,8 +11,8 @@ import pandas as pd
 import pyarrow as pa
 import pytest
 from card_payments import read
+from launcher import cli, enable_auth
 from sklearn.linear_model import LinearRegression
-from test_changes import cli, enable_authentication
 from test_flight import exchanged
 
 import covey
@@ -305,7 +305,8 @@ def test_masked_key_still_joins_and_runs_have_the_permissions_of_their_declarer(
     with covey.start(tmp_path / "node", timeout=60) as anonymous:
         assert anonymous.node
         fill(anonymous, pii=True)
-        endpoint, (admin_token, token) = anonymous.node.endpoint, enable_authentication(anonymous)
+        endpoint = anonymous.node.endpoint
+        admin_token, token = enable_auth(anonymous, engineer="engineer").values()
         with (
             covey.connect(endpoint, token=token) as engineer,
             covey.connect(endpoint, token=admin_token) as admin,

@@ -10,6 +10,7 @@ import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import start_in
 from manual import ROOT, Shell, block, commands
 from test_guides import TESTED_PAGES, documented_output, files, run_page, run_step, start_node
 from test_sources import python as lake_python
@@ -80,12 +81,6 @@ class PendingCommands:
         return output[-1]
 
 
-def start(shell: Shell, number: int, flags: str) -> None:
-    """Starts the node with this 1-based index."""
-    api, peer = (f"127.0.0.1:74{number - 1}{port}" for port in (0, 1))
-    shell.run(f"covey start --api-listen {api} --peer-listen {peer} {flags} &")
-
-
 def write_flights(shell: Shell) -> None:
     """Writes the tutorial's files: multi-hour delays, correlated flight outcomes and a model."""
     times = pd.date_range("2013-01-01", "2013-07-02", freq="2h", tz="UTC")
@@ -124,7 +119,7 @@ def test_rollout_vector_external_model_and_web_ui_guides(shell: Shell) -> None:
     shell.environment["PATH"] = (
         f"{environments.cached('triton', [TRITON]).parent}:{shell.environment['PATH']}"
     )
-    start(shell, 1, "--data-dir n1 --init manual --allow-external-models")
+    start_in(shell, 1, "--init manual --allow-external-models")
     write_flights(shell)
     import_command = "covey model import fraud --file model.txt --alias champion"
     shell.run(import_command)
@@ -200,10 +195,10 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(shell
     page.run("init")
     shutil.rmtree(shell.directory / "var")
     shell.run("covey init --data-dir n1 --name fraud --groups 4")
-    start(shell, 1, "--data-dir n1 --region eu --zone a")
+    start_in(shell, 1, "--region eu --zone a")
 
     def join(number: int, region: str, zone: str) -> None:
-        start(shell, number, f"--data-dir n{number} --region {region} --zone {zone} --join 127.0.0.1:7400")
+        start_in(shell, number, f"--region {region} --zone {zone} --join 127.0.0.1:7400")
         shell.run(f"covey node wait n{number}")
 
     join(2, "eu", "b")
@@ -237,7 +232,7 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(shell
 
     shell.stop()
     page.run("restore")
-    start(shell, 1, "--data-dir /var/lib/covey")
+    start_in(shell, 1, directory="/var/lib/covey")
     shell.wait_for("covey status", "fraud")
     shell.stop()
     page.run("recover", "cp ", "recover")

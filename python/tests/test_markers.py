@@ -15,6 +15,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from launcher import enable_auth, run, running, wait_until
 from markers import calls, erasure, routes
 from markers.calls.cluster import GROUPS, peer_calls
 from markers.content import markers_in
@@ -23,10 +24,8 @@ from markers.project import PARTNER, Project, plant, profile_lines
 from markers.request import Request
 from markers.sweep import Address, Attempt, Sweep, describe
 from markers.wire import Session, Wire, credentials
-from test_changes import wait_until
 from test_dead_letters import write
 from test_project_scope import token_fields
-from test_security import enable_auth, run
 
 import covey
 from covey import node
@@ -37,7 +36,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
 
 @dataclass(frozen=True)
-class Cluster:
+class Scenario:
     directory: Path
     server: node.Node
     root: Session
@@ -66,7 +65,7 @@ def create_callers(root: Session, projects: list[Project]) -> list[Caller]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     directory = tmp_path_factory.mktemp("markers")
     (directory / "lake").mkdir()
     projects = [Project(index, directory / "lake") for index in (0, 1)]
@@ -74,14 +73,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with covey.start(directory / "node", timeout=60, options=node_options(directory)) as client:
         assert client.node
         with closing(Wire(client.node.endpoint)) as wire, ThreadPoolExecutor() as pool:
-            root = Session(wire, enable_auth(wire.endpoint, {}, directory)["root"])
+            root = Session(wire, enable_auth(client)["root"])
             for definition in (projects[1].definition(), {"name": PARTNER}):
                 root.call("Projects/ApplyProject", {"project": definition})
             list(pool.map(lambda project: plant(project, replace(root, project=project.name)), projects))
-            yield Cluster(directory, client.node, root, projects, create_callers(root, projects))
+            yield Scenario(directory, client.node, root, projects, create_callers(root, projects))
 
 
-def reads(cluster: Cluster) -> list[Request]:
+def reads(cluster: Scenario) -> list[Request]:
     return [*calls.READS, *peer_calls(cluster.root.wire.methods)]
 
 
@@ -91,7 +90,7 @@ def has_running_jobs(root: Session) -> bool:
 
 
 @pytest.fixture(scope="module")
-def sweep(cluster: Cluster) -> Sweep:
+def sweep(cluster: Scenario) -> Sweep:
     sweep = Sweep(cluster.root, cluster.projects)
     sweep.run(sweep.attempts(request, cluster.callers) for request in calls.WRITES)
     wait_until(lambda: not has_running_jobs(cluster.root))
@@ -123,7 +122,7 @@ def test_markers_are_found_in_every_encoding() -> None:
         assert markers_in([content]) == {string, number}, content
 
 
-def test_every_route_has_a_request(cluster: Cluster) -> None:
+def test_every_route_has_a_request(cluster: Scenario) -> None:
     table = routes.table()
     served = table | set(cluster.root.wire.methods)
     covered = {request.row(table) for request in (*reads(cluster), *calls.WRITES)}
@@ -139,7 +138,7 @@ def test_every_request_is_valid_and_shows_its_markers_to_the_admin(sweep: Sweep)
     fail_with(describe(sweep.invalid))
 
 
-def test_every_caller_sees_all_that_it_may_see(cluster: Cluster, sweep: Sweep) -> None:
+def test_every_caller_sees_all_that_it_may_see(cluster: Scenario, sweep: Sweep) -> None:
     seen = {(each.attempt.caller, each.marker) for each in sweep.sightings}
     levels = {(caller, Marker(marker.project, marker.level, "any")) for caller, marker in seen}
     expected = [Marker(project, level, "any") for project in (0, 1) for level in Level]
@@ -180,7 +179,7 @@ def is_serving(root: Session, project: Project) -> bool:
     return all(root.wire.http(f"GET v2/models/{name}/ready", {}, headers).is_ok for name in names)
 
 
-def test_an_erased_person_remains_only_where_the_report_says(cluster: Cluster, sweep: Sweep) -> None:
+def test_an_erased_person_remains_only_where_the_report_says(cluster: Scenario, sweep: Sweep) -> None:
     directory, root, project = cluster.directory, cluster.root, cluster.projects[1]
     planted = [(ROWS, "card"), (ROWS, "number"), (PII, "note"), (PII, "phone"), (PII, "number")]
     seen = {each.marker for each in sweep.sightings}
@@ -196,20 +195,20 @@ def test_an_erased_person_remains_only_where_the_report_says(cluster: Cluster, s
     problems = {"after the erasure": check_remains(root, cluster.projects, report)}
 
     cluster.server.stop()
-    run("restore", "backups", "--data-dir=restored", "--suppression-list=erased.list", directory=directory)
-    restored = node.run(directory / "restored", port=None, stays=False, options=node_options(directory))
-    try:
-        with closing(Wire(restored.endpoint)) as wire:
+    # The search on disk covers the node's log, which is alongside its data directory.
+    restored = directory / "restored"
+    restored.mkdir()
+    run("restore", "../backups", "--data-dir=node", "--suppression-list=../erased.list", directory=restored)
+    with running(restored / "node", *node_options(directory)) as server:
+        with closing(Wire(server.endpoint)) as wire:
             root = Session(wire, root.token)
             wait_until(lambda: is_serving(root, project))
             read_source_again(root, project)
             problems["after the restore"] = check_remains(root, cluster.projects, report)
         # Files are purged in the background.
         with suppress(AssertionError):
-            wait_until(lambda: not erasure.files_with_note(restored.folder, project))
-        problems["on disk"] = "\n".join(map(str, erasure.files_with_note(restored.folder, project)))
-    finally:
-        restored.stop()
+            wait_until(lambda: not erasure.files_with_note(restored, project))
+        problems["on disk"] = "\n".join(map(str, erasure.files_with_note(restored, project)))
     if any(problems.values()):
         lines = [f"{when}:\n{found}" for when, found in problems.items() if found]
         fail_with("\n".join([*lines, "the report:", *report.left, *report.unsearched]))

@@ -8,15 +8,15 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+from launcher import GROUPS, Cluster, eventually
 from lifecycle import invariants
-from lifecycle.checks import Invariant, eventually, require
-from lifecycle.cluster import GROUPS, Cluster, Topology
+from lifecycle.checks import Invariant, require
 from lifecycle.project import Project, timestamp
 from lifecycle.reference import DAY, HOUR, TICK
 from lifecycle.registry import Step
@@ -141,8 +141,7 @@ def check_reads(project: Project, visits: list[Row], orders: list[Row]) -> None:
 @pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
 def test_released_history_is_converted_during_writes_and_a_crash(tmp_path: Path) -> None:
     released = unpack_binary("338050b", tmp_path)
-    with closing(Cluster(str(released), tmp_path, Topology(nodes=3, replication_factor=3))) as cluster:
-        cluster.start()
+    with Cluster(tmp_path, nodes=3, replication_factor=3, binary=str(released)) as cluster:
         cluster.wait_until_replicated()
         run = replay(cluster, RELEASED_STEPS)
         assert not run.violation, str(run.violation)

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from launcher import cli, connect_in, endpoint_in, wait_until
 from manual import Shell
-from test_changes import cli, wait_until
 from test_project_scope import Caller
 from test_share_revocation import attempt as run_command
-from test_splits import connect, start_cluster
+from test_splits import populate
 
 import covey
 from covey import Column, Deployment, FeatureService, Member, Selection
@@ -385,9 +385,9 @@ def test_a_denied_canary_records_no_events(teams: Teams) -> None:
 def test_a_declaration_and_an_alias_move_on_different_nodes_see_each_other(
     shell: Shell, tmp_path: Path
 ) -> None:
-    start_cluster(shell, 2)
-    endpoints = [shell.localize(f"127.0.0.1:74{number}0") for number in range(2)]
-    with connect(shell, 1) as client:
+    populate(shell, 2)
+    endpoints = [endpoint_in(shell, number) for number in (1, 2)]
+    with connect_in(shell, 1) as client:
         client.apply(cards(), FeatureService(name="reach", views=[Selection("cards")]))
         for feature in ("cards__age", "cards__salary"):
             client.apply(tenth(tmp_path, "raced", feature))

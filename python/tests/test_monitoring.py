@@ -9,7 +9,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from manual import ROOT, Shell, free_address
+from launcher import free_address, start_in
+from manual import ROOT, Shell
 
 RULE = """
 kind: AlertRule
@@ -39,7 +40,7 @@ def binaries(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_prometheus_runs_every_query_and_detects_a_node_failure(shell: Shell, binaries: Path) -> None:
-    shell.run("covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched &")
+    start_in(shell, 1, "--init watched")
     address, job = free_address(), {"targets": [shell.localize("127.0.0.1:7400")]}
     settings = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
@@ -75,8 +76,7 @@ def test_alertmanager_receives_alerts(shell: Shell, binaries: Path) -> None:
     options = f"--config.file manager.yml --storage.path alerts --web.listen-address {address}"
     shell.run(f"{binaries}/prometheus-alertmanager {options} --cluster.listen-address= &")
     shell.write("receivers.yaml", f"manager: {{url: 'http://{address}/api/v2/alerts', format: alertmanager}}")
-    ports = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start {ports} --init watched --alert-receivers receivers.yaml &")
+    start_in(shell, 1, "--init watched --alert-receivers receivers.yaml")
     shell.write("rule.yaml", RULE)
     shell.run("covey apply -f rule.yaml")
     listing = f"curl -s --noproxy '*' {address}/api/v2/alerts"

@@ -9,6 +9,7 @@ from typing import Any
 import pandas as pd
 import pytest
 from browser import call_api
+from launcher import endpoint_in, start_cluster_in, start_in
 from manual import Shell
 from sklearn.linear_model import LinearRegression
 from test_alerts import Hook
@@ -19,27 +20,15 @@ import covey
 pytestmark = pytest.mark.long
 
 NODES = (1, 2, 3, 4)
+FLAGS = "--alert-receivers receivers.yaml"
 RULE = "{kind: AlertRule, name: nodes, watch: node, send_to: [hook]}"
 ENTITY = "{kind: Entity, name: card, join_keys: [{name: id, type: int64}]}"
 
 
-def endpoint(number: int) -> str:
-    return f"http://127.0.0.1:74{number - 1}0"
-
-
-def start_command(number: int) -> str:
-    listen = f"--api-listen 127.0.0.1:74{number - 1}0 --peer-listen 127.0.0.1:74{number - 1}1"
-    join = "" if number == 1 else "--join 127.0.0.1:7400"
-    return f"covey start --data-dir n{number} {listen} {join} --alert-receivers receivers.yaml &"
-
-
-def start_cluster(shell: Shell) -> list[int]:
+def populate(shell: Shell) -> list[int]:
     """Starts the nodes, deploys a model that doubles its input, and returns the control group's voters."""
-    shell.run("covey init --data-dir n1 --groups 2")
-    for number in NODES:
-        shell.run(start_command(number))
-        shell.run(f"covey node wait n{number}")
-    address = shell.localize(endpoint(1))
+    start_cluster_in(shell, len(NODES), "--groups 2", FLAGS)
+    address = f"http://{endpoint_in(shell, 1)}"
     rows = pd.DataFrame({"x": [1.0, 2.0, 3.0]})
     with covey.connect(address, timeout=60) as client:
         client.log_model(LinearRegression().fit(rows, rows.x * 2), name="double", alias="live", example=rows)
@@ -48,7 +37,7 @@ def start_cluster(shell: Shell) -> list[int]:
     shell.run("covey apply -f rule.yaml")
     for number in NODES:
         # Linearizable reads bring the node's replicas up to date.
-        shell.run(f"export COVEY_ENDPOINT={shell.localize(endpoint(number))}")
+        shell.run(f"export COVEY_ENDPOINT=http://{endpoint_in(shell, number)}")
         shell.run("covey alert rules && covey model list")
     replicas = call_api(f"{address}/", "Cluster/ListGroups", {})["replicas"]
     control = next(each for each in replicas if not int(each.get("group", 0)))
@@ -103,7 +92,7 @@ def test_survivors_show_local_state_and_send_one_alert_that_resolves_after_a_res
     shell: Shell, hook: Hook
 ) -> None:
     shell.write("receivers.yaml", json.dumps({"hook": {"url": hook.url}}))
-    lost = sorted(start_cluster(shell))[-2:]
+    lost = sorted(populate(shell))[-2:]
     sender, other = (number for number in NODES if number not in lost)
     for number in lost:
         shell.kill(number - 1)
@@ -111,7 +100,7 @@ def test_survivors_show_local_state_and_send_one_alert_that_resolves_after_a_res
     assert alert["what"].startswith(f"n{sender} cannot reach a quorum")
     assert alert["what"].endswith(f"unreachable: n{lost[0]}, n{lost[1]}")
 
-    address = shell.localize(endpoint(sender))
+    address = f"http://{endpoint_in(shell, sender)}"
     shell.run(f"export COVEY_ENDPOINT={address}")
     check_cli(shell, lost)
     check_client(address)
@@ -121,7 +110,7 @@ def test_survivors_show_local_state_and_send_one_alert_that_resolves_after_a_res
     for number in (other, sender):
         shell.kill(number - 1)
     for number in NODES:
-        # With `env`, the shell does not wait for the node, which may need the others.
-        shell.run(f"env {start_command(number)}")
+        # The node may need the others to become ready.
+        start_in(shell, number, f"{FLAGS} --join 127.0.0.1:7400" if number > 1 else FLAGS, wait=False)
     assert next_alert(hook, "ended")["id"] == alert["id"]
     shell.run("covey apply -f entity.yaml")

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from noninterference.actor import Step
-from noninterference.cluster import Result, compare, run_in_both
 from noninterference.roles import MEMBERS, Member
+from noninterference.runner import Result, compare, run_in_both
 from noninterference.workload import SCENARIOS, features, indirect_reads, models
 from test_releases import RELEASES, unpack_binary
 

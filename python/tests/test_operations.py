@@ -13,8 +13,8 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
+from launcher import enable_auth
 from sklearn.linear_model import LinearRegression
-from test_changes import enable_authentication
 
 import covey
 from covey.features import dead_letters
@@ -118,8 +118,8 @@ def test_a_protected_alias_moves_once_per_approval_of_another_user(tmp_path: Pat
         assert anonymous.node
         for _ in range(2):
             anonymous.log_model(LinearRegression().fit([[0], [1]], [0, 1]), name="risk", alias="live")
-        endpoint, tokens = anonymous.node.endpoint, enable_authentication(anonymous)
-        admin, engineer = (covey.connect(endpoint, token=each, timeout=60) for each in tokens)
+        tokens = enable_auth(anonymous, admin="admin", engineer="engineer").values()
+        admin, engineer = (covey.connect(anonymous.node.endpoint, token=each, timeout=60) for each in tokens)
         with admin, engineer:
             check_approvals(admin, engineer)
 

@@ -15,6 +15,7 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from launcher import start_in
 from manual import Shell, commands
 from test_sources import bucket  # noqa: F401 (a fixture)
 
@@ -33,8 +34,7 @@ ROWS = 140_000
 
 def build(shell: Shell, rows: int, allowed: str) -> list[str]:
     """Starts a node and builds `fraud@1`. Random keys make a part of 70,000 rows larger than 8 MiB."""
-    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start {listen} --init outputs --allow-export {allowed} &")
+    start_in(shell, 1, f"--init outputs --allow-export {allowed}")
     shell.write("definitions.yaml", DEFINITIONS)
     shell.run("covey apply -f definitions.yaml")
     generator = random.Random(1)  # noqa: S311 (test data)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -11,14 +10,14 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 
+import launcher
 import pytest
+from launcher import cli, create_certificates, running, tls_options, wait_until
 from manual import commands
-from test_changes import LIVE, cli, deploy_first_version, scores, wait_until
+from test_changes import LIVE, deploy_first_version, scores
 from test_project_scope import Caller
 
 import covey
-from covey import node
-from covey.node import find_binary
 
 TRANSFER = "Access/TransferOwner"
 PIPELINE = {
@@ -33,7 +32,7 @@ PIPELINE = {
 
 
 @dataclass(frozen=True)
-class Cluster:
+class Scenario:
     root: Caller
     files: Path
 
@@ -85,7 +84,7 @@ def findings(caller: Caller, severity: str) -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     """The default project's objects are from before authentication was enabled."""
     files = tmp_path_factory.mktemp("files")
     options = ["--allow-source", str(files), "--allow-backup", str(files), "--allow-job-commands"]
@@ -98,10 +97,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         declare(root, files / "default")
         assert "covey auth enable" in root.fails(400, TRANSFER, ownerless=True)
         cli(client, "auth", "enable", "--token", root.token)
-        yield Cluster(root, files)
+        yield Scenario(root, files)
 
 
-def test_objects_without_an_owner_keep_running_and_are_listed_until_adopted(cluster: Cluster) -> None:
+def test_objects_without_an_owner_keep_running_and_are_listed_until_adopted(cluster: Scenario) -> None:
     root, subjects = cluster.root, {"pipeline/nightly", "source/feed", "deployment/risk"}
     declare(root, cluster.files / "default")
     add_file(cluster.files / "default", 1)
@@ -117,7 +116,7 @@ def test_objects_without_an_owner_keep_running_and_are_listed_until_adopted(clus
     assert not findings(root, "NOTICE")
 
 
-def test_a_revoked_owner_pauses_its_work_with_an_alert_until_one_transfer(cluster: Cluster) -> None:
+def test_a_revoked_owner_pauses_its_work_with_an_alert_until_one_transfer(cluster: Scenario) -> None:
     root, lake = cluster.root, cluster.files / "ads"
     cluster.team("ads")
     mate = root.create_token("ads-next", "engineer", "ads")
@@ -130,8 +129,7 @@ def test_a_revoked_owner_pauses_its_work_with_an_alert_until_one_transfer(cluste
         assert "expires at" in findings(mate, "NOTICE")["source/feed"]
         before = scores(client)
 
-        words = ["token", "revoke", "ads-ci", "--endpoint", root.endpoint, "--token", root.token]
-        revoked = subprocess.run([find_binary(), *words], capture_output=True, text=True, check=True)
+        revoked = launcher.run("token", "revoke", "ads-ci", "--token", root.token, on=root.endpoint)
         assert "source `ads.feed` is paused" in revoked.stderr
         add_file(lake, 1_000)
         wait_until(lambda: alerts(mate) == {"pipeline/nightly", "source/feed"})
@@ -154,7 +152,7 @@ def test_a_revoked_owner_pauses_its_work_with_an_alert_until_one_transfer(cluste
 
 
 @pytest.mark.long
-def test_a_scheduled_run_waits_for_a_transfer_and_is_then_caught_up(cluster: Cluster) -> None:
+def test_a_scheduled_run_waits_for_a_transfer_and_is_then_caught_up(cluster: Scenario) -> None:
     root = cluster.root
     cluster.team("cron")
     mate = root.create_token("cron-next", "engineer", "cron")
@@ -179,7 +177,7 @@ def test_a_scheduled_run_waits_for_a_transfer_and_is_then_caught_up(cluster: Clu
     wait_until(lambda: not alerts(mate))
 
 
-def test_a_transfer_lends_no_permissions_and_changes_all_or_nothing(cluster: Cluster) -> None:
+def test_a_transfer_lends_no_permissions_and_changes_all_or_nothing(cluster: Scenario) -> None:
     root, member = cluster.root, cluster.team("hr")
     admin, viewer = (root.create_token(f"hr-{role}", role, "hr") for role in ("admin", "viewer"))
     everything = {"fromOwner": "token:hr-ci"}
@@ -207,7 +205,7 @@ def test_a_transfer_lends_no_permissions_and_changes_all_or_nothing(cluster: Clu
 
 
 def test_a_backup_schedule_follows_the_roles_of_its_owner_and_a_restore_keeps_it(
-    cluster: Cluster, tmp_path: Path
+    cluster: Scenario, tmp_path: Path
 ) -> None:
     root, backups = cluster.root, str(cluster.files / "backups")
 
@@ -235,12 +233,12 @@ def test_a_backup_schedule_follows_the_roles_of_its_owner_and_a_restore_keeps_it
 
     expected = run(root, "owner list")
     run(root, "backup schedule remove daily")
-    subprocess.run([find_binary(), "restore", f"{backups}-2", "--data-dir", tmp_path / "copy"], check=True)
+    launcher.run("restore", f"{backups}-2", "--data-dir", tmp_path / "copy")
     with covey.start(tmp_path / "copy", timeout=60, options=["--without-authentication"]) as restored:
         assert cli(restored, "owner", "list") == expected
 
 
-def test_a_transferred_job_outlives_its_submitter_and_needs_an_owner_with_its_role(cluster: Cluster) -> None:
+def test_a_transferred_job_outlives_its_submitter_and_needs_an_owner_with_its_role(cluster: Scenario) -> None:
     root, done = cluster.root, cluster.files / "done"
     script = f"until [ -e {done} ]; do sleep 0.1; done"
     submitter = root.create_token("submitter", "admin")
@@ -257,7 +255,7 @@ def test_a_transferred_job_outlives_its_submitter_and_needs_an_owner_with_its_ro
     root.fails(404, TRANSFER, objects=["job/long"])
 
 
-def test_a_model_loaded_by_an_inference_client_has_an_owner(cluster: Cluster) -> None:
+def test_a_model_loaded_by_an_inference_client_has_an_owner(cluster: Scenario) -> None:
     member = cluster.team("triton")
     member.call("Serving/RemoveDeployment", name="risk")
     loader = cluster.root.create_token("loader", "engineer", "triton")
@@ -266,32 +264,20 @@ def test_a_model_loaded_by_an_inference_client_has_an_owner(cluster: Cluster) ->
 
 
 def test_a_user_owns_work_through_the_groups_of_its_certificate(tmp_path: Path) -> None:
-    def command(words: str) -> Any:
-        line = [find_binary(), *words.split(), "--output", "json"]
-        return json.loads(subprocess.check_output(line, cwd=tmp_path, timeout=60) or "null")
-
-    for words in ("ca --cluster shop", "node n1 --host 127.0.0.1", "client ada --group ops"):
-        command(f"cert create-{words}")
-    files = tmp_path / "covey-certs"
+    files = create_certificates(tmp_path)
+    launcher.run("cert", "create-client", "ada", "--group=ops", directory=tmp_path)
     ca = files / "ca.crt"
-    options = [f"--tls-ca={ca}", f"--tls-cert={files}/n1.crt", f"--tls-key={files}/n1.key"]
-    running = node.run(
-        tmp_path / "node", port=None, stays=False, options=[*options, f"--allow-backup={tmp_path}/b"]
-    )
-    try:
-        target = f"--endpoint {running.endpoint} --ca {ca}"
-        token = command(f"token create root --role admin {target}")["token"]
-        command(f"auth enable --token {token} {target}")
-        with covey.connect(running.endpoint, ca=ca, token=token) as root:
+    with running(tmp_path / "node", *tls_options(files), f"--allow-backup={tmp_path}/b") as node:
+        token = cli(node.endpoint, "token", "create", "root", "--role=admin", "--ca", ca)["token"]
+        cli(node.endpoint, "auth", "enable", "--token", token, "--ca", ca)
+        with covey.connect(node.endpoint, ca=ca, token=token) as root:
             root.apply(covey.RoleBinding(name="ops", role="admin", subjects=["group:ops"]))
             words = f"backup schedule set daily {tmp_path}/b --plaintext"
             words += f" --cert {files}/ada.crt --key {files}/ada.key"
-            subprocess.run([find_binary(), *f"{words} {target}".split(), "--cron", "0 3 * * *"], check=True)
+            cli(node.endpoint, *words.split(), "--ca", ca, "--cron", "0 3 * * *")
             assert root.list_owners("user:ada")["state"].to_pylist() == ["active"]
             root.delete("role_binding", "ops")
             assert root.list_owners("user:ada")["state"].to_pylist() == ["paused"]
-    finally:
-        running.stop()
 
 
 @pytest.mark.parametrize(
@@ -308,12 +294,12 @@ def test_a_user_owns_work_through_the_groups_of_its_certificate(tmp_path: Path) 
     ],
 )
 def test_an_invalid_transfer_is_rejected(
-    cluster: Cluster, fields: dict[str, object], status: int, error: str
+    cluster: Scenario, fields: dict[str, object], status: int, error: str
 ) -> None:
     assert error in cluster.root.fails(status, TRANSFER, **fields)
 
 
-def test_the_documented_commands_rotate_a_token(cluster: Cluster) -> None:
+def test_the_documented_commands_rotate_a_token(cluster: Scenario) -> None:
     root, member = cluster.root, cluster.team("risk")
     root.create_token("ci", "engineer", "risk")
     run(root, "owner transfer --from token:risk-ci --to token:ci")

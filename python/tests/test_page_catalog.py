@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from browser import Browser, call_api, needs_chromium, poll
-from test_changes import cli, enable_authentication, wait_until
+from launcher import cli, enable_auth, wait_until
 from topics.broker import Broker, Topic
 from topics.log import Partition, Record
 
@@ -330,6 +330,5 @@ def test_artifacts_are_downloaded_with_and_without_a_token(
     browser.follow("plots/")
     assert browser.rows("Artifacts") == [{"file": FILE, "size": "1.0 KiB"}]
     assert download(tmp_path / "open") == CONTENT
-    admin, _ = enable_authentication(node)
-    browser.sign_in(admin, FILE)
+    browser.sign_in(enable_auth(node)["root"], FILE)
     assert download(tmp_path / "secured") == CONTENT

@@ -12,8 +12,8 @@ import numpy as np
 import pandas as pd
 import pytest
 from browser import Browser, assert_displays, call_api, displays, needs_chromium
+from launcher import cli, enable_auth, wait_until
 from sklearn.metrics import log_loss
-from test_changes import cli, enable_authentication, wait_until
 
 import covey
 
@@ -327,7 +327,7 @@ def test_pages_show_what_a_limited_role_may_read(browser: Browser, node: covey.C
         role: cli(node, "token", "create", role, "--role", role)["token"]
         for role in ("deployments", "status")
     }
-    enable_authentication(node)
+    enable_auth(node)
     browser.open(f"{address}#/deployments/canary", "")
     assert "Requests per second" not in browser.sign_in(tokens["deployments"], "Quality limits")
     assert "Window status" in browser.open(f"{address}#/drift/fraud", "A dot marks")

@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 import pytest
 from browser import Browser, assert_displays, call_api, needs_chromium, poll
+from launcher import connect_in, endpoint_in, start_in
 from manual import Shell
 
 import covey
@@ -48,7 +49,7 @@ DAYS = {1: (1, 300, 0.0), 2: (1, 400, 6.0), 3: (2, 500, 30.0)}
 
 
 @dataclass(frozen=True)
-class Cluster:
+class Scenario:
     """The web UI's URL and a client for each node."""
 
     address: str
@@ -86,7 +87,7 @@ def train(client: covey.Client) -> None:
         client.train("sales", algorithm="logistic_regression", model="sales", progress=False)
 
 
-def deploy(cluster: Cluster, name: str, version: int) -> None:
+def deploy(cluster: Scenario, name: str, version: int) -> None:
     """Waits until every node serves this version."""
 
     def ready() -> str | None:
@@ -99,7 +100,7 @@ def deploy(cluster: Cluster, name: str, version: int) -> None:
     poll(ready, f"version {version} of {name}")
 
 
-def replay(cluster: Cluster) -> None:
+def replay(cluster: Scenario) -> None:
     """Records several days of predictions and labels for the deployment `past`."""
     for day, (version, count, shift) in DAYS.items():
         client, rows = cluster.clients[day % 2], sales(count, shift)
@@ -112,22 +113,17 @@ def replay(cluster: Cluster) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    shell = Shell(tmp_path_factory.mktemp("cluster"))
-    try:
-        for number, flags in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
-            ports = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-            shell.run(f"covey start --data-dir {number} {ports} {flags} &")
-        first, second = (shell.localize(f"127.0.0.1:74{number}0") for number in range(2))
-        with covey.connect(first, timeout=60) as one, covey.connect(second, timeout=60) as other:
-            cluster = Cluster(f"http://{first}/", [one, other])
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
+    with Shell(tmp_path_factory.mktemp("cluster")) as shell:
+        start_in(shell, 1, "--init shown")
+        start_in(shell, 2, "--join 127.0.0.1:7400")
+        with connect_in(shell, 1) as one, connect_in(shell, 2) as other:
+            cluster = Scenario(f"http://{endpoint_in(shell, 1)}/", [one, other])
             train(one)
             replay(cluster)
             deploy(cluster, "live", 1)
             cluster.predict(10)
             yield cluster
-    finally:
-        shell.stop()
 
 
 class Page(Browser):
@@ -154,7 +150,7 @@ class Page(Browser):
 
 
 @pytest.fixture(scope="module")
-def page(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+def page(cluster: Scenario, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
     page = Page(tmp_path_factory.mktemp("browser"), cluster.address)
     yield page
     page.close()
@@ -197,7 +193,7 @@ def minute(micros: str) -> str:
     return datetime.fromtimestamp(int(micros) / 1e6, timezone.utc).strftime("%Y-%m-%d %H:%M")
 
 
-def test_heat_map_cells_match_their_drift_windows(page: Page, cluster: Cluster) -> None:
+def test_heat_map_cells_match_their_drift_windows(page: Page, cluster: Scenario) -> None:
     reports = call_api(cluster.address, "Monitoring/ListDrift", {"deployment": "past"})["reports"]
     assert [(int(each["version"]), int(each["rows"])) for each in reports] == [
         day[:2] for day in DAYS.values()
@@ -224,7 +220,7 @@ def test_heat_map_cells_match_their_drift_windows(page: Page, cluster: Cluster) 
         assert_displays(match.groupdict(), {name: total(both, name) for name in match.groupdict()})
 
 
-def test_drift_status_alerts_and_quality_match_the_api(page: Page, cluster: Cluster) -> None:
+def test_drift_status_alerts_and_quality_match_the_api(page: Page, cluster: Scenario) -> None:
     def fetch(method: str, field: str) -> list[Any]:
         return list(call_api(cluster.address, f"Monitoring/{method}", {"deployment": "past"}).get(field, []))
 
@@ -253,7 +249,7 @@ def test_drift_status_alerts_and_quality_match_the_api(page: Page, cluster: Clus
         assert page.legend(chart)["version 2"] == "\N{EN DASH}"
 
 
-def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, cluster: Cluster) -> None:
+def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, cluster: Scenario) -> None:
     page.load("deployments/past", "Traffic by version")
     assert page.map_elements(".shares li", "[each.firstChild.textContent, each.lastChild.textContent]") == [
         ["version 2", "500"],
@@ -283,7 +279,7 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     assert_displays(rows["past"], {"requests per second": 0})
 
 
-def test_live_charts_continue_across_pages_and_reloads(page: Page, cluster: Cluster) -> None:
+def test_live_charts_continue_across_pages_and_reloads(page: Page, cluster: Scenario) -> None:
     def heights() -> list[float]:
         line = ".plot[aria-label='Requests per second'] .line"
         return [y for each in page.map_elements(line, "[...each.points].map(({ y }) => y)") for y in each]
@@ -303,7 +299,7 @@ def test_live_charts_continue_across_pages_and_reloads(page: Page, cluster: Clus
     assert_displays(page.legend("Requests per second"), {"requests": 60 / seconds})
 
 
-def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page, cluster: Cluster) -> None:
+def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page, cluster: Scenario) -> None:
     page.load("", "Needs attention")
     page.step()
     cluster.predict(24)
@@ -345,7 +341,7 @@ def test_usage_is_the_sum_over_all_nodes(page: Page) -> None:
         assert_displays(page.table("Models")[name], {"requests": total(records, "requests"), **work})
 
 
-def test_usage_lists_calls_by_total_time_and_their_callers(page: Page, cluster: Cluster) -> None:
+def test_usage_lists_calls_by_total_time_and_their_callers(page: Page, cluster: Scenario) -> None:
     with pytest.raises(covey.Error):
         cluster.clients[1].predict("live", {"price": ["cheap"], "weight": [1]})
     page.load("usage", "Callers")

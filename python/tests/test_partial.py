@@ -12,13 +12,12 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from launcher import cli, run, wait_until
 from manual import block
 from pyarrow import flight
-from test_changes import cli, wait_until
 
 import covey
 from covey import Aggregate, Column
-from covey.node import find_binary
 from covey.spark.cluster import Cluster
 from covey.spark.writing import Write
 
@@ -65,20 +64,9 @@ def read(node: covey.Client, name: str, user: int = 1) -> list[Any]:
 def push_file(
     node: covey.Client, view: str, path: Path, text: str, *flags: str
 ) -> subprocess.CompletedProcess[str]:
-    assert node.node
     path.write_text(text)
-    command = [
-        str(find_binary()),
-        "feature",
-        "push",
-        view,
-        "--file",
-        str(path),
-        "--endpoint",
-        node.node.endpoint,
-    ]
-    command += ["--event-time", day(2).isoformat(), *flags]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    options = ["--file", path, "--event-time", day(2).isoformat(), *flags]
+    return run("feature", "push", view, *options, on=node, code=None)
 
 
 def test_the_guide_runs_as_written(node: covey.Client) -> None:

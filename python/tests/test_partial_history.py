@@ -11,9 +11,8 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from launcher import cli, connect_in, start_in
 from manual import Shell
-from test_changes import cli
-from test_splits import connect, start
 
 import covey
 from covey import Aggregate, Column
@@ -225,8 +224,8 @@ def test_the_history_survives_a_split_a_backup_and_a_restore(shell: Shell) -> No
             check_reads(client, model)
 
     shell.run("covey init --data-dir n1 --groups 1")
-    start(shell, 1)
-    with connect(shell, 1) as client:
+    start_in(shell, 1)
+    with connect_in(shell, 1) as client:
         for model in models:
             declare(client, model)
         push_third(client, 0)
@@ -234,6 +233,6 @@ def test_the_history_survives_a_split_a_backup_and_a_restore(shell: Shell) -> No
         push_third(client, 1)
     shell.run("covey backup create backups")
     shell.run("covey restore backups --data-dir n2")
-    start(shell, 2)
-    with connect(shell, 2) as client:
+    start_in(shell, 2)
+    with connect_in(shell, 2) as client:
         push_third(client, 2)

@@ -14,6 +14,7 @@ from typing import Any
 
 import pandas as pd
 import pytest
+from launcher import connect_in, start_in
 from manual import Shell
 from sklearn.linear_model import LinearRegression
 
@@ -30,9 +31,8 @@ PAYMENTS = covey.FeatureView(name="payments", entity="card", columns=[AMOUNT, NO
 
 @pytest.fixture
 def client(shell: Shell) -> Iterator[covey.Client]:
-    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start --data-dir data --init cards --init-groups 2 {listen} --memory 1GiB &")
-    with covey.connect(shell.environment["COVEY_ENDPOINT"], timeout=60) as client:
+    start_in(shell, 1, "--init cards --init-groups 2 --memory 1GiB")
+    with connect_in(shell) as client:
         yield client
 
 
@@ -249,10 +249,9 @@ def test_a_project_takes_its_suppression_entries_to_another_cluster(
     back_up(shell)
     shell.run("covey feature suppression export all.list")
 
-    listen = "--api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411"
-    shell.run(f"covey start --data-dir far --init far --init-groups 1 {listen} --memory 1GiB &")
+    start_in(shell, 2, "--init far --init-groups 1 --memory 1GiB")
     shell.run(f"export COVEY_ENDPOINT={shell.localize('http://127.0.0.1:7410')}")
-    with covey.connect(shell.environment["COVEY_ENDPOINT"], timeout=60) as far:
+    with connect_in(shell, 2) as far:
         far.apply(covey.Project(name="risk"))
     assert totals(shell, "risk") == [1, 2, 3]
     shell.run("covey restore backups --only project/risk --as again")
@@ -337,12 +336,12 @@ def test_reclaim_frees_a_dropped_column_that_no_revision_reads(shell: Shell, cli
         [row(number % 50, number / 1_000, amount=1, note=note) for number, note in enumerate(notes)],
     )
     samples = [note[:24] for note in notes[::50]]
-    assert any(is_stored(sample, shell.directory / "data") for sample in samples)
+    assert any(is_stored(sample, shell.directory / "n1") for sample in samples)
     client.apply(replace(PAYMENTS, columns=[AMOUNT]))
     assert shell.json("covey status")["dropped_features"] == 1
     assert shell.json("covey reclaim --keep-dropped")["dropped"] == []
     assert shell.json("covey reclaim")["dropped"] == [{"view": "payments", "features": ["note"]}]
-    assert not any(is_stored(sample, shell.directory / "data") for sample in samples)
+    assert not any(is_stored(sample, shell.directory / "n1") for sample in samples)
     status = shell.json("covey status")
     assert (status["dropped_features"], status["reclaimable_bytes"]) == (0, 0)
     client.apply(PAYMENTS)

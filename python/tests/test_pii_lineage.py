@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -13,16 +12,14 @@ from typing import Any
 import pandas as pd
 import pytest
 from card_payments import read
+from launcher import cli, enable_auth, run, wait_until
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LinearRegression
 from sklearn.pipeline import make_pipeline
-from test_changes import cli, wait_until
 from test_project_scope import Caller
-from test_security import enable_auth
 
 import covey
 from covey import Column, FeatureService, Selection
-from covey.node import find_binary
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*null in every example")
 
@@ -105,7 +102,7 @@ def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
         assert anonymous.node
         declare(anonymous)
         endpoint = anonymous.node.endpoint
-        tokens = enable_auth(endpoint, {"sam": "scientist", "eve": "engineer"}, directory)
+        tokens = enable_auth(endpoint, sam="scientist", eve="engineer")
         admin, scientist, engineer = (covey.connect(endpoint, token=tokens[it]) for it in tokens)
         with admin, scientist, engineer:
             yield Callers(admin, scientist, engineer, tokens["root"], anonymous)
@@ -292,10 +289,8 @@ def test_a_batch_prediction_does_not_copy_pii_to_an_unmarked_column(callers: Cal
     (tmp_path / "cards.csv").write_text("card_id\nc1\n")
 
     def error(words: str) -> str:
-        assert callers.node.node
-        access = ["--endpoint", callers.node.node.endpoint, "--token", callers.admin_token]
-        command = [find_binary(), "predict", *words.split(), *access]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
+        options = [*words.split(), "--token", callers.admin_token]
+        done = run("predict", *options, on=callers.node, code=None, directory=tmp_path)
         return done.stderr if done.returncode else ""
 
     predict = "rich --file cards.csv --id wealth --to-view"

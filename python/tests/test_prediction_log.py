@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any
 
 import pytest
-from test_changes import cli
+from launcher import cli, run
 from test_decisions import deploy
 
 import covey
-from covey.node import find_binary
 
 SAMPLE = "covey__log_sample"
 
@@ -130,12 +128,9 @@ def test_a_repeated_id_keeps_the_share_of_its_first_row(node: covey.Client) -> N
 def test_log_options_need_the_flag_only_without_logging(
     node: covey.Client, option: str, value: str, field: str, expected: object
 ) -> None:
-    assert node.node
     name = option.removeprefix("--")
     node.apply(replace(logging_deployment(name), log_predictions=False))
-    command = [find_binary(), "deploy", name, option, value, "--endpoint", node.node.endpoint]
-    rejected = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert rejected.returncode == 2
+    rejected = run("deploy", name, option, value, on=node, code=2)
     assert option in rejected.stderr
     assert "--log-predictions" in rejected.stderr
     cli(node, "deploy", name, "--log-predictions")

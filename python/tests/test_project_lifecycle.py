@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from test_changes import cli
+from launcher import enable_auth, run
 from test_project_scope import Caller
 
 import covey
-from covey.node import find_binary
 
 KEY = {"name": "card_id", "dataType": "DATA_TYPE_STRING"}
 AMOUNT = {"name": "amount", "dataType": "DATA_TYPE_FLOAT64"}
@@ -21,9 +19,7 @@ AMOUNT = {"name": "amount", "dataType": "DATA_TYPE_FLOAT64"}
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Caller]:
     with covey.start(tmp_path_factory.mktemp("projects") / "node", timeout=60) as client:
         assert client.node
-        token = cli(client, "token", "create", "root", "--role", "admin")["token"]
-        cli(client, "auth", "enable", "--token", token)
-        yield Caller(client.node.endpoint, token)
+        yield Caller(client.node.endpoint, enable_auth(client)["root"])
 
 
 def names(caller: Caller) -> list[str]:
@@ -100,7 +96,5 @@ def test_only_experiments_with_runs_keep_a_project_and_one_error_names_all_kinds
 def test_the_name_of_a_revoked_token_is_reported_as_such(root: Caller) -> None:
     root.create_token("old", "viewer")
     root.call("Access/RevokeToken", name="old")
-    words = ["token", "create", "old", "--role", "viewer", "--endpoint", root.endpoint, "--token", root.token]
-    result = subprocess.run([find_binary(), *words], capture_output=True, text=True, timeout=60, check=False)
-    assert result.returncode == 1
+    result = run("token", "create", "old", "--role=viewer", "--token", root.token, on=root.endpoint, code=1)
     assert "token `old` exists already, and is revoked" in result.stderr

@@ -10,19 +10,18 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from test_changes import CARDS, deploy_first_version, wait_until
+from launcher import Node, enable_auth, running, wait_until
+from test_changes import CARDS, deploy_first_version
 from test_project_scope import Caller
 
 import covey
-from covey.node import Node
-from covey.node import run as run_node
 
 CARD = covey.Entity(name="card", join_keys={"id": "int64"})
 
 
 @dataclass
-class Cluster:
-    """A node that requires authentication. Its port may change in a restart."""
+class Scenario:
+    """A node that requires authentication."""
 
     directory: Path
     node: Node
@@ -44,34 +43,13 @@ class Cluster:
         shown = json.loads(self.caller(name).run("project", "show", name, "--output", "json"))
         return {row["quota"]: (row["used"], row["limit"]) for row in shown["quota"]}
 
-    def restart(self) -> None:
-        self.node.stop()
-        self.node = start_node(self.directory)
-        self.wait_until_ready()
-
-    def wait_until_ready(self) -> None:
-        wait_until(lambda: self.caller("root").send("covey.v1.Registry/ListModels", {})[0] == 200)
-
-
-def start_node(directory: Path) -> Node:
-    options = ["--allow-source", str(directory / "lake")]
-    return run_node(directory / "node", port=None, stays=False, options=options)
-
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     directory = tmp_path_factory.mktemp("quotas")
     (directory / "lake").mkdir()
-    running = Cluster(directory, start_node(directory), {})
-    try:
-        # Credentials are ignored until authentication is enabled.
-        running.tokens["root"] = f"covey_{bytes(32).hex()}"
-        running.wait_until_ready()
-        running.tokens["root"] = running.caller("root").create_token("root", "admin").token
-        running.caller("root").run("auth", "enable")
-        yield running
-    finally:
-        running.node.stop()
+    with running(directory / "node", f"--allow-source={directory / 'lake'}") as node:
+        yield Scenario(directory, node, enable_auth(node.endpoint))
 
 
 def push(team: covey.Client, ids: range) -> None:
@@ -93,11 +71,11 @@ def costs(caller: Caller, *options: str) -> dict[str, Any]:
     return {f"{line['kind']}/{line['name']}": line | line["lifetime"] for line in lines}
 
 
-def test_stored_rows_are_limited_until_erased_or_deleted_also_after_a_restart(cluster: Cluster) -> None:
+def test_stored_rows_are_limited_until_erased_or_deleted_also_after_a_restart(cluster: Scenario) -> None:
     with cluster.add_project("small", covey.Quota(stored_rows=30)).connect() as team:
         team.apply(CARD, CARDS)
         push(team, range(20))
-    cluster.restart()
+    cluster.node.restart()
     assert cluster.quota("small")["stored_rows"] == (20, 30)
     with cluster.caller("small").connect() as team:
         with pytest.raises(covey.StateError, match=r"project `small` is at 20 rows.*`stored_rows` of 30"):
@@ -114,7 +92,7 @@ def test_stored_rows_are_limited_until_erased_or_deleted_also_after_a_restart(cl
     assert costs(cluster.caller("small"))["view/small.cards"]["requests"] == 0
 
 
-def test_a_source_waits_for_a_higher_quota_which_no_member_can_set(cluster: Cluster) -> None:
+def test_a_source_waits_for_a_higher_quota_which_no_member_can_set(cluster: Scenario) -> None:
     member, lake = cluster.add_project("fed", covey.Quota(stored_rows=2)), cluster.directory / "lake"
     rows = "".join(f"{number},100,3,2025-01-01T00:00:00Z\n" for number in range(3))
     (lake / "rows.csv").write_text(f"id,cap,age,event_time\n{rows}")
@@ -128,7 +106,7 @@ def test_a_source_waits_for_a_higher_quota_which_no_member_can_set(cluster: Clus
     wait_until(lambda: cluster.quota("fed")["stored_rows"] == (3, 3))
 
 
-def test_callers_share_the_request_rate_in_every_scope(cluster: Cluster) -> None:
+def test_callers_share_the_request_rate_in_every_scope(cluster: Scenario) -> None:
     first, root = cluster.add_project("slow"), cluster.caller("root")
     second = replace(root.create_token("slow-2", "viewer", "slow"), project="*")
     cluster.set_quota("slow", covey.Quota(requests_per_second=1))
@@ -146,7 +124,7 @@ def test_callers_share_the_request_rate_in_every_scope(cluster: Cluster) -> None
     assert not is_rejected_after_first()
 
 
-def test_the_cli_waits_for_a_rate_quota(cluster: Cluster) -> None:
+def test_the_cli_waits_for_a_rate_quota(cluster: Scenario) -> None:
     member = cluster.add_project("paced")
     with member.connect() as team:
         team.apply(CARD, CARDS)
@@ -157,7 +135,7 @@ def test_the_cli_waits_for_a_rate_quota(cluster: Cluster) -> None:
     assert json.loads(member.run("sql", query, "--output", "json")) == [{"n": 5}]
 
 
-def test_a_request_counts_for_the_project_that_it_addresses_unless_through_a_share(cluster: Cluster) -> None:
+def test_a_request_counts_for_the_project_that_it_addresses_unless_through_a_share(cluster: Scenario) -> None:
     owner, borrower = cluster.add_project("busy"), cluster.add_project("borrower")
     with owner.connect() as team:
         team.apply(CARD, CARDS)
@@ -176,7 +154,7 @@ def test_a_request_counts_for_the_project_that_it_addresses_unless_through_a_sha
     cluster.set_quota("busy", None)
 
 
-def test_costs_are_reported_by_project_and_survive_a_restart(cluster: Cluster) -> None:
+def test_costs_are_reported_by_project_and_survive_a_restart(cluster: Scenario) -> None:
     with cluster.add_project("marker").connect() as team:
         team.apply(CARD, CARDS)
         push(team, range(5))
@@ -186,7 +164,7 @@ def test_costs_are_reported_by_project_and_survive_a_restart(cluster: Cluster) -
             team.predict("risk", {"id": [number], "amount": [5.0]})
     cluster.caller("marker").call("Projects/ShareView", share={"view": "cards", "projects": ["risk"]})
     # No report has been requested since the predictions, so the shutdown must store them.
-    cluster.restart()
+    cluster.node.restart()
     root = cluster.caller("root")
     viewer = root.create_token("risk-viewer", "viewer", "risk")
     own, everything = costs(viewer), costs(root)

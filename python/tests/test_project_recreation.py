@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pandas as pd
 import pytest
+from launcher import cli, enable_auth, run, wait_until
 from sklearn.linear_model import LinearRegression
-from test_changes import cli, wait_until
 from test_project_scope import Caller
 
 import covey
-from covey.node import find_binary
 
 USERS = pd.DataFrame({"user_id": [1, 2, 3], "salary": [10.0, 20.0, 30.0], "event_time": "2025-01-01"})
 ALL = [10, 20, 30]
@@ -25,9 +23,7 @@ ALL = [10, 20, 30]
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Caller]:
     with covey.start(tmp_path_factory.mktemp("recreation") / "node", timeout=60) as client:
         assert client.node
-        caller = Caller(client.node.endpoint, cli(client, "token", "create", "root", "--role=admin")["token"])
-        caller.run("auth", "enable")
-        yield caller
+        yield Caller(client.node.endpoint, enable_auth(client)["root"])
 
 
 @pytest.fixture
@@ -161,8 +157,7 @@ def test_a_restore_honors_the_erasures_of_the_deleted_project(
 
     for backup, expected in (("first", [10, 30]), ("second", ALL)):
         directory = tmp_path / f"{backup}-node"
-        words = ["restore", str(tmp_path / backup), f"--data-dir={directory}", f"--suppression-list={erased}"]
-        subprocess.run([find_binary(), *words], timeout=120, check=True)
+        run("restore", tmp_path / backup, f"--data-dir={directory}", f"--suppression-list={erased}")
         with covey.start(directory, timeout=60) as client:
             assert client.node
             assert salaries(replace(root, endpoint=client.node.endpoint), "trial") == expected

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import subprocess
 import time
 import urllib.error
 import urllib.request
@@ -17,10 +16,10 @@ from typing import Any
 
 import grpc
 import pytest
-from test_changes import CAPS, cli, deploy_first_version, wait_until
+from launcher import enable_auth, run, wait_until
+from test_changes import CAPS, deploy_first_version
 
 import covey
-from covey.node import find_binary
 from covey.transport import api
 from covey.wire import common_pb2 as common
 from covey.wire import features_pb2 as features
@@ -94,10 +93,7 @@ class Caller:
         return covey.connect(self.endpoint, token=self.token, timeout=60)
 
     def run(self, *words: str) -> str:
-        command = [find_binary(), *words, "--endpoint", self.endpoint, "--token", self.token]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-        assert result.returncode == 0, result.stderr
-        return result.stdout
+        return run(*words, "--token", self.token, on=self.endpoint).stdout
 
 
 def token_fields(name: str, role: str, project: str, secret: bytes = b"unused") -> dict[str, object]:
@@ -123,10 +119,7 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
     options = [word for name in ("risk", "risky", MARKER) for word in ("--allow-source", str(lake / name))]
     with covey.start(directory / "node", timeout=60, options=options) as client:
         assert client.node
-        root = Caller(
-            client.node.endpoint, cli(client, "token", "create", "root", "--role", "admin")["token"]
-        )
-        cli(client, "auth", "enable", "--token", root.token)
+        root = Caller(client.node.endpoint, enable_auth(client)["root"])
         members = []
         for number, name in enumerate(("risk", MARKER)):
             root.call("Projects/ApplyProject", project={"name": name, "locations": [str(lake / name)]})

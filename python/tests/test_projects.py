@@ -4,25 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
-import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any
 
 import pandas as pd
 import pytest
 from browser import Browser, needs_chromium
+from launcher import Node, enable_auth, run, running, wait_until
 from manual import ROOT, block
-from test_changes import wait_until
 from test_project_scope import Caller
 
 import covey
-from covey.node import Node, find_binary
-from covey.node import run as run_node
 from covey.offline import datasets
 from covey.registry import artifacts
 
@@ -44,31 +41,26 @@ SETUP = """{kind: Namespace, name: marketing, groups: 1}
 
 
 @dataclass
-class Cluster:
+class Scenario:
     """A node that requires authentication, and its tokens by name."""
 
     directory: Path
     node: Node
     tokens: dict[str, str]
 
-    def run(self, who: str, *words: str | Path, project: str = "") -> subprocess.CompletedProcess[str]:
+    def run(
+        self, who: str, *words: str | Path, project: str = "", code: tuple[int, ...] = (0,)
+    ) -> CompletedProcess[str]:
         """Runs the CLI with a token, and with `project` exported."""
         settings = {"COVEY_ENDPOINT": self.node.endpoint, "COVEY_OUTPUT": "json", "COVEY_PROJECT": project}
         settings |= {"COVEY_TOKEN": self.tokens[who]} if who else {}
-        command = [find_binary(), *map(str, words)]
-        return subprocess.run(
-            command, env=os.environ | settings, capture_output=True, text=True, timeout=120, check=False
-        )
+        return run(*words, environment=settings, code=code)
 
     def cli(self, who: str, *words: str | Path, project: str = "") -> Any:
-        result = self.run(who, *words, project=project)
-        assert result.returncode == 0, result.stderr
-        return json.loads(result.stdout or "null")
+        return json.loads(self.run(who, *words, project=project).stdout or "null")
 
     def fails(self, who: str, *words: str | Path, project: str = "") -> str:
-        result = self.run(who, *words, project=project)
-        assert result.returncode in (1, 2), result.stdout
-        return result.stderr
+        return self.run(who, *words, project=project, code=(1, 2)).stderr
 
     def connect(self, who: str, project: str | None = None) -> covey.Client:
         return covey.connect(self.node.endpoint, token=self.tokens[who], project=project, timeout=60)
@@ -76,13 +68,6 @@ class Cluster:
     def write(self, name: str, text: str) -> Path:
         (self.directory / name).write_text(text)
         return self.directory / name
-
-    def wait_until_ready(self, who: str) -> None:
-        wait_until(lambda: self.run(who, "status").returncode == 0)
-
-
-def start_node(directory: Path) -> Node:
-    return run_node(directory / "node", port=None, stays=False, options=[])
 
 
 def changes(rows: list[dict[str, Any]]) -> dict[str, str]:
@@ -97,7 +82,7 @@ def score(client: covey.Client) -> float:
     return float(client.predict("fraud", UNUSUAL).to_pylist()[0]["prediction"])
 
 
-def run_readme_example(cluster: Cluster, team: str) -> None:
+def run_readme_example(cluster: Scenario, team: str) -> None:
     """Runs the README's commands unchanged, on the team's payments and with nothing but its token."""
     example = cluster.directory / team / "examples" / "quickstart"
     example.mkdir(parents=True)
@@ -114,13 +99,10 @@ def run_readme_example(cluster: Cluster, team: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     directory = tmp_path_factory.mktemp("projects")
-    cluster = Cluster(directory, start_node(directory), {})
-    try:
-        cluster.wait_until_ready("")
-        cluster.tokens["root"] = cluster.cli("", "token", "create", "root", "--role", "admin")["token"]
-        cluster.cli("root", "auth", "enable")
+    with running(directory / "node") as node:
+        cluster = Scenario(directory, node, enable_auth(node.endpoint))
         cluster.cli("root", "apply", "-f", cluster.write("setup.yaml", SETUP))
         with cluster.connect("root") as root:
             root.apply(covey.Project(name="risk"))
@@ -129,24 +111,22 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             cluster.tokens[team] = created["token"]
             run_readme_example(cluster, team)
         yield cluster
-    finally:
-        cluster.node.stop()
 
 
 @pytest.fixture
-def risk(cluster: Cluster) -> Iterator[covey.Client]:
+def risk(cluster: Scenario) -> Iterator[covey.Client]:
     with cluster.connect("risk") as client:
         yield client
 
 
 @pytest.fixture
-def ads(cluster: Cluster) -> Iterator[covey.Client]:
+def ads(cluster: Scenario) -> Iterator[covey.Client]:
     with cluster.connect("ads") as client:
         yield client
 
 
 @pytest.mark.parametrize("team", DATA)
-def test_a_team_lists_only_its_own_objects(cluster: Cluster, team: str) -> None:
+def test_a_team_lists_only_its_own_objects(cluster: Scenario, team: str) -> None:
     with cluster.connect(team) as client:
         assert names(client, "project") == [team]
         assert names(client, "entity") == ["card", "payment"]
@@ -166,7 +146,7 @@ def test_a_team_lists_only_its_own_objects(cluster: Cluster, team: str) -> None:
 
 
 def test_each_team_is_served_by_its_own_model(
-    cluster: Cluster, risk: covey.Client, ads: covey.Client
+    cluster: Scenario, risk: covey.Client, ads: covey.Client
 ) -> None:
     assert score(risk) > 0.5 > score(ads)
     with pytest.raises(covey.PermissionDeniedError):
@@ -178,7 +158,7 @@ def test_each_team_is_served_by_its_own_model(
 
 
 def test_the_selected_project_applies_to_every_channel(
-    cluster: Cluster, ads: covey.Client, monkeypatch: pytest.MonkeyPatch
+    cluster: Scenario, ads: covey.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def models() -> list[str]:
         async with await covey.connect_async(cluster.node.endpoint, token=cluster.tokens["root"]) as client:
@@ -197,7 +177,7 @@ def test_the_selected_project_applies_to_every_channel(
         cluster.connect("root", "A b")
 
 
-def test_jobs_and_experiments_are_separate(cluster: Cluster, risk: covey.Client, ads: covey.Client) -> None:
+def test_jobs_and_experiments_are_separate(cluster: Scenario, risk: covey.Client, ads: covey.Client) -> None:
     own, other = names(risk, "job", "id"), names(ads, "job", "id")
     assert own
     assert other
@@ -226,7 +206,7 @@ def test_a_team_downloads_only_its_own_files(risk: covey.Client, ads: covey.Clie
 
 
 def test_a_view_is_readable_only_while_it_is_shared(
-    cluster: Cluster, risk: covey.Client, ads: covey.Client
+    cluster: Scenario, risk: covey.Client, ads: covey.Client
 ) -> None:
     borrowed = covey.FeatureService(
         name="borrowed", views=[covey.Selection("risk.card_payments", ["amount_mean_7d"])]
@@ -269,7 +249,7 @@ def test_a_view_is_readable_only_while_it_is_shared(
     assert names(ads, "share", "view") == []
 
 
-def test_one_file_creates_a_project_and_its_objects(cluster: Cluster) -> None:
+def test_one_file_creates_a_project_and_its_objects(cluster: Scenario) -> None:
     entity = "{kind: Entity, name: card, join_keys: [{name: card_id, type: int64}]}"
     namespace, project = "{kind: Namespace, name: staff}", "{kind: Project, name: hr, namespace: staff}"
     file = cluster.write("hr.yaml", f"{entity}\n---\n{project}\n---\n{namespace}\n")
@@ -286,7 +266,7 @@ def test_one_file_creates_a_project_and_its_objects(cluster: Cluster) -> None:
     assert "`hr`" in cluster.fails("root", "model", "list", project="hr")
 
 
-def test_python_creates_and_deletes_a_project(cluster: Cluster) -> None:
+def test_python_creates_and_deletes_a_project(cluster: Scenario) -> None:
     definitions: list[covey.Definition] = [
         covey.RoleBinding(name="web-team", role="viewer", subjects=["group:web"], project="web"),
         covey.Entity(name="card", join_keys={"card_id": "int64"}),
@@ -308,7 +288,7 @@ def test_python_creates_and_deletes_a_project(cluster: Cluster) -> None:
         assert "web" not in names(root, "project")
 
 
-def test_an_exported_project_neither_limits_a_token_nor_widens_pruning(cluster: Cluster) -> None:
+def test_an_exported_project_neither_limits_a_token_nor_widens_pruning(cluster: Scenario) -> None:
     create = ("token", "create", "ci", "--role", "viewer")
     assert "--project" in cluster.fails("root", *create, project="risk")
     assert "project" not in cluster.cli("root", *create, "--project", "*", project="risk")
@@ -316,7 +296,7 @@ def test_an_exported_project_neither_limits_a_token_nor_widens_pruning(cluster: 
 
 
 @needs_chromium
-def test_the_web_ui_shows_a_team_only_its_project(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_web_ui_shows_a_team_only_its_project(cluster: Scenario, tmp_path: Path) -> None:
     viewer = cluster.cli("root", "token", "create", "browser", "--role", "viewer", "--project", "risk")[
         "token"
     ]
@@ -344,10 +324,8 @@ def test_the_web_ui_shows_a_team_only_its_project(cluster: Cluster, tmp_path: Pa
         browser.close()
 
 
-def test_projects_survive_a_restart(cluster: Cluster) -> None:
-    cluster.node.stop()
-    cluster.node = start_node(cluster.directory)
-    cluster.wait_until_ready("root")
+def test_projects_survive_a_restart(cluster: Scenario) -> None:
+    cluster.node.restart()
     with cluster.connect("risk") as risk, cluster.connect("ads") as ads:
         wait_until(lambda: all(client.get("deployment", "fraud")["ready"] for client in (risk, ads)))
         assert names(risk, "model") == names(ads, "model") == ["fraud"]

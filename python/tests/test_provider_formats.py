@@ -14,10 +14,11 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
+from launcher import output, run, running
 from scripted_provider import Claims, Provider
-from test_single_sign_on import call, make_due, output, run, secure
+from test_single_sign_on import call, make_due, secure
 
-from covey import node
+from covey.node import find_binary
 
 ENTRA_V1 = "https://sts.windows.net/tenant-1/"
 SERVICE_PRINCIPAL: Claims = {"iss": ENTRA_V1, "aud": "api://covey", "ver": "1.0"}
@@ -40,7 +41,7 @@ ACCEPTED: list[tuple[str, Claims]] = [
 
 
 @dataclass
-class Cluster:
+class Scenario:
     endpoint: str
     providers: dict[str, Provider]
 
@@ -59,7 +60,7 @@ class Cluster:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     providers = {
         "k8s": Provider("", keys_type="application/jwk-set+json"),
         "auth0": Provider("/", "authorization", "token", "device_authorization"),
@@ -76,13 +77,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         {"issuer": it.issuer, "name": name, "prefix": f"{name}:", **settings[name]}
         for name, it in providers.items()
     ]
-    options = ["--oidc-issuers", json.dumps(issuers)]
-    running = node.run(tmp_path_factory.mktemp("formats") / "node", port=None, stays=False, options=options)
+    directory = tmp_path_factory.mktemp("formats")
     try:
-        secure(running.endpoint)
-        yield Cluster(running.endpoint, providers)
+        with running(directory / "node", "--oidc-issuers", json.dumps(issuers)) as node:
+            secure(node.endpoint)
+            yield Scenario(node.endpoint, providers)
     finally:
-        running.stop()
         for provider in providers.values():
             provider.shutdown()
             provider.server_close()
@@ -95,7 +95,7 @@ def contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize(("name", "claims"), ACCEPTED)
-def test_a_token_is_accepted_only_if_every_check_passes(cluster: Cluster, name: str, claims: Claims) -> None:
+def test_a_token_is_accepted_only_if_every_check_passes(cluster: Scenario, name: str, claims: Claims) -> None:
     provider = cluster.providers[name]
     token = provider.token(claims)
     assert call(cluster.endpoint, "Access/WhoAmI", token)[1].get("name") == f"{name}:user-1"
@@ -115,7 +115,7 @@ def test_a_token_is_accepted_only_if_every_check_passes(cluster: Cluster, name: 
     assert "has signed it" in cluster.rejection(f"{changed}.{token.rpartition('.')[2]}")
 
 
-def test_further_tokens_are_accepted_only_where_they_are_configured(cluster: Cluster) -> None:
+def test_further_tokens_are_accepted_only_where_they_are_configured(cluster: Scenario) -> None:
     cognito, auth0 = cluster.providers["cognito"], cluster.providers["auth0"]
     assert "access-token-clients" in cluster.rejection(cognito.token(MACHINE | {"client_id": "other"}))
     assert "`aud`" in cluster.rejection(cognito.token(MACHINE | {"token_use": "id"}))
@@ -123,17 +123,17 @@ def test_further_tokens_are_accepted_only_where_they_are_configured(cluster: Clu
     assert "is not for" in cluster.rejection(auth0.token({"aud": "api://covey"}))
 
 
-def test_two_providers_cannot_share_an_issuer(cluster: Cluster, tmp_path: Path) -> None:
+def test_two_providers_cannot_share_an_issuer(cluster: Scenario, tmp_path: Path) -> None:
     first, second = cluster.providers["k8s"].issuer, cluster.providers["entra"].issuer
     issuers = [
         {"issuer": first, "audience": "covey", "extra-issuers": [second]},
         {"issuer": second, "audience": "covey", "prefix": "entra:"},
     ]
-    result = run("start", "--data-dir", str(tmp_path / "node"), "--oidc-issuers", json.dumps(issuers))
+    result = run("start", "--data-dir", tmp_path / "node", "--oidc-issuers", json.dumps(issuers), code=None)
     assert f"`{second}` also belongs to `{first}`" in result.stderr
 
 
-def test_login_and_refresh_ignore_the_types_of_unused_claims(cluster: Cluster, contexts: Path) -> None:
+def test_login_and_refresh_ignore_the_types_of_unused_claims(cluster: Scenario, contexts: Path) -> None:
     provider = cluster.providers["auth0"]
     provider.id_claims = PROFILE
     assert (
@@ -148,7 +148,7 @@ def test_login_and_refresh_ignore_the_types_of_unused_claims(cluster: Cluster, c
 
 @pytest.mark.parametrize("claim", ["iss", "aud", "exp", "nonce"])
 @pytest.mark.parametrize("value", ["other", 1_000, ...])
-def test_a_web_login_names_the_invalid_claim(cluster: Cluster, claim: str, value: object) -> None:
+def test_a_web_login_names_the_invalid_claim(cluster: Scenario, claim: str, value: object) -> None:
     status, reply = cluster.web_login({claim: value})
     assert status == 401
     assert f"its ID token is invalid: its claim `{claim}`" in reply["message"]
@@ -156,10 +156,10 @@ def test_a_web_login_names_the_invalid_claim(cluster: Cluster, claim: str, value
 
 @pytest.mark.parametrize("confirms", [True, False])
 def test_without_a_device_grant_the_login_returns_to_a_local_port(
-    cluster: Cluster, contexts: Path, confirms: bool
+    cluster: Scenario, contexts: Path, confirms: bool
 ) -> None:
     command = [
-        node.find_binary(),
+        find_binary(),
         "login",
         "--issuer=cognito",
         "--redirect-port=0",

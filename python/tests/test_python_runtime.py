@@ -12,8 +12,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import enable_auth
 from test_packaging import write_wheel
-from test_security import enable_auth
 
 import covey
 
@@ -128,7 +128,7 @@ def test_the_runtime_needs_the_operators_opt_in_and_its_own_permission(tmp_path:
             covey.Grant(["run"], ["model"], ["own"]),
         ]
         client.apply(covey.Role(name="author", grants=grants))
-        tokens = enable_auth(client.node.endpoint, {"notebook": "author"}, tmp_path)
+        tokens = enable_auth(client, notebook="author")
         with covey.connect(client.node.endpoint, token=tokens["notebook"]) as author:
             with pytest.raises(covey.PermissionDeniedError, match="run"):
                 register(author, "other")

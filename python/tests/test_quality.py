@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -12,6 +10,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import cli, run
 from scipy.stats import binomtest
 from sklearn import metrics
 from sklearn.calibration import calibration_curve
@@ -19,7 +18,6 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 
 import covey
 from covey.frame import Frame
-from covey.node import find_binary
 
 SERVICE = "quality"
 JUNE, JULY = "2024-06-01T12:00:00Z", "2024-07-01T12:00:00Z"
@@ -71,14 +69,6 @@ def counts(report: Frame) -> list[tuple[int, int, int, bool]]:
     """The predictions, labels, defaulted labels and maturity of each window."""
     columns = ("predictions", "labels", "defaulted_labels", "mature")
     return list({row["window"]: tuple(row[name] for name in columns) for row in report}.values())
-
-
-def cli(client: covey.Client, *words: str, output: str = "json") -> Any:
-    assert client.node
-    command = [find_binary(), *words, "--endpoint", client.node.endpoint, "--output", output]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert result.returncode == 0, result.stderr
-    return json.loads(result.stdout) if output == "json" else result.stdout
 
 
 def export(client: covey.Client, name: str, directory: Path) -> pd.DataFrame:
@@ -144,9 +134,7 @@ def test_binary_quality_matches_scikit_learn_per_window_and_segment(shop: covey.
 
     window = cli(shop, "drift", "performance", "q-binary")[0]
     assert window["auc"] == window["metrics"]["auc"]["value"] == values(report)["auc"]
-    table = cli(
-        shop, "drift", "performance", "q-binary", "--segment", "country", "--intervals", output="table"
-    )
+    table = run("drift", "performance", "q-binary", "--segment", "country", "--intervals", on=shop).stdout
     assert "country=NZ" in table
     with pytest.raises(covey.InvalidError, match="no column `county`"):
         shop.performance("q-binary", segment="county")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -13,13 +11,10 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from manual import free_address
+from launcher import cli, enable_auth, running, wait_until
 from sklearn.linear_model import LinearRegression
-from test_changes import wait_until
-from test_security import enable_auth
 
 import covey
-from covey.node import find_binary
 
 USERS, ITEMS, NEIGHBORS = 20, 200, 40
 RANDOM = np.random.default_rng(0)
@@ -172,34 +167,21 @@ def test_the_query_vector_can_come_from_the_request_or_from_a_step(shop: covey.C
 
 
 def test_a_node_without_a_replica_forwards_the_request(tmp_path: Path) -> None:
-    address = free_address()
-
-    def is_serving() -> bool:
+    def is_serving(address: str) -> bool:
         with suppress(covey.Error), covey.connect(address, timeout=2) as client:
             return bool(client.recommend("home", {"user_id": 0}).items)
         return False
 
     with covey.start(tmp_path / "first", timeout=60) as first:
-        assert first.node
         load(first)
-        command = [find_binary(), "start", f"--data-dir={tmp_path / 'second'}", f"--api-listen={address}"]
-        command += [
-            f"--peer-listen={free_address()}",
-            f"--join={first.node.endpoint.removeprefix('http://')}",
-        ]
-        with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
-            try:
-                wait_until(is_serving)
-                with covey.connect(address, timeout=60) as second:
-                    one, other = (
-                        client.recommend(
-                            "home", {"user_id": 1}, candidates=range(50), count=3, request_id="r"
-                        )
-                        for client in (first, second)
-                    )
-                    assert second.recommend("home", {"user_id": 1}, candidates=[]).items == []
-            finally:
-                process.kill()
+        with running(tmp_path / "second", join=first) as node:
+            wait_until(lambda: is_serving(node.endpoint))
+            with node.connect() as second:
+                one, other = (
+                    client.recommend("home", {"user_id": 1}, candidates=range(50), count=3, request_id="r")
+                    for client in (first, second)
+                )
+                assert second.recommend("home", {"user_id": 1}, candidates=[]).items == []
     assert other.items == ranked(1, range(50))[:3]
     assert (other.node, other.to_pylist()) == (one.node, one.to_pylist())
 
@@ -214,7 +196,7 @@ def test_selecting_items_by_personal_data_needs_permission(tmp_path: Path) -> No
         load(anonymous, pii="taste")
         for name, settings in {**selectors, "plain": {}}.items():
             anonymous.apply(deployment(name, retrieval=covey.Retrieval(item="item_id", **settings)))
-        tokens = enable_auth(anonymous.node.endpoint, {"analyst": "scientist"}, tmp_path)
+        tokens = enable_auth(anonymous, analyst="scientist")
         with covey.connect(anonymous.node.endpoint, token=tokens["root"]) as client:
             assert len(client.recommend("searched", {"user_id": 1})) == 10
         with covey.connect(anonymous.node.endpoint, token=tokens["analyst"]) as client:
@@ -338,11 +320,8 @@ def test_invalid_settings_are_rejected(shop: covey.Client, changes: dict[str, An
 
 
 def test_the_command_line_returns_the_same_items(shop: covey.Client) -> None:
-    assert shop.node
     given = ",".join(map(str, range(30)))
-    command = [find_binary(), "--endpoint", shop.node.endpoint, "--output=json", "recommend", "home"]
-    command += ["--row", "user_id=5", "--candidates", given, "--count=4"]
-    rows = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    rows = cli(shop, "recommend", "home", "--row", "user_id=5", "--candidates", given, "--count=4")
     assert [row["item_id"] for row in rows] == ranked(5, range(30))[:4]
 
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import json
 from collections.abc import Iterable
 from typing import Any
 
 import pytest
+from launcher import connect_in, endpoint_in, shell_options, start_in, wait_until
 from manual import Shell
 from sklearn.linear_model import LinearRegression
-from test_changes import wait_until
 from test_partial_restore import back_up
 
 import covey
@@ -21,25 +20,18 @@ CARDS = range(60)
 MODELS = [f"model{number}" for number in range(8)]
 AMOUNT = covey.Column("amount", "int64")
 TOTAL = covey.Aggregate("amount", "sum", "30d", name="total")
-
-
-def options(number: int) -> str:
-    listen = f"--api-listen 127.0.0.1:74{number - 1}0 --peer-listen 127.0.0.1:74{number - 1}1"
-    return f"--data-dir n{number} {listen} --memory 1GiB --allow-source $PWD/files"
+FLAGS = "--memory 1GiB --allow-source $PWD/files"
 
 
 def start(shell: Shell, numbers: Iterable[int], join: int = 1) -> None:
     for number in numbers:
-        shell.run(
-            f"covey start {options(number)} {'' if number == join else f'--join 127.0.0.1:74{join - 1}0'} &"
-        )
+        start_in(shell, number, FLAGS if number == join else f"{FLAGS} --join {endpoint_in(shell, join)}")
 
 
 def use(shell: Shell, number: int) -> covey.Client:
     """Points the CLI at a node, and returns a client for it."""
-    address = shell.localize(f"http://127.0.0.1:74{number - 1}0")
-    shell.run(f"export COVEY_ENDPOINT={address}")
-    return covey.connect(address, timeout=60)
+    shell.run(f"export COVEY_ENDPOINT=http://{endpoint_in(shell, number)}")
+    return connect_in(shell, number)
 
 
 def declare(client: covey.Client, view: str, *aggregates: covey.Aggregate) -> None:
@@ -129,7 +121,7 @@ def test_lost_groups_are_recovered_from_their_survivors_while_the_others_continu
         assert shell.json("covey recover groups") == {"unreachable_nodes": [], "groups": []}
 
     for number in lost:
-        shell.run(f"env covey start {options(number)} &")
+        start_in(shell, number, FLAGS, wait=False)
     for position, number in enumerate(lost):
         shell.wait_for(f"cat node-{6 + position}.log", "removed from the cluster")
         with pytest.raises(covey.StateError, match="removed"), use(shell, number) as client:
@@ -216,7 +208,7 @@ def test_a_restore_goes_straight_onto_several_nodes(shell: Shell) -> None:
         push(client, "payments", 10)
     back_up(shell)
     shell.kill(0)
-    shell.run(f"covey restore backups --catalog-only {options(2)}")
+    shell.run(f"covey restore backups --catalog-only {shell_options(2)} {FLAGS}")
     start(shell, (2, 3), join=2)
     with use(shell, 2) as client:
         shell.wait_for("covey group show g8 && covey group show g1 && covey group show g2", "n3")
@@ -249,9 +241,10 @@ def test_stopped_survivors_are_combined(shell: Shell) -> None:
     with populate(shell, nodes=2, factor=1) as client:
         log_models(client)
     shell.stop()
-    assert "--from" in shell.run(f"covey recover {options(1)} --accept-loss", code=1)
-    assert json.loads(shell.run(f"covey recover {options(1)} --from n2 --output json"))["missing"] == []
-    shell.run(f"covey recover {options(1)} --from n2 --accept-loss")
+    recover = f"covey recover {shell_options(1)} {FLAGS}"
+    assert "--from" in shell.run(f"{recover} --accept-loss", code=1)
+    assert shell.json(f"{recover} --from n2")["missing"] == []
+    shell.run(f"{recover} --from n2 --accept-loss")
     start(shell, [1])
     with use(shell, 1) as client:
         assert set(read(client, "payments").values()) == {1}

@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 
 import pandas as pd
 import pytest
-from test_changes import cli, wait_until
+from launcher import cli, run, wait_until
 from test_deployment_service import define, register, served
 
 import covey
-from covey.node import find_binary
 
 
 def messages(client: covey.Client, command: str, code: int = 0) -> str:
     """Runs a command, checks its exit code and returns its standard error."""
-    assert client.node
-    words = [find_binary(), *command.split(), "--endpoint", client.node.endpoint]
-    result = subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
-    assert result.returncode == code, result.stdout + result.stderr
-    return result.stderr
+    return run(*command.split(), on=client, code=code).stderr
 
 
 def predict(client: covey.Client, name: str) -> float:

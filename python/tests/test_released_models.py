@@ -11,7 +11,7 @@ from typing import Any
 import pandas as pd
 import pyarrow as pa
 import pytest
-from test_changes import cli
+from launcher import cli
 from test_releases import RELEASES, unpack_binary
 from zoo.runner import predict
 

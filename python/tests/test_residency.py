@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pandas as pd
 import pytest
+from launcher import start_cluster_in, start_in
 from manual import Shell
 
 import covey
@@ -33,16 +34,11 @@ OUTSIDE = """
 
 
 def start_us(shell: Shell) -> None:
-    shell.run("covey init --data-dir n1 --groups 2")
-    shell.run(
-        "covey start --data-dir n1 --region us --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 &"
-    )
-    shell.run("covey node wait n1")
+    start_cluster_in(shell, 1, "--groups 2", "--region us")
 
 
 def start_eu(shell: Shell) -> None:
-    listen = "--api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411"
-    shell.run(f"covey start --data-dir n2 --region eu {listen} --join 127.0.0.1:7400 &")
+    start_in(shell, 2, "--region eu --join 127.0.0.1:7400")
     shell.run("covey node wait n2")
 
 

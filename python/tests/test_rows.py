@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+from launcher import enable_auth, start_in
 from manual import Shell, block, commands
 from pyarrow import flight
-from test_security import enable_auth
 
 import covey
 
@@ -30,8 +30,7 @@ def start(shell: Shell) -> Path:
     """Starts a node with the documented view and returns its allowed source directory."""
     lake = shell.directory / "var" / "lake"
     (lake / "payments").mkdir(parents=True)
-    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start --data-dir n1 --init rows {listen} --allow-source {lake} &")
+    start_in(shell, 1, f"--init rows --allow-source {lake}")
     shell.write("view.yaml", block(PAGE, "yaml", "kind: Entity"))
     shell.run("covey apply -f view.yaml")
     return lake
@@ -150,7 +149,7 @@ def test_flight_round_trips_rows_and_enforces_permissions(tmp_path: Path) -> Non
         with pytest.raises(pa.ArrowInvalid, match="column `id`"):
             put(node, rows.drop_columns("id").slice(0, 1))
 
-        tokens = enable_auth(client.node.endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
+        tokens = enable_auth(client, ann="scientist", shop="service")
         ann, shop = (
             flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {tokens[name]}".encode())])
             for name in ("ann", "shop")

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 
 import pyarrow as pa
 import pytest
+from launcher import start_in
 from manual import Shell
-from test_sources import VIEW, start
+from test_sources import VIEW
 
 from covey import errors
 from covey.frame import Frame
@@ -28,7 +29,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
     try:
         shell.run("openssl rand -hex 32 > backup.key && openssl rand -hex 32 > disk.key")
         allowed = shell.directory / "scheduled"
-        start(shell, 0, f"--init cards --init-groups 1 --key-file disk.key --allow-backup {allowed}")
+        start_in(shell, 1, f"--init cards --init-groups 1 --key-file disk.key --allow-backup {allowed}")
         shell.write("all.yaml", VIEW)
         row = {"card_id": "c1", "event_time": "2026-01-01T00:00:00Z", "amount": 5, "shop": HOSTILE}
         shell.write("rows.jsonl", json.dumps(row))
@@ -111,14 +112,14 @@ def test_swapped_files_are_detected(node: Shell) -> None:
 
 
 def test_new_directories_are_private_and_an_existing_one_is_reported(node: Shell) -> None:
-    for name in ("n0", "n0/raft", "n0/state", "n0/artifacts", "vault"):
+    for name in ("n1", "n1/raft", "n1/state", "n1/artifacts", "vault"):
         assert stat.S_IMODE((node.directory / name).stat().st_mode) == 0o700, name
-    assert stat.S_IMODE((node.directory / "n0/keyring.json").stat().st_mode) == 0o600
+    assert stat.S_IMODE((node.directory / "n1/keyring.json").stat().st_mode) == 0o600
     assert "other users" not in node.run("cat node-0.log")
-    node.run("mkdir -m 755 n1")
-    start(node, 1, "--init shared --init-groups 1")
+    node.run("mkdir -m 755 n2")
+    start_in(node, 2, "--init shared --init-groups 1")
     assert "other users can access the data directory" in node.run("cat node-*.log")
-    assert stat.S_IMODE((node.directory / "n1").stat().st_mode) == 0o755
+    assert stat.S_IMODE((node.directory / "n2").stat().st_mode) == 0o755
 
 
 def test_control_characters_are_escaped_and_json_is_lossless(node: Shell) -> None:

@@ -6,9 +6,10 @@ import json
 from typing import Any
 
 import pytest
+from launcher import start_in
 from manual import Shell
 from test_backups import KEY, list_backups
-from test_sources import VIEW, start
+from test_sources import VIEW
 
 STATUS = "covey backup schedule list"
 # Each test requests its backups, so the cron expression must not add any.
@@ -25,7 +26,7 @@ def finished(shell: Shell, state: str = "ok") -> Any:
 def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
     root = shell.directory / "vault"
     shell.run("openssl rand -hex 32 > backup.key")
-    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root} {KEY}")
+    start_in(shell, 1, f"--init cards --init-groups 1 --allow-backup {root} {KEY}")
     shell.write("all.yaml", VIEW)
     shell.run("covey apply -f all.yaml")
     shell.run(f"covey backup schedule set nightly {root} {RARELY} --keep 1")
@@ -45,7 +46,7 @@ def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
 @pytest.mark.long
 def test_schedule_continues_a_manual_backup_and_replaces_a_deleted_one(shell: Shell) -> None:
     root = shell.directory / "vault"
-    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
+    start_in(shell, 1, f"--init cards --init-groups 1 --allow-backup {root}")
     manual = shell.json(f"covey backup create {root}")["backup"]
     between = shell.run("date -u +%Y-%m-%dT%H:%M:%S.%6NZ").strip()
     shell.run(f"covey backup schedule set nightly {root} {RARELY} --plaintext --keep 1")
@@ -61,7 +62,7 @@ def test_schedule_continues_a_manual_backup_and_replaces_a_deleted_one(shell: Sh
 @pytest.mark.long
 def test_invalid_declarations_are_rejected_and_failures_reported(shell: Shell) -> None:
     root = shell.directory / "vault"
-    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
+    start_in(shell, 1, f"--init cards --init-groups 1 --allow-backup {root}")
     for arguments, expected in [
         (f"{root}-other {RARELY} --plaintext", "--allow-backup"),
         (f"{root}-other {RARELY} --plaintext", "use a location that the nodes allow"),
@@ -91,7 +92,7 @@ def test_invalid_declarations_are_rejected_and_failures_reported(shell: Shell) -
 @pytest.mark.long
 def test_published_backup_is_adopted_and_unfinished_one_discarded(shell: Shell) -> None:
     root = shell.directory / "vault"
-    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
+    start_in(shell, 1, f"--init cards --init-groups 1 --allow-backup {root}")
     shell.run(f"covey backup schedule set nightly {root} {RARELY} --plaintext")
     first = finished(shell)["newest"]
 
@@ -102,9 +103,8 @@ def test_published_backup_is_adopted_and_unfinished_one_discarded(shell: Shell) 
     # A backup's snapshot has its own attempt in progress, like the state after a leader fails just before it
     # records the result. Only the cluster ID differs after a restore.
     shell.kill(0)
-    shell.run(f"covey restore {root} --data-dir n1")
-    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start --data-dir n1 {listen} &")
+    shell.run(f"covey restore {root} --data-dir restored")
+    start_in(shell, 1, directory="restored")
     assert "--allow-backup" in finished(shell, "failed")["problem"]
     other = shell.directory / "other" / shell.json("covey backup create other")["backup"]
     manifest = json.loads((root / first / "backup.json").read_text())
@@ -112,7 +112,7 @@ def test_published_backup_is_adopted_and_unfinished_one_discarded(shell: Shell) 
     (root / first / "backup.json").write_text(json.dumps(manifest))
     shell.kill(1)
 
-    shell.run(f"covey start --data-dir n1 {listen} --allow-backup {root} &")
+    start_in(shell, 1, f"--allow-backup {root}", directory="restored")
     shell.wait_for(f"covey backup schedule set nightly {root} {RARELY} --plaintext 2>&1 || true", "is set")
     assert finished(shell)["newest"] == first
     assert list_backups(shell, str(root)) == [first]

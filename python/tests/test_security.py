@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -11,31 +10,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from launcher import create_certificates, enable_auth, output, run, running, tls_options
 
 import covey
-from covey import node
-
-
-def run(*arguments: str | Path, directory: Path) -> str:
-    command = [node.find_binary(), *map(str, arguments)]
-    process = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
-    assert process.returncode == 0, process.stderr
-    return process.stdout
 
 
 @pytest.fixture(scope="module")
 def tls_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str]]:
     """The certificate directory and the endpoint of a TLS-only node."""
     directory = tmp_path_factory.mktemp("guarded")
-    run("cert", "create-ca", "--cluster", "shop", directory=directory)
-    run("cert", "create-node", "n1", "--host", "127.0.0.1", directory=directory)
-    run("cert", "create-client", "alice", directory=directory)
-    certificates = directory / "covey-certs"
-    options = ["--tls-ca", certificates / "ca.crt", "--tls-cert", certificates / "n1.crt"]
-    options += ["--tls-key", certificates / "n1.key"]
-    running = node.run(directory / "node", port=None, stays=False, options=list(map(str, options)))
-    yield certificates, running.endpoint
-    running.stop()
+    certificates = create_certificates(directory, "alice")
+    with running(directory / "node", *tls_options(certificates)) as node:
+        yield certificates, node.endpoint
 
 
 def test_a_tls_connection_requires_the_cluster_ca(tls_node: tuple[Path, str]) -> None:
@@ -53,36 +39,21 @@ def test_an_explicit_certificate_wins_over_a_saved_token(
 ) -> None:
     certificates, _ = tls_node
     ca, cert, key = (certificates / name for name in ("ca.crt", "alice.crt", "alice.key"))
-    options = [f"--tls-ca={ca}", f"--tls-cert={certificates}/n1.crt", f"--tls-key={certificates}/n1.key"]
-    running = node.run(tmp_path / "node", port=None, stays=False, options=options)
-    try:
+    with running(tmp_path / "node", *tls_options(certificates)) as node:
         monkeypatch.setenv("COVEY_CONTEXTS", str(tmp_path / "contexts.json"))
-        cluster = (f"--endpoint=https://{running.endpoint}", f"--ca={ca}", "--output=json")
-        created = json.loads(run("token", "create", "root", "--role=admin", *cluster, directory=tmp_path))
-        run("login", "prod", "--token", created["token"], *cluster, directory=tmp_path)
-        run("auth", "enable", directory=tmp_path)
-        assert "root" in run("auth", "whoami", directory=tmp_path)
+        cluster = (f"--endpoint=https://{node.endpoint}", f"--ca={ca}")
+        created = output("token", "create", "root", "--role=admin", *cluster)
+        run("login", "prod", "--token", created["token"], *cluster)
+        run("auth", "enable")
+        assert "root" in run("auth", "whoami").stdout
         explicit: dict[str, Any] = {"cert": cert, "key": key}
         if from_environment:
             monkeypatch.setenv("COVEY_CERT", str(explicit.pop("cert")))
             monkeypatch.setenv("COVEY_KEY", str(explicit.pop("key")))
         flags = [f"--{name}={path}" for name, path in explicit.items()]
-        assert "alice" in run("auth", "whoami", *flags, directory=tmp_path)
+        assert "alice" in run("auth", "whoami", *flags).stdout
         with pytest.raises(covey.PermissionDeniedError, match="alice"), covey.connect(**explicit) as client:
             client.apply(covey.Entity(name="card", join_keys={"card": "string"}))
-    finally:
-        running.stop()
-
-
-def enable_auth(endpoint: str, roles: dict[str, str], directory: Path) -> dict[str, str]:
-    """Enables authentication and creates a token for each name and role."""
-    options = ("--endpoint", f"http://{endpoint}", "--output", "json")
-    tokens = {}
-    for name, role in {"root": "admin", **roles}.items():
-        output = run("token", "create", name, "--role", role, *options, directory=directory)
-        tokens[name] = next(word for word in output.replace('"', " ").split() if word.startswith("covey_"))
-    run("auth", "enable", "--token", tokens["root"], *options, directory=directory)
-    return tokens
 
 
 def test_a_token_has_its_roles_permissions(tmp_path: Path) -> None:
@@ -95,7 +66,7 @@ def test_a_token_has_its_roles_permissions(tmp_path: Path) -> None:
             covey.FeatureService(name="cards", views=[covey.Selection("cards")]),
         )
         anonymous.push("cards", {"card": "a", "limit": 7}, event_time="2026-01-01")
-        tokens = enable_auth(endpoint, {"shop": "service"}, tmp_path)
+        tokens = enable_auth(endpoint, shop="service")
         with pytest.raises(covey.UnauthenticatedError) as rejected:
             covey.connect(endpoint)
         assert "token" in rejected.value.next_step
@@ -116,7 +87,7 @@ def test_feast_clients_need_permission_to_read_pii(tmp_path: Path) -> None:
             covey.FeatureView(name="rides", entity="rider", columns=columns),
         )
         anonymous.push("rides", {"rider": 1, "fare": 2.5, "phone": "555"}, event_time="2026-01-01")
-        tokens = enable_auth(endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
+        tokens = enable_auth(endpoint, ann="scientist", shop="service")
 
         def read(name: str) -> list[tuple[object, str]]:
             query = {"entities": {"rider": [1]}, "features": ["rides:fare", "rides:phone"]}
@@ -144,7 +115,7 @@ def test_a_role_or_a_view_that_ends_with_an_underscore_shows_no_personal_data(tm
             covey.FeatureService(name="rides", views=views),
         )
         anonymous.push("rides_", {"rider": 1, "phone": "555"}, event_time="2026-01-01")
-        tokens = enable_auth(anonymous.node.endpoint, {"ann": "engineer"}, tmp_path)
+        tokens = enable_auth(anonymous, ann="engineer")
         for name, expected in [("root", "555"), ("ann", None)]:
             with covey.connect(anonymous.node.endpoint, token=tokens[name]) as client:
                 result = client.features("rides", {"rider": [1]})
@@ -175,7 +146,7 @@ def test_a_training_set_with_pii_is_denied_with_the_names_of_its_columns(tmp_pat
         admin.push("trips", {"rider": 1, "late": True}, event_time="2026-01-02")
         spine = covey.Spine(view="trips", since="2026-01-01", until="2026-02-01")
         admin.apply(covey.Dataset(name="rides", service="rides", spine=spine, label="late"))
-        tokens = enable_auth(admin.node.endpoint, {"ann": "scientist"}, tmp_path)
+        tokens = enable_auth(admin, ann="scientist")
         with (
             covey.connect(admin.node.endpoint, token=tokens["ann"]) as ann,
             pytest.raises(covey.PermissionDeniedError, match="rides__phone"),

@@ -10,16 +10,16 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import launcher
 import lightgbm
 import pandas as pd
 import pytest
-from manual import free_address
-from test_changes import DATASET, LIVE, cli, deploy_first_version, enable_authentication
+from launcher import cli, enable_auth, free_address
+from test_changes import DATASET, LIVE, deploy_first_version
 from test_deployment_service import register
 from test_redeploy import messages
 
 import covey
-from covey.node import find_binary
 
 CORRECT = """
 {kind: Deployment, name: good, model: risk, alias: live, log_predictions: true, log_retention: 30d,
@@ -84,10 +84,8 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
 
 
 def run(client: covey.Client, file: Path, text: str, *words: str) -> subprocess.CompletedProcess[str]:
-    assert client.node
     file.write_text(text)
-    command = [find_binary(), *words, "-f", str(file), "--endpoint", client.node.endpoint]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    return launcher.run(*words, "-f", file, on=client, code=None)
 
 
 def warned(result: subprocess.CompletedProcess[str]) -> set[tuple[str, str]]:
@@ -218,5 +216,5 @@ def test_warnings_omit_objects_that_the_caller_may_not_describe(tmp_path: Path) 
         with pytest.warns(UserWarning, match="log_retention"):
             client.apply(covey.Role(name="team", grants=grants), unlogged, replace(unlogged, name="theirs"))
         token = cli(client, "token", "create", "team", "--role", "team")["token"]
-        enable_authentication(client)
+        enable_auth(client)
         assert diagnosed(client, "--token", token) == {("Deployment/ours", "log_retention")}

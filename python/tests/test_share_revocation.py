@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+import launcher
 import pandas as pd
 import pytest
+from launcher import enable_auth, wait_until
 from manual import commands
 from sklearn.linear_model import LinearRegression
-from test_changes import cli, wait_until
 from test_owners import alerts
 from test_project_scope import Caller
 
 import covey
 from covey import Column, Selection
-from covey.node import find_binary
 
 SHARE = covey.Share(view="cards", projects=["ads", "web"])
 REASON = "`risk.cards`, which is no longer shared with `ads`"
@@ -81,8 +80,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
     with covey.start(tmp_path_factory.mktemp("revocation") / "node", timeout=60) as client:
         assert client.node
         client.apply(*(covey.Project(name=name) for name in ("risk", "ads", "web")))
-        root = Caller(client.node.endpoint, cli(client, "token", "create", "root", "--role=admin")["token"])
-        root.run("auth", "enable")
+        root = Caller(client.node.endpoint, enable_auth(client)["root"])
         owner, member = root.create_token("risk", "admin", "risk"), root.create_token("ads", "admin", "ads")
         with owner.connect() as risk, member.connect() as ads:
             columns = [Column("age", "float64"), Column("embedding", "vector(2)")]
@@ -100,8 +98,7 @@ def teams(cluster: Teams) -> Teams:
 
 
 def attempt(caller: Caller, *words: str) -> tuple[int, str]:
-    command = [find_binary(), *words, "--endpoint", caller.endpoint, "--token", caller.token]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    result = launcher.run(*words, "--token", caller.token, on=caller.endpoint, code=None)
     return result.returncode, result.stdout + result.stderr
 
 

@@ -11,6 +11,7 @@ import time
 import urllib.error
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,9 +20,10 @@ import identity_provider
 import pytest
 from browser import Browser, needs_chromium, poll
 from identity_provider import Issuer, needs_node
+from launcher import create_certificates, enable_auth, output, run, running
 
 import covey
-from covey import node
+from covey.node import find_binary
 from covey.transport.access import access
 
 pytestmark = needs_node
@@ -30,7 +32,7 @@ RISK = {"realm_access": {"roles": ["risk"]}}
 
 
 @dataclass
-class Cluster:
+class Scenario:
     """A node that trusts two providers, and whose groups `risk` and `partner:guests` are viewers."""
 
     endpoint: str
@@ -38,23 +40,6 @@ class Cluster:
     partner: Issuer
     ca: Path
     options: list[str]
-
-
-def run(*arguments: str, directory: Path | None = None) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [node.find_binary(), *arguments],
-        cwd=directory,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-
-
-def output(*arguments: str) -> Any:
-    result = run(*arguments, "--output", "json")
-    assert result.returncode == 0, result.stderr
-    return json.loads(result.stdout) if result.stdout else None
 
 
 def call(endpoint: str, method: str, token: str = "", **request: object) -> tuple[int, dict[str, Any]]:
@@ -73,18 +58,14 @@ def secure(endpoint: str) -> None:
         binding = {"name": name, "role": "viewer", "subjects": [f"group:{group}"]}
         status, reply = call(endpoint, "Access/ApplyRoleBinding", binding=binding)
         assert status == 200, reply
-    target = ("--endpoint", f"http://{endpoint}")
-    root = output("token", "create", "root", "--role", "admin", *target)["token"]
-    result = run("auth", "enable", "--token", root, *target)
-    assert result.returncode == 0, result.stderr
+    enable_auth(endpoint)
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
     directory = tmp_path_factory.mktemp("sso")
-    run("cert", "create-ca", "--cluster", "provider", directory=directory).check_returncode()
-    run("cert", "create-node", "id", "--host", "127.0.0.1", directory=directory).check_returncode()
-    ca, certificate, key = (directory / "covey-certs" / name for name in ("ca.crt", "id.crt", "id.key"))
+    files = create_certificates(directory)
+    ca, certificate, key = (files / name for name in ("ca.crt", "n1.crt", "n1.key"))
     with identity_provider.running(ca, certificate, key) as (staff, partner):
         guests = {
             "issuer": partner.url,
@@ -99,12 +80,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         options = ["--config", str(config), "--jwt-issuer", staff.url, "--jwt-keys-ca", str(ca)]
         options += ["--jwt-audience", "covey-api", "--jwt-client-id", "covey"]
         options += ["--jwt-group-claim", "realm_access.roles", "--jwt-group-claim", "groups"]
-        running = node.run(directory / "node", port=None, stays=False, options=options)
-        try:
-            secure(running.endpoint)
-            yield Cluster(running.endpoint, staff, partner, ca, options)
-        finally:
-            running.stop()
+        with running(directory / "node", *options) as node:
+            secure(node.endpoint)
+            yield Scenario(node.endpoint, staff, partner, ca, options)
 
 
 @pytest.fixture
@@ -113,9 +91,9 @@ def contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "contexts.json"
 
 
-def log_in(cluster: Cluster, issuer: Issuer, *options: str, decision: str = "confirm") -> tuple[int, str]:
+def log_in(cluster: Scenario, issuer: Issuer, *options: str, decision: str = "confirm") -> tuple[int, str]:
     """Runs `covey login`, and responds to its code. Returns its exit code and output."""
-    command = [node.find_binary(), "login", "--endpoint", f"http://{cluster.endpoint}", *options]
+    command = [find_binary(), "login", "--endpoint", f"http://{cluster.endpoint}", *options]
     with subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:
@@ -142,7 +120,7 @@ def make_due(contexts: Path) -> None:
     contexts.write_text(json.dumps(saved))
 
 
-def test_two_discovered_issuers_have_their_own_claims_and_names(cluster: Cluster) -> None:
+def test_two_discovered_issuers_have_their_own_claims_and_names(cluster: Scenario) -> None:
     ada = cluster.staff.token("ada", {"realm_access": {"roles": ["risk", "partner:guests"]}})
     _, identity = call(cluster.endpoint, "Access/WhoAmI", ada)
     assert (identity["name"], identity["groups"]) == ("ada", ["risk"])
@@ -156,7 +134,7 @@ def test_two_discovered_issuers_have_their_own_claims_and_names(cluster: Cluster
     assert call(cluster.endpoint, "Access/WhoAmI", cluster.staff.token("partner:ada", {}))[0] == 401
 
 
-def test_no_request_fails_when_keys_rotate_twice_in_a_row(cluster: Cluster) -> None:
+def test_no_request_fails_when_keys_rotate_twice_in_a_row(cluster: Scenario) -> None:
     first = cluster.partner.token("bo", {"email": "bo"})
     assert call(cluster.endpoint, "Access/WhoAmI", first)[0] == 200
     before = cluster.partner.control()["jwks"]
@@ -170,7 +148,7 @@ def test_no_request_fails_when_keys_rotate_twice_in_a_row(cluster: Cluster) -> N
     assert 2 <= cluster.partner.control()["jwks"] - before <= 4
 
 
-def test_a_large_token_works_in_every_protocol(cluster: Cluster) -> None:
+def test_a_large_token_works_in_every_protocol(cluster: Scenario) -> None:
     groups = [f"{number:036}" for number in range(800)]
     token = cluster.staff.token("cy", {"groups": [*groups, "risk"]})
     assert len(token) > 40_000
@@ -182,7 +160,7 @@ def test_a_large_token_works_in_every_protocol(cluster: Cluster) -> None:
     assert (status, "at most 49152" in reply["message"]) == (401, True), reply
 
 
-def test_errors_name_group_overage_and_unsupported_algorithms(cluster: Cluster) -> None:
+def test_errors_name_group_overage_and_unsupported_algorithms(cluster: Scenario) -> None:
     token = cluster.staff.token("di", {"_claim_names": {"groups": "src1"}})
     status, reply = call(cluster.endpoint, "Cluster/GetStatus", token)
     assert (status, "group overage" in reply["message"]) == (403, True), reply
@@ -191,9 +169,9 @@ def test_errors_name_group_overage_and_unsupported_algorithms(cluster: Cluster) 
     assert (status, "`ES512` is not supported" in reply["message"]) == (401, True), reply
 
 
-def test_a_device_login_is_refreshed_once_by_concurrent_commands(cluster: Cluster, contexts: Path) -> None:
-    ambiguous = run("login", "--endpoint", f"http://{cluster.endpoint}")
-    assert (ambiguous.returncode, "`partner`" in ambiguous.stderr) == (2, True), ambiguous.stderr
+def test_a_device_login_is_refreshed_once_by_concurrent_commands(cluster: Scenario, contexts: Path) -> None:
+    ambiguous = run("login", "--endpoint", f"http://{cluster.endpoint}", code=2)
+    assert "`partner`" in ambiguous.stderr
     cluster.staff.control(account="ada", claims=RISK)
     code, text = log_in(cluster, cluster.staff, "--issuer", cluster.staff.url, "--issuer-ca", str(cluster.ca))
     assert code == 0, text
@@ -210,25 +188,25 @@ def test_a_device_login_is_refreshed_once_by_concurrent_commands(cluster: Cluste
 
     # Another name for the same node is another endpoint.
     other = cluster.endpoint.replace("127.0.0.1", "localhost")
-    assert "no token is saved" in run("auth", "print-token", "--endpoint", f"http://{other}").stderr
+    assert "no token is saved" in run("auth", "print-token", on=f"http://{other}", code=None).stderr
     assert access(cluster.endpoint).bearer() == session["token"]
     assert access(other, context="default").bearer() is None
     assert access([cluster.endpoint, other]).bearer() is None
 
     output("logout")
     assert session["refresh_token"] not in contexts.read_text()
-    assert "covey login" in run("status").stderr
+    assert "covey login" in run("status", code=None).stderr
     with pytest.raises(urllib.error.HTTPError, match="400"):
         cluster.staff.post("token", grant_type="refresh_token", refresh_token=session["refresh_token"])
 
 
-def test_a_declined_device_login_saves_nothing(cluster: Cluster, contexts: Path) -> None:
+def test_a_declined_device_login_saves_nothing(cluster: Scenario, contexts: Path) -> None:
     code, text = log_in(cluster, cluster.partner, "--issuer", "partner", decision="abort")
     assert (code, "access_denied" in text) == (1, True), text
     assert not contexts.exists()
 
 
-def test_a_python_client_outlives_its_first_token(cluster: Cluster, contexts: Path) -> None:
+def test_a_python_client_outlives_its_first_token(cluster: Scenario, contexts: Path) -> None:
     cluster.partner.control(account="eve", claims={"email": "eve", "roles": ["guests"]}, lifetime=2)
     try:
         code, text = log_in(cluster, cluster.partner, "--issuer", "partner")
@@ -248,12 +226,13 @@ def test_a_python_client_outlives_its_first_token(cluster: Cluster, contexts: Pa
 
 
 def test_a_node_starts_without_its_provider_and_finishes_another_nodes_login(
-    cluster: Cluster, tmp_path: Path
+    cluster: Scenario, tmp_path: Path
 ) -> None:
     token = cluster.staff.token("ada", RISK)
     cluster.staff.control(isDown=True)
-    second = node.run(tmp_path / "node", port=None, stays=False, options=cluster.options)
-    try:
+    with ExitStack() as stack:
+        stack.callback(cluster.staff.control, isDown=False)
+        second = stack.enter_context(running(tmp_path / "node", *cluster.options))
         secure(second.endpoint)
         assert call(second.endpoint, "Access/WhoAmI", token)[0] == 503
         cluster.staff.control(isDown=False)
@@ -271,13 +250,10 @@ def test_a_node_starts_without_its_provider_and_finishes_another_nodes_login(
         assert "nonce" in finish(nonce="other")[1]["message"]
         assert "invalid_grant" in finish(verifier="a" * 43)[1]["message"]
         assert finish(issuer=f"{cluster.staff.url}/other")[0] == 404
-    finally:
-        cluster.staff.control(isDown=False)
-        second.stop()
 
 
 @needs_chromium
-def test_the_web_ui_signs_in_refreshes_and_signs_out(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_web_ui_signs_in_refreshes_and_signs_out(cluster: Scenario, tmp_path: Path) -> None:
     cluster.partner.control(account="fay", claims={"email": "fay", "roles": ["guests"]})
     page, address = Browser(tmp_path / "browser"), f"http://{cluster.endpoint}/"
     session = "JSON.parse(sessionStorage.getItem('covey-session'))"

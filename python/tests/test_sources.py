@@ -8,6 +8,7 @@ from pathlib import Path
 
 import environments
 import pytest
+from launcher import start_in
 from manual import Shell
 
 import covey
@@ -46,11 +47,6 @@ def python() -> Path:
 
 def lake(shell: Shell, arguments: str) -> None:
     shell.run(f"{python()} {Path(__file__).with_name('lake.py')} {arguments}")
-
-
-def start(shell: Shell, number: int, flags: str) -> None:
-    listen = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-    shell.run(f"covey start --data-dir n{number} {listen} {flags} &")
 
 
 def declare(shell: Shell, address: str | None) -> None:
@@ -94,7 +90,7 @@ def test_delta_ingestion_from_s3_handles_deletes_and_compaction(shell: Shell, bu
     table = f"{bucket}/payments"
     lake(shell, f"delta {table} append 0 100")
     lake(shell, f"delta {table} delete 10")
-    start(shell, 0, f"--init lake --allow-source {bucket}")
+    start_in(shell, 1, f"--init lake --allow-source {bucket}")
     declare(shell, table)
     assert_ingested(shell, range(10, 100))
     lake(shell, f"delta {table} append 100 200")
@@ -131,7 +127,7 @@ def test_iceberg_ingestion_follows_snapshots_and_renamed_columns(shell: Shell) -
     table = shell.directory / "payments"
     for step in ("append 0 100", "delete 10", "partition", "append 100 200"):
         lake(shell, f"iceberg file://{table} {step}")
-    start(shell, 0, f"--init lake --allow-source {table}")
+    start_in(shell, 1, f"--init lake --allow-source {table}")
     declare(shell, None)
     assert shell.json("covey feature push payments --file payments")["accepted"] == 190
     declare(shell, str(table))
@@ -147,7 +143,7 @@ def test_an_empty_table_is_zero_rows_and_a_missing_rename_is_reported(shell: She
     table = shell.directory / "payments"
     address, push = f"{kind} file://{table}", "covey feature push payments --file payments"
     lake(shell, f"{address} create")
-    start(shell, 0, f"--init lake --allow-source {table}")
+    start_in(shell, 1, f"--init lake --allow-source {table}")
     declare(shell, None)
     assert shell.json(f"{push} --strict")["accepted"] == 0
     source = (

@@ -13,7 +13,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 from card_payments import SCHEMA, declare, fetch, hour, multiset, payments, read
-from manual import free_address
+from launcher import free_address
 from test_security import tls_node  # noqa: F401 (a fixture)
 
 import covey

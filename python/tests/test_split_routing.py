@@ -6,16 +6,14 @@ import json
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 import pytest
-from lifecycle.cluster import Cluster
+from launcher import Cluster, cli, wait_until
 from pyarrow import flight
-from test_changes import cli, wait_until
 from test_dead_letters import write
 from test_vector_index import NOW, QUERIES, ROWS, VECTORS, expected, fill, search
 from test_vector_index import rows as vector_rows
@@ -23,7 +21,6 @@ from test_vector_index import view as vector_view
 
 import covey
 from covey import Column
-from covey.node import find_binary
 
 DAY = "2026-01-01T00:00:00Z"
 IDS = list(range(120))
@@ -36,8 +33,7 @@ SERVICE = covey.FeatureService(name="last", views=[covey.Selection("payments")])
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Two nodes and two groups with one replica each, so requests cross nodes."""
-    with closing(Cluster(str(find_binary()), tmp_path)) as cluster:
-        cluster.start()
+    with Cluster(tmp_path) as cluster:
         cluster.client.apply(CARD, PAYMENTS, SERVICE)
         yield cluster
 

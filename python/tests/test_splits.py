@@ -9,6 +9,7 @@ from datetime import datetime, timezone
 
 import pandas as pd
 import pytest
+from launcher import connect_in, start_cluster_in, start_in
 from manual import Shell, commands
 
 import covey
@@ -28,22 +29,10 @@ DEFINITIONS = (
 )
 
 
-def start(shell: Shell, number: int, flags: str = "") -> None:
-    listen = f"--api-listen 127.0.0.1:74{number - 1}0 --peer-listen 127.0.0.1:74{number - 1}1"
-    shell.run(f"covey start --data-dir n{number} {listen} {flags} &")
-
-
-def connect(shell: Shell, number: int) -> covey.Client:
-    return covey.connect(shell.localize(f"http://127.0.0.1:74{number - 1}0"), timeout=60)
-
-
-def start_cluster(shell: Shell, nodes: int) -> None:
+def populate(shell: Shell, nodes: int) -> None:
     """Starts nodes with one data group, in which every card has one payment."""
-    shell.run("covey init --data-dir n1 --groups 1")
-    for number in range(1, nodes + 1):
-        start(shell, number, "--join 127.0.0.1:7400" if number > 1 else "")
-        shell.run(f"covey node wait n{number}")
-    with connect(shell, 1) as client:
+    start_cluster_in(shell, nodes, "--groups 1")
+    with connect_in(shell, 1) as client:
         client.apply(*DEFINITIONS)
         pay(client, 1)
 
@@ -62,8 +51,8 @@ def totals(client: covey.Client) -> set[float]:
 
 def check_restored(shell: Shell, number: int, groups: int, total: int) -> None:
     """Starts a restored node, and checks its data and that it can write and split."""
-    start(shell, number)
-    with connect(shell, number) as client:
+    start_in(shell, number)
+    with connect_in(shell, number) as client:
         assert client.split_namespace("default", groups, wait=False) == groups
         assert totals(client) == {total}
         assert client.split_namespace("default", groups + 1) == groups + 1
@@ -74,11 +63,11 @@ def check_restored(shell: Shell, number: int, groups: int, total: int) -> None:
 
 @pytest.mark.long
 def test_one_group_becomes_sixteen_under_load_and_a_stopped_node_catches_up(shell: Shell) -> None:
-    start_cluster(shell, 3)
+    populate(shell, 3)
     is_done = threading.Event()
 
     def write_and_read() -> int:
-        with connect(shell, 2) as client:
+        with connect_in(shell, 2) as client:
             count = 1
             while count == 1 or not is_done.is_set():
                 count += 1
@@ -98,21 +87,21 @@ def test_one_group_becomes_sixteen_under_load_and_a_stopped_node_catches_up(shel
     assert shell.json("covey namespace show default")["groups"] == "1-16"
     slots = {shell.json(f"covey group show g{group}")["slots"] for group in range(1, 17)}
     assert slots == {f"{residue} mod 16" for residue in range(16)}
-    start(shell, 3)
+    start_in(shell, 3)
     shell.wait_for("covey verify > /dev/null 2>&1 && echo equal || true", "equal")
-    with connect(shell, 3) as client:
+    with connect_in(shell, 3) as client:
         assert totals(client) == {total}
 
 
 @pytest.mark.long
 def test_backups_mirrors_and_recovery_follow_splits(shell: Shell) -> None:
-    start_cluster(shell, 1)
+    populate(shell, 1)
     shell.run("covey backup create backups")
     shell.run("covey mirror follow --data-dir n2 &")
     shell.wait_for("covey mirror status --data-dir n2 --output json | tr -d ' ' || true", '"as_of":"20')
     # The restore point, its number of groups and its total.
     points = []
-    with connect(shell, 1) as client:
+    with connect_in(shell, 1) as client:
         for total, groups in (2, 1), (3, 4):
             client.split_namespace("default", groups)
             pay(client, total)
@@ -136,12 +125,12 @@ def test_backups_mirrors_and_recovery_follow_splits(shell: Shell) -> None:
 
 @pytest.mark.long
 def test_a_group_above_the_size_threshold_is_split_and_keeps_every_row(shell: Shell) -> None:
-    start_cluster(shell, 1)
+    populate(shell, 1)
     # About 4 MB that cannot be compressed.
     generator = random.Random(1)  # noqa: S311 (test data)
     notes = pd.DataFrame({"id": range(4_000), "event_time": START})
     notes["text"] = [generator.randbytes(1_000).hex() for _ in range(len(notes))]
-    with connect(shell, 1) as client:
+    with connect_in(shell, 1) as client:
         client.apply(
             covey.FeatureView(name="notes", entity="card", columns=[covey.Column("text", "string")]),
             covey.FeatureService(name="texts", views=[covey.Selection("notes")]),
@@ -149,12 +138,12 @@ def test_a_group_above_the_size_threshold_is_split_and_keeps_every_row(shell: Sh
         client.push("notes", notes)
     # Only flushed data counts toward the size, and opening the database flushes it.
     shell.kill(-1)
-    start(shell, 1)
+    start_in(shell, 1)
     assert shell.json("covey status")["groups"] == 1
     shell.run("covey namespace auto-split default --size-mib 1 --max-groups 2")
     shell.wait_for("covey group show g2 2>&1 || true", "1 mod 2")
     assert shell.json("covey group show g1")["slots"] == "0 mod 2"
-    with connect(shell, 1) as client:
+    with connect_in(shell, 1) as client:
         features = client.features("texts", notes[["id"]])
         (column,) = (name for name in features.columns if "text" in name)
         assert features[column].to_pylist() == notes["text"].tolist()
@@ -163,7 +152,7 @@ def test_a_group_above_the_size_threshold_is_split_and_keeps_every_row(shell: Sh
 
 
 def test_documented_commands_run_and_invalid_ones_are_rejected(shell: Shell) -> None:
-    start_cluster(shell, 1)
+    populate(shell, 1)
     for command in commands(PAGE):
         output = shell.run(command)
         assert ("34359738368" in output) == ("--size-mib" in command)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import urllib.request
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,16 +13,14 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from google.protobuf.json_format import MessageToJson
-from manual import free_address
+from launcher import cli, enable_auth, running, wait_until
 from pyarrow import flight
-from test_changes import cli, enable_authentication, wait_until
 from test_dead_letters import wait_for_status, write
 from topics.broker import Broker, Topic
 from topics.log import Partition, Record
 
 import covey
 from covey import Column
-from covey.node import find_binary
 from covey.values import columns
 
 DAY = "2026-01-01T00:00:00Z"
@@ -212,28 +209,22 @@ def test_erasure_removes_the_raw_event_from_other_views(node: covey.Client, brok
 
 
 def test_retry_on_another_node_completes_a_partial_write(tmp_path: Path) -> None:
-    address, (card, device, shop) = free_address(), views("pair")
+    card, device, shop = views("pair")
     with covey.start(tmp_path / "first", timeout=60) as first:
-        assert first.node
         # The shop misses the first attempt, as if its group had been unavailable.
         first.apply(*ENTITIES, card, device, replace(shop, stream=None))
         push_json(first, "pair", EVENTS)
         assert amounts(first, "pair") == [*STORED[:2], []]
         first.apply(shop)
-        options = [f"--data-dir={tmp_path / 'second'}", f"--api-listen={address}"]
-        options += [f"--peer-listen={free_address()}", f"--join={first.node.endpoint}"]
 
-        def is_retried() -> bool:
+        def is_retried(address: str) -> bool:
             with suppress(OSError):
                 return len(push_json(first, "pair", EVENTS, endpoint=address)["views"]) == 3
             return False
 
-        with subprocess.Popen([find_binary(), "start", *options], stderr=subprocess.DEVNULL) as process:
-            try:
-                wait_until(is_retried)
-                wait_until(lambda: amounts(first, "pair") == STORED)
-            finally:
-                process.kill()
+        with running(tmp_path / "second", join=first) as second:
+            wait_until(lambda: is_retried(second.endpoint))
+            wait_until(lambda: amounts(first, "pair") == STORED)
 
 
 def test_source_and_retries_survive_a_restart_and_permissions_cover_all_views(tmp_path: Path) -> None:
@@ -268,7 +259,7 @@ def check_permissions(client: covey.Client) -> None:
         grants = [covey.Grant(["write", "alter"], ["view"], names), covey.Grant(["describe"], CATALOG)]
         client.apply(covey.Role(name=role, grants=grants))
     some, every = (cli(client, "token", "create", it, "--role", it)["token"] for it in ("some", "every"))
-    enable_authentication(client)
+    enable_auth(client)
     with covey.connect(client.node.endpoint, token=some) as limited:
         with pytest.raises(covey.PermissionDeniedError, match="pay_device"):
             limited.push("pay", [event("d", "w", 5)])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -11,13 +10,12 @@ from typing import Any
 
 import pandas as pd
 import pytest
+from launcher import cli, connect_in, run, start_in, wait_until
 from manual import Shell
-from test_changes import cli, wait_until
 from test_dead_letters import CARD, DAY, amounts, payment, source, view, wait_for_status, write
 from test_decisions import deploy
 from test_prediction_log import logged, logging_deployment, predict
 from test_releases import RELEASES, unpack_binary
-from test_sources import start
 
 import covey
 from covey import Column
@@ -60,10 +58,6 @@ def has_secret(directory: Path) -> bool:
             if path.is_file() and SECRET.encode() in path.read_bytes():
                 return True
     return False
-
-
-def connect(shell: Shell) -> covey.Client:
-    return covey.connect(shell.environment["COVEY_ENDPOINT"], timeout=60)
 
 
 def cards(shell: Shell) -> list[Any]:
@@ -130,8 +124,8 @@ def test_an_import_erases_old_data_of_another_cluster(node: covey.Client, tmp_pa
 
 
 def test_a_restore_applies_a_list_or_a_newer_backup(shell: Shell) -> None:
-    start(shell, 0, "--init cards")
-    with connect(shell) as client:
+    start_in(shell, 1, "--init cards")
+    with connect_in(shell) as client:
         client.apply(CARD, view("paid", NOTE))
         rows = {"card": ["c1", "c2"], "amount": [1.0, 2.0], "note": [SECRET, "other"]}
         client.push("paid", rows, event_time=DAY)
@@ -144,7 +138,7 @@ def test_a_restore_applies_a_list_or_a_newer_backup(shell: Shell) -> None:
     assert (lifted["entries"], lifted["removed_entries"]) == (0, 1)
     shell.kill(0)
 
-    restore = f"rm -rf n0 && covey restore backups/{old} --data-dir n0"
+    restore = f"rm -rf n1 && covey restore backups/{old} --data-dir n1"
     shell.run("head -n 3 erased.list > truncated.list")
     assert "checksum" in shell.run(f"{restore} --suppression-list truncated.list", code=1)
     for flags, expected in [
@@ -155,10 +149,10 @@ def test_a_restore_applies_a_list_or_a_newer_backup(shell: Shell) -> None:
     ]:
         report = shell.json(f"{restore} {flags}")
         assert report.get("matched", 0) == 2 - len(expected), json.dumps(report)
-        start(shell, 0, "")
+        start_in(shell, 1)
         assert cards(shell) == expected
         if "c1" not in expected:
-            wait_until(lambda: not has_secret(shell.directory / "n0"))
+            wait_until(lambda: not has_secret(shell.directory / "n1"))
         shell.kill(-1)
 
 
@@ -175,8 +169,7 @@ def test_a_restore_with_a_list_keeps_cluster_version_3(
         cli(client, "backup", "create", backup)
         erase(client, "c1")
         erased = client.export_suppression_list(tmp_path / "erased.list")
-    words = ["restore", backup, f"--data-dir={restored}", f"--suppression-list={erased}"]
-    subprocess.run([current, *words], timeout=120, check=True)
+    run("restore", backup, f"--data-dir={restored}", f"--suppression-list={erased}", binary=current)
     # Release 0.3 can still open the result.
     for binary in (current, earlier):
         monkeypatch.setenv("COVEY_BINARY", binary)
@@ -188,24 +181,24 @@ def test_a_restore_with_a_list_keeps_cluster_version_3(
 @pytest.mark.long
 def test_a_promoted_mirror_has_the_list_and_applies_a_newer_one(shell: Shell, lake: Path) -> None:
     allowed = f"--allow-source {lake}"
-    start(shell, 1, f"--init cards {allowed}")
+    start_in(shell, 2, f"--init cards {allowed}")
     primary = "--endpoint http://127.0.0.1:7410"
-    with covey.connect(shell.localize("http://127.0.0.1:7410"), timeout=60) as client:
+    with connect_in(shell, 2) as client:
         client.apply(CARD, view("paid"), source(lake, "paid"))
         write(lake / "paid" / "a.jsonl", [payment(card, 1) for card in ("c1", "c2", "c3")])
         wait_for_status(client, "paid", rows=3)
     shell.run(f"covey feature erase --entity card=c1 {primary}")
-    shell.run(f"covey mirror follow --data-dir n0 {primary} &")
-    shell.wait_for("covey mirror status --data-dir n0 --output json | tr -d ' ' || true", '"as_of":"20')
+    shell.run(f"covey mirror follow --data-dir n1 {primary} &")
+    shell.wait_for("covey mirror status --data-dir n1 --output json | tr -d ' ' || true", '"as_of":"20')
     shell.kill(-1)
     shell.run(f"covey feature erase --entity card=c2 {primary}")
     shell.run(f"covey feature suppression export erased.list {primary}")
     shell.kill(0)
 
-    promote = f"covey mirror promote --data-dir n0 --accept-loss --suppression-list erased.list {primary}"
+    promote = f"covey mirror promote --data-dir n1 --accept-loss --suppression-list erased.list {primary}"
     report = shell.json(f"{promote} --timeout 2s")
     assert (report["new_entries"], report["matched"]) == (1, 1)
-    start(shell, 0, allowed)
+    start_in(shell, 1, allowed)
     assert cards(shell) == ["c3"]
     write(lake / "paid" / "b.jsonl", [payment(card, 2) for card in ("c1", "c2", "c4")])
     wait_until(lambda: "c4" in cards(shell))

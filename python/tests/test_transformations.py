@@ -12,8 +12,8 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from launcher import enable_auth
 from manual import Shell, block
-from test_security import enable_auth
 
 import covey
 
@@ -220,7 +220,7 @@ def test_transformations_do_not_leak_pii(tmp_path: Path, shell: Shell) -> None:
         payments = declare(client, pii=True).tail(3)
         apply_documented_service(client, shell)
         assert client.node
-        tokens = enable_auth(client.node.endpoint, {"ann": "scientist"}, tmp_path)
+        tokens = enable_auth(client, ann="scientist")
         ann, root = (covey.connect(client.node.endpoint, token=tokens[name]) for name in ("ann", "root"))
         with ann, root:
             results = {

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from file_inputs import DAY, HEADER, View, started
-from test_changes import cli
+from launcher import cli
 from topics.cluster import Covey
 
 import covey

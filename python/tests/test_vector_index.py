@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
@@ -14,12 +12,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pytest
-from manual import free_address
-from test_changes import wait_until
-from test_security import enable_auth
+from launcher import cli, enable_auth, running, wait_until
 
 import covey
-from covey.node import find_binary
 
 ROWS, DIMENSION = 3_000, 32
 VECTORS = np.random.default_rng(1).standard_normal((ROWS, DIMENSION), dtype=np.float32)
@@ -62,18 +57,6 @@ def similarities(query: npt.NDArray[Any], by: str) -> Any:
 def expected(query: npt.NDArray[Any], passing: Any = IDS, by: str = "cosine") -> list[int]:
     distances = similarities(query, by)[passing] * (1 if by == "euclidean" else -1)
     return list(passing[np.argsort(distances)[:10]].tolist())
-
-
-def command(client: covey.Client, *arguments: str) -> Any:
-    assert client.node
-    line = [
-        find_binary(),
-        "feature",
-        *arguments,
-        f"--endpoint=http://{client.node.endpoint}",
-        "--output=json",
-    ]
-    return json.loads(subprocess.run(line, capture_output=True, check=True).stdout)
 
 
 @pytest.fixture(scope="module")
@@ -120,7 +103,9 @@ def test_excluded_entities_are_replaced_by_the_next_nearest(items: covey.Client,
     assert set(found["vi_id"].to_pylist()).isdisjoint(nearest[:4])
     assert len(set(found["vi_id"].to_pylist()) & set(remaining)) >= 8
     excluded = [f"--exclude=vi_id={each}" for each in nearest[1:4]]
-    listed = command(items, "nearest", name, "--entity=vi_id=7", "--exact", "--filter=vi_id >= 0", *excluded)
+    listed = cli(
+        items, "feature", "nearest", name, "--entity=vi_id=7", "--exact", "--filter=vi_id >= 0", *excluded
+    )
     assert [row["vi_id"] for row in listed] == remaining
 
 
@@ -159,10 +144,10 @@ def test_an_erased_vector_is_gone_before_and_after_a_restart(tmp_path: Path) -> 
     with covey.start(tmp_path / "node", timeout=60) as client:
         fill(client, view("vi_erased", covey.VectorIndex("embedding")), 1_000)
         assert search(client, "vi_erased", VECTORS[9])[0] == 9
-        command(client, "erase", "--entity=vi_id=9")
+        cli(client, "feature", "erase", "--entity=vi_id=9")
         assert 9 not in search(client, "vi_erased", VECTORS[9], consistency="linearizable")
     with covey.start(tmp_path / "node", timeout=60) as client:
-        (status,) = command(client, "index", "vi_erased", "--wait")
+        (status,) = cli(client, "feature", "index", "vi_erased", "--wait")
         assert (status["state"], status["rows"]) == ("ready", 999)
         result = client.nearest("vi_erased", "embedding", vector=VECTORS[9], consistency="linearizable")
         assert result.approximate
@@ -177,27 +162,20 @@ def has_ready_index(address: str, name: str) -> bool:
 
 
 def test_a_node_that_joins_sees_earlier_rows_updates_and_erasures(tmp_path: Path) -> None:
-    name, address = "vi_joined", free_address()
+    name = "vi_joined"
     with covey.start(tmp_path / "first", timeout=60) as first:
-        assert first.node
         fill(first, view(name, covey.VectorIndex("embedding")), 300)
-        options = [f"--data-dir={tmp_path / 'second'}", f"--api-listen={address}"]
-        options += [f"--peer-listen={free_address()}"]
-        options += [f"--join={first.node.endpoint.removeprefix('http://')}"]
-        with subprocess.Popen([find_binary(), "start", *options], stderr=subprocess.DEVNULL) as process:
-            try:
-                wait_until(lambda: has_ready_index(address, name))
-                with covey.connect(address, timeout=60) as second:
-                    fresh = {"consistency": "linearizable"}
-                    found = search(second, name, QUERIES[0], filter="bucket < 100", **fresh)
-                    assert found == expected(QUERIES[0], IDS[:100])
-                    first.push(name, rows([5], QUERIES[1:2]), event_time=NOW)
-                    assert search(second, name, QUERIES[1], **fresh)[0] == 5
-                    command(first, "erase", "--entity=vi_id=5")
-                    found = search(second, name, QUERIES[1], exact=True, **fresh)
-                    assert found == expected(QUERIES[1], np.delete(IDS[:300], 5))
-            finally:
-                process.kill()
+        with running(tmp_path / "second", join=first) as node:
+            wait_until(lambda: has_ready_index(node.endpoint, name))
+            with node.connect() as second:
+                fresh = {"consistency": "linearizable"}
+                found = search(second, name, QUERIES[0], filter="bucket < 100", **fresh)
+                assert found == expected(QUERIES[0], IDS[:100])
+                first.push(name, rows([5], QUERIES[1:2]), event_time=NOW)
+                assert search(second, name, QUERIES[1], **fresh)[0] == 5
+                cli(first, "feature", "erase", "--entity=vi_id=5")
+                found = search(second, name, QUERIES[1], exact=True, **fresh)
+                assert found == expected(QUERIES[1], np.delete(IDS[:300], 5))
 
 
 def test_an_index_that_does_not_fit_leaves_the_search_exact(tmp_path: Path) -> None:
@@ -221,7 +199,7 @@ def test_a_filter_on_personal_data_needs_permission(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node", timeout=60) as anonymous:
         assert anonymous.node
         fill(anonymous, replace(view("vi_pii", covey.VectorIndex("embedding")), columns=columns), 20)
-        tokens = enable_auth(anonymous.node.endpoint, {"analyst": "scientist"}, tmp_path)
+        tokens = enable_auth(anonymous, analyst="scientist")
         with covey.connect(anonymous.node.endpoint, token=tokens["root"]) as client:
             assert search(client, "vi_pii", QUERIES[0], filter="bucket = 3") == [3]
         with covey.connect(anonymous.node.endpoint, token=tokens["analyst"]) as client:

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from test_changes import cli
+from launcher import cli
 
 import covey
 

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import warnings
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import cli, run
 from numpy.testing import assert_allclose
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
 from sklearn.preprocessing import StandardScaler
-from test_changes import cli
 from test_decisions import post
 
 import covey
-from covey.node import find_binary
 
 DIMENSION, COUNT = 6, 600
 RANDOM = np.random.default_rng(51)
@@ -175,11 +173,8 @@ def test_free_text_causes_a_warning_and_identifiers_do_not(client: covey.Client)
     with pytest.warns(UserWarning, match="`review` holds free text.*embedding") as caught:
         trained = client.train("reviews", model="reviews", **options)
     assert client.report("reviews", trained.version).warnings == [str(each.message) for each in caught]
-    assert client.node
     for action in ("show", "watch"):
-        command = [find_binary(), "job", action, trained.job, "--endpoint", client.node.endpoint]
-        shown = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
-        assert "`review` holds free text" in shown.stderr
+        assert "`review` holds free text" in run("job", action, trained.job, on=client).stderr
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
         trained = client.train("reviews", model="reviews", exclude=["review"], **options)

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from test_changes import cli, wait_until
+from launcher import cli, wait_until
 from zoo.runner import predict
 
 import covey

@@ -7,7 +7,7 @@ import random
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 
-from lifecycle.cluster import Cluster
+from launcher import Cluster
 from manual import Shell
 
 from .operations import CARDS, OPERATIONS, Operation, Writer

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum
-from typing import TypeVar
+
+from launcher import CheckError
 
 import covey
 
-T = TypeVar("T")
-TIMEOUT_SECONDS = 60
-_POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.03, 0.25
 _thread = threading.local()
 
 
@@ -29,7 +26,7 @@ class Invariant(Enum):
     OUTCOME = "an operation succeeds, warns or is rejected as the reference predicts"
 
 
-class ViolationError(Exception):
+class ViolationError(CheckError):
     def __init__(self, invariant: Invariant, detail: str) -> None:
         super().__init__(f"{invariant.value}: {detail}")
         self.invariant = invariant
@@ -74,16 +71,3 @@ def warns(mentioning: str, *, expected: bool = True) -> Iterator[None]:
     yield
     has_warned = any(mentioning in each for each in _thread.warnings)
     equal(Invariant.OUTCOME, has_warned, expected, f"warning `{mentioning}` in {_thread.warnings}")
-
-
-def eventually(check: Callable[[], T]) -> T:
-    """Polls until a check passes. Raises its last failure after the timeout."""
-    deadline, delay = time.monotonic() + TIMEOUT_SECONDS, _POLL_SECONDS_MIN
-    while True:
-        try:
-            return check()
-        except (ViolationError, covey.UnavailableError):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(delay)
-        delay = min(2 * delay, _POLL_SECONDS_MAX)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import pyarrow as pa
+from launcher import Cluster, eventually
 
 import covey
 from covey.deployments.serving import Predictions
 from covey.offline import datasets
 from covey.registry import artifacts
-from covey.v1 import registry_pb2, serving_pb2
+from covey.v1 import cluster_pb2, registry_pb2, serving_pb2
 
-from .checks import Invariant, equal, eventually, require, succeeds
+from .checks import Invariant, equal, require, succeeds
 from .project import FEED_KEY, KEYS, Point, Project
 from .reference import Deployment, Feed
 
@@ -30,12 +31,19 @@ def check(project: Project) -> None:
         _check_deployment(project, state.deployment)
 
 
+def cannot_serve(cluster: Cluster) -> set[str]:
+    """The deployments that `covey doctor` reports as critical."""
+    reply = cluster.call("Cluster/Examine", cluster_pb2.ExamineRequest(), cluster_pb2.ExamineReply)
+    critical = ("deployment", cluster_pb2.SEVERITY_CRITICAL)
+    return {each.subject for each in reply.findings if (each.topic, each.severity) == critical}
+
+
 def check_doctor(project: Project, reported: set[str]) -> None:
     """Follows `check`, which has shown that the deployment serves."""
     name, detail = project.deployment, "it reports a deployment that serves"
     # A busy node counts as unreachable whenever its report takes more than a second.
     if name in reported:
-        eventually(lambda: require(Invariant.DOCTOR, name not in project.cluster.cannot_serve(), detail))
+        eventually(lambda: require(Invariant.DOCTOR, name not in cannot_serve(project.cluster), detail))
 
 
 def _rows(project: Project, points: list[Point]) -> pa.Table:
@@ -134,7 +142,7 @@ def _predict(project: Project, points: list[Point]) -> Predictions:
     except covey.Error as error:
         require(
             Invariant.DOCTOR,
-            project.deployment in project.cluster.cannot_serve(),
+            project.deployment in cannot_serve(project.cluster),
             f"unreported: {error.reason}",
         )
         raise

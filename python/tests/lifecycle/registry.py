@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-from .cluster import Cluster
+from launcher import Cluster
+
 from .project import Project
 from .reference import State
 

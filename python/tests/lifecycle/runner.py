@@ -9,9 +9,10 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+from launcher import CheckError, Cluster
+
 from . import invariants, operations
 from .checks import Invariant, ViolationError, record_warning, succeeds
-from .cluster import Cluster
 from .project import Project
 from .reference import State
 from .registry import CLUSTER_OPERATIONS, OPERATIONS, Step
@@ -40,6 +41,8 @@ class Run:
                 yield
         except ViolationError as violation:
             self.violation = self.violation or violation
+        except CheckError as error:
+            self.violation = self.violation or ViolationError(Invariant.OUTCOME, str(error))
 
     def advance(self, step: Step) -> None:
         with self.recording():
@@ -109,7 +112,7 @@ def _run_batch(cluster: Cluster, sources: dict[Run, Iterator[Step]]) -> None:
             for run, step in steps.items():
                 if run not in concurrent:
                     run.advance(step)
-            reported = cluster.cannot_serve()
+            reported = invariants.cannot_serve(cluster)
             for run in steps:
                 with run.recording():
                     invariants.check_doctor(run.project, reported)

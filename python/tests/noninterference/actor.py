@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-import time
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+import launcher
 from google.protobuf.json_format import MessageToDict
 from markers.wire import Exchange, Fields, Session, credentials, encoded, full_route
 
@@ -17,16 +18,7 @@ from .data import SECRET
 from .observation import Observer
 from .roles import Member
 
-_WAIT_SECONDS = 120
-_POLL_SECONDS = 0.05
-
-
-def wait_for(read: Callable[[], Any], is_done: Callable[[Any], object]) -> Any:
-    deadline = time.monotonic() + _WAIT_SECONDS
-    while not is_done(state := read()):
-        assert time.monotonic() < deadline, state
-        time.sleep(_POLL_SECONDS)
-    return state
+wait_for = partial(launcher.wait_for, timeout=120, poll=0.05)
 
 
 @dataclass(frozen=True)

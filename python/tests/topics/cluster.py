@@ -72,10 +72,6 @@ class Covey:
     def __init__(self, shell: Shell) -> None:
         self.shell = shell
 
-    def start(self, number: int, flags: str) -> None:
-        listen = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-        self.shell.run(f"covey start --data-dir n{number} {listen} {flags} &")
-
     def view(self, name: str, columns: dict[str, str] = COLUMNS, **fields: Any) -> None:
         """Declares a view of payments by card, with a `payment_id` and nullable columns."""
         nullable = [{"name": column, "type": kind, "nullable": True} for column, kind in columns.items()]

@@ -7,7 +7,6 @@ import http.client
 import json
 import math
 import subprocess
-import time
 import warnings
 from collections.abc import Callable
 from contextlib import closing
@@ -18,10 +17,10 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+from launcher import cli, run, wait_for
 from pyarrow import flight
 
 import covey
-from covey.node import find_binary
 from covey.spark.cluster import Cluster
 from covey.spark.exchange import Exchange
 from covey.spark.writing import Write
@@ -37,11 +36,7 @@ class Node:
     directory: Path
 
     def cli(self, *words: object, codes: tuple[int, ...] = (0,)) -> subprocess.CompletedProcess[str]:
-        assert self.client.node
-        command = [find_binary(), *map(str, words), "--endpoint", self.client.node.endpoint]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-        assert result.returncode in codes, result.stderr
-        return result
+        return run(*words, on=self.client, code=codes)
 
     def flight(self) -> flight.FlightClient:
         assert self.client.node
@@ -66,13 +61,11 @@ class Node:
         self.wait_for_source(name, rows)
 
     def wait_for_source(self, name: str, rows: int) -> None:
-        deadline = time.monotonic() + 60
-        while True:
-            listed = json.loads(self.cli("source", "list", "--output", "json").stdout)
-            (source,) = (it for it in listed if it["source"] == name)
-            if source["rows"] + source["refused"] >= rows:
-                return
-            assert time.monotonic() < deadline, source
+        def status() -> Any:
+            (source,) = (it for it in cli(self.client, "source", "list") if it["source"] == name)
+            return source
+
+        wait_for(status, lambda source: source["rows"] + source["refused"] >= rows)
 
     def rows(self, view: str) -> pa.Table:
         with self.flight() as node:

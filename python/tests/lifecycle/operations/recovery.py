@@ -5,9 +5,10 @@ from __future__ import annotations
 import copy
 import tempfile
 
+from launcher import eventually
+
 import covey
 
-from ..checks import eventually
 from ..invariants import check_features, check_feed
 from ..project import FEED_KEY, KEYS, Project, timestamp
 from ..reference import HOUR, Event, Feed

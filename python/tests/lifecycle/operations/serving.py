@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from launcher import NODES, eventually
+
 import covey
 from covey.v1 import registry_pb2, serving_pb2
 
-from ..checks import Invariant, equal, eventually, require
-from ..cluster import NODES
+from ..checks import Invariant, equal, require
+from ..invariants import cannot_serve
 from ..project import ALIAS, Project
 from ..reference import Deployment, State
 from ..registry import operation, pick
@@ -88,9 +90,7 @@ def deploy_unservable(project: Project, choice: int) -> None:
         project.client.apply(covey.Deployment(name=name, model=project.model, version=version, alias=alias))
     except (covey.StateError, covey.NotFoundError):
         return
-    eventually(
-        lambda: require(Invariant.DOCTOR, name in project.cluster.cannot_serve(), f"{name} is missing")
-    )
+    eventually(lambda: require(Invariant.DOCTOR, name in cannot_serve(project.cluster), f"{name} is missing"))
     remove_deployment(project, name)
 
 

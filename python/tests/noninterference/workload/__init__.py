@@ -3,7 +3,7 @@
 Each call names the roles for which it must succeed. The other roles make it too, and observe its rejection.
 """
 
-from ..cluster import Scenarios
+from ..runner import Scenarios
 from . import administration, features, indirect_reads, models, protocols, serving
 
 SCENARIOS: Scenarios = [

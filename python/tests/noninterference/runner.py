@@ -11,9 +11,9 @@ from itertools import product
 from pathlib import Path
 from typing import TypeAlias
 
+from launcher import enable_auth, run
 from markers.wire import Session, Wire
 from test_project_scope import token_fields
-from test_security import enable_auth, run
 
 import covey
 
@@ -61,7 +61,7 @@ def _run(directory: Path, variant: int, members: Sequence[Member], scenarios: Sc
     with covey.start(directory / "node", timeout=60, options=options) as client:
         assert client.node
         with closing(Wire(client.node.endpoint)) as wire:
-            root = Session(wire, enable_auth(wire.endpoint, {}, directory)["root"])
+            root = Session(wire, enable_auth(client)["root"])
             roles = {role["name"] for role in root.call("Access/ListRoles")["roles"]}
             result = Result(Transcript(), _set_up(root, lake, variant), set(wire.methods), roles)
             actors = [_admit(member, root, lake, result.members) for member in members]
