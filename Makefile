@@ -74,7 +74,7 @@ check-minimal: prerequisites ## check the server alone without its optional feat
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 
 .PHONY: check
-check: prerequisites python-lint ## check formatting, lints, types, docs, test tiers, licenses and deployment files
+check: prerequisites python-lint ## check formatting, lints, types, docs, test tiers and licenses
 	@cargo fmt --all --check
 	@$(SUITE) check
 	@cargo clippy $(FULL_BUILD) --all-targets -- -D warnings

@@ -23,8 +23,6 @@ has_releases() { [ "$(uname -m)" = x86_64 ] && compgen -G '../shared/compat/*/co
 
 has_releases_and_faketime() { has_releases && compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
 
-has_server_binary() { [ -x "$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')/debug/covey" ]; }
-
 # Prints the name and the reason of each ignored test.
 ignored_tests() {
     find . -name target -prune -o -name '*.rs' -exec awk -F '"' '

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the image, starts the three nodes of compose.yaml, waits until all are healthy, and takes them down again.
-# Without a running container engine it prints a message and exits: the files' syntax is checked by `make check` in any case.
+# Without a running container engine it prints a message and exits: `make test` checks the files' syntax in any case.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 

@@ -7,7 +7,6 @@
 
 mod areas;
 mod arrows;
-mod deploy;
 mod header;
 mod licence;
 mod mask;
@@ -33,7 +32,6 @@ fn the_tree_follows_the_style_guide() {
     violations.extend(arrows::check(&tree, &metadata));
     violations.extend(paths::check(&tree));
     violations.extend(licence::check(&tree, &metadata));
-    violations.extend(deploy::check(&tree));
     violations.sort();
     violations.dedup();
     let report: String = violations

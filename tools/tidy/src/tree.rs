@@ -20,14 +20,6 @@ impl SourceFile {
         self.path.ends_with(".rs")
     }
 
-    /// The number of the first line that contains `needle`, counted from 1; also 1 if there is none.
-    pub(crate) fn line_of(&self, needle: &str) -> usize {
-        self.text
-            .lines()
-            .position(|line| line.contains(needle))
-            .map_or(1, |index| index + 1)
-    }
-
     /// A file for tests, which does not exist on disk.
     #[cfg(test)]
     pub(crate) fn sample(path: &str, text: &str) -> Self {
@@ -117,10 +109,4 @@ fn git_and_a_walk_both_find_this_file() {
     let this = "tools/tidy/src/tree.rs";
     assert!(tree.file(this).is_some());
     assert!(walk(tree.root()).iter().any(|path| path == this));
-}
-
-#[test]
-fn a_line_is_found_by_substring() {
-    let file = SourceFile::sample("a.md", "first\nsecond\n");
-    assert_eq!((file.line_of("second"), file.line_of("absent")), (2, 1));
 }
