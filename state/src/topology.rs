@@ -6,7 +6,6 @@
 
 pub mod backup;
 pub mod namespace;
-pub mod placement;
 pub mod recovery;
 pub mod regions;
 pub mod schedule;

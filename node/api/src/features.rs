@@ -14,7 +14,7 @@ use covey_auth::PiiPolicy;
 use covey_auth::work::ChangeAccess;
 use covey_datasets::dataset;
 use covey_features::scan::{Scan, ScanScope};
-use covey_features::{catalog, load, nearest, profile, push, vector_index};
+use covey_features::{catalog, load, nearest, profile, push};
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::{Inference, TableDecoder, TableFormat};
 use covey_http::masking;
@@ -128,7 +128,7 @@ impl Features for FeaturesApi {
             grants::conceal(&mut view.definition, &visibility);
         }
         let with_indexes = |view: covey_state::catalog::InstalledView| v1::InstalledView {
-            indexes: vector_index::statuses(&self.ctx, &view),
+            indexes: covey_vectors::statuses(&self.ctx, &view),
             ..view.into()
         };
         Ok(Response::new(v1::Catalog {

@@ -7,14 +7,14 @@ use covey_http::admission::Guard;
 use covey_proto::convert::tracking::run_status;
 use covey_proto::v1;
 use covey_proto::v1::tracking_server::Tracking;
+use covey_run_search::{Lifecycle, Search, filter};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
 use covey_state::registry::tracking::{
-    Batch, Experiment, ExperimentChange, Lifecycle, Point, RunContent, RunKind, RunSpec, RunUpdate, Search,
-    filter,
+    Batch, Experiment, ExperimentChange, Point, RunContent, RunKind, RunSpec, RunUpdate,
 };
 use covey_state::{Key, Timestamp};
 use covey_tracking::PAGE_POINTS_MAX;

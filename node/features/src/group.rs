@@ -36,9 +36,8 @@ pub use batch::serve_batch;
 pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
-pub use nearest::Neighbour;
-pub(crate) use nearest::{
-    FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbours, SCANNED_ROWS_MAX, TopK,
+pub use nearest::{
+    FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbour, Neighbours, SCANNED_ROWS_MAX, TopK,
 };
 pub use new_rows::{NewRows, NewRowsQuery};
 pub use pages::Pages;

@@ -27,4 +27,3 @@ pub mod schema;
 pub mod snapshot;
 pub mod suppression;
 mod transform;
-pub mod vector_index;

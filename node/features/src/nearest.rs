@@ -2,7 +2,8 @@
 //!
 //! The local replicas are searched together in this node's index, if it has one. Every other group gets its own query.
 
-pub(crate) mod filter;
+pub mod filter;
+pub mod index;
 mod request;
 
 use covey_cluster::{Consistency, ReadPoint};
@@ -24,8 +25,8 @@ use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{
     self, Bounds, FilteredNeighbours, FilteredQuery, Nearest, Query, Reply, SCANNED_ROWS_MAX,
 };
-use crate::vector_index::{self, IndexState};
 use filter::Filter;
+use index::IndexState;
 
 /// The maximum number of entities to return.
 pub const COUNT_MAX: usize = 1_000;
@@ -117,13 +118,13 @@ async fn search_all(
     if index_of(view, column).is_some() {
         let mut local = remaining.clone();
         local.retain(|(group, bounds)| ctx.groups.serves(*group, bounds.consistency));
-        match vector_index::search(ctx, caller, query, &local).await? {
+        match index::search(ctx, caller, query, &local).await? {
             Some(part) => {
                 remaining.retain(|(group, _)| local.iter().all(|(searched, _)| searched != group));
                 parts.push(part);
             }
             None if local.is_empty() => {}
-            None => state = vector_index::state(ctx, &query.nearest).or(Some(IndexState::Building)),
+            None => state = index::state(ctx, &query.nearest).or(Some(IndexState::Building)),
         }
     }
     if remaining.is_empty() {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use covey_placement::{moves, place};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::id::ParseIdError;
-use covey_state::topology::placement::{moves, place};
 use covey_state::topology::{Pins, Placement};
 use covey_state::{Command, GroupId, NodeId};
 

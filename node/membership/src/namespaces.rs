@@ -1,5 +1,6 @@
 //! Admin operations on namespaces: listing them, and setting and checking their survival policies and regions.
 
+use covey_placement::{feasible, score};
 use covey_proto::convert::cluster::policy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -8,7 +9,6 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::topology::namespace::{Namespace, Policy};
-use covey_state::topology::placement::{feasible, score};
 use covey_state::topology::regions::Regions;
 use covey_state::{Command, GroupId};
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::crash_point;
+use covey_placement::{Demand, Problem, place};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::liveness::LivenessSnapshot;
 use covey_state::topology::namespace::Namespace;
-use covey_state::topology::placement::{Demand, Problem, place};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
 

@@ -2,12 +2,12 @@
 //!
 //! Invariant: no replica is dropped while one that may become its group's last is corrupt or unreachable.
 
+use covey_placement::{Problem, place};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::topology::NodeState;
-use covey_state::topology::placement::{Problem, place};
 use covey_state::{Command, GroupId, Rejection};
 
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};

@@ -41,7 +41,7 @@ const LOOPS: [(&str, Loop); 25] = [
     ("surplus artifacts", covey_ops::surplus::run),
     ("upgrade", upgrade::auto_finalize),
     ("usage", covey_ops::cost::run_flusher),
-    ("vector indexes", covey_features::vector_index::run),
+    ("vector indexes", covey_vectors::run),
     ("verify", verify::run_periodic),
 ];
 

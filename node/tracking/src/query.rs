@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use covey_run_search::{Lifecycle, PageMerger, RunSortKey, Search, find};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::registry::tracking::{
-    Lifecycle, PageMerger, Point, PointKey, RunContent, RunPart, RunSortKey, Search, content, find,
-};
+use covey_state::registry::tracking::{Point, PointKey, RunContent, RunPart, content};
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::{BoxFuture, try_join_all};
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use covey_run_search::{Lifecycle, Search, find};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::GroupId;
-use covey_state::registry::tracking::{Experiment, Lifecycle, RunKind, Search, experiments_with_runs, find};
+use covey_state::registry::tracking::{Experiment, RunKind, experiments_with_runs};
 use futures::future::BoxFuture;
 
 use super::{delete_run, experiments, group};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use covey_placement::Move;
 use covey_state::GroupId;
 use covey_state::NodeId;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::namespace::{Namespace, Policy};
-use covey_state::topology::placement::Move;
 use covey_state::topology::regions::Regions;
 use covey_state::topology::split::{Cut, Shard};
 use covey_state::topology::{Node, NodeState, Placement};

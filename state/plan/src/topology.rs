@@ -14,6 +14,7 @@ pub(crate) mod split;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use covey_placement::{feasible, largest_odd};
 use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
@@ -22,7 +23,6 @@ use covey_state::machine::validation::{check_text, check_token, ensure, wrong_st
 use covey_state::machine::version::ClusterVersion;
 use covey_state::record::Record;
 use covey_state::slot::SLOTS;
-use covey_state::topology::placement::{feasible, largest_odd};
 use covey_state::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
 
 use crate::draft::{Draft, PlanError, PlanResult};

@@ -8,28 +8,18 @@
 
 mod command;
 mod experiment;
-pub mod filter;
-mod find;
 mod index;
-mod like;
 mod number;
-mod page;
 mod read;
 mod run;
-mod search;
 
 pub use self::command::{Batch, ExperimentChange, Links, RunChange, RunSpec, RunUpdate, TrackingCommand};
 pub use self::experiment::Experiment;
-pub use self::find::find;
 pub use self::index::{IndexValue, TextField};
 pub use self::number::MetricValue;
-pub use self::page::{PageMerger, Rank, RunSortKey};
 pub use self::read::{FileEntry, RunContent, content, experiments_with_runs, files, history};
 pub use self::run::{
     DatasetInput, DatasetRef, Point, PointKey, Run, RunCounts, RunFile, RunKind, RunPart, RunStatus,
-};
-pub use self::search::{
-    Attribute, Column, Comparison, Condition, DatasetField, Lifecycle, Order, Search, ValuePredicate,
 };
 
 use crate::time_span::DAY;

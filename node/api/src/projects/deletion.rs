@@ -2,13 +2,14 @@
 //!
 //! Invariant: no experiment is deleted unless a dry run has shown that nothing else keeps the project.
 
+use covey_run_search::Search;
 use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync::commit;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::project::{ProjectCommand, qualify};
 use covey_state::governance::graph::used_by;
-use covey_state::registry::tracking::{ExperimentChange, RunKind, Search, TrackingCommand};
+use covey_state::registry::tracking::{ExperimentChange, RunKind, TrackingCommand};
 use covey_state::{Command, Rejection};
 
 use super::contents;

@@ -1,10 +1,11 @@
 //! Experiments.
 
+use covey_run_search::Lifecycle;
+use covey_run_search::filter::{self, EXPERIMENTS, Entity};
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::access::{Action, ObjectKind};
-use covey_state::registry::tracking::filter::{self, EXPERIMENTS, Entity};
-use covey_state::registry::tracking::{Experiment, ExperimentChange, Lifecycle};
+use covey_state::registry::tracking::{Experiment, ExperimentChange};
 use serde_json::{Value as Json, json};
 
 use super::error::MlflowError;

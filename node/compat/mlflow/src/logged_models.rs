@@ -1,10 +1,8 @@
 //! MLflow 3 logged models, which runs log before they are registered.
 
+use covey_run_search::{Attribute, Column, Condition, Order, Search, ValuePredicate, filter};
 use covey_runtime::error::Failure;
-use covey_state::registry::tracking::{
-    Attribute, Batch, Column, Condition, Order, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
-    ValuePredicate, filter,
-};
+use covey_state::registry::tracking::{Batch, RunContent, RunKind, RunSpec, RunStatus, RunUpdate};
 use serde_json::{Value as Json, json};
 
 use super::error::MlflowError;

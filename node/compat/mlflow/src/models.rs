@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use covey_registry::registry::{self, AliasChange};
+use covey_run_search::ValuePredicate;
+use covey_run_search::filter::{self, Entity, MODELS, Name};
 use covey_state::access::{Action, ObjectKind};
-use covey_state::registry::tracking::ValuePredicate;
-use covey_state::registry::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
 
 use super::error::MlflowError;

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_registry::registry;
+use covey_run_search::filter::Entity;
 use covey_state::access::project::local_name;
 use covey_state::registry::notes::Notes;
-use covey_state::registry::tracking::filter::Entity;
 use covey_state::registry::{Model, ModelVersion};
 use serde_json::{Value as Json, json};
 

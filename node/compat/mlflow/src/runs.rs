@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_run_search::{Attribute, Column, Condition, Search, ValuePredicate, filter};
 use covey_state::access::{Action, ObjectKind};
 use covey_state::registry::tracking::{
-    Attribute, Batch, Column, Condition, Experiment, RunContent, RunKind, RunSpec, RunStatus, RunUpdate,
-    Search, ValuePredicate, filter,
+    Batch, Experiment, RunContent, RunKind, RunSpec, RunStatus, RunUpdate,
 };
 use covey_tracking::PAGE_RUNS_MAX;
 

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use covey_state::registry::tracking::ValuePredicate;
-use covey_state::registry::tracking::filter::{Entity, Name};
+use covey_run_search::ValuePredicate;
+use covey_run_search::filter::{Entity, Name};
 
 use super::error::MlflowError;
 
@@ -86,7 +86,7 @@ fn page_start<F: Searchable>(items: &[F], token: &str) -> Result<usize, MlflowEr
 
 #[cfg(test)]
 mod tests {
-    use covey_state::registry::tracking::filter::{MODELS, parse_clauses, parse_columns};
+    use covey_run_search::filter::{MODELS, parse_clauses, parse_columns};
 
     use super::*;
 

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use covey_registry::registry;
+use covey_run_search::filter::{self, VERSIONS};
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
-use covey_state::registry::tracking::filter::{self, VERSIONS};
 use serde_json::json;
 
 use super::artifact_path::{ArtifactPath, Source};

@@ -17,7 +17,7 @@ pub struct Bounds {
     /// consistency level.
     pub(crate) min_index: u64,
     /// For a query of the whole group, the log index up to which the caller has accounted for its cuts. A later cut fails the query.
-    pub(crate) cuts_through: Option<u64>,
+    pub cuts_through: Option<u64>,
 }
 
 impl Bounds {
@@ -63,7 +63,7 @@ impl Bounds {
     }
 
     /// The bounds to retry with after a reply as of `index`; `None` if the reply is recent enough.
-    pub(crate) fn for_retry(self, index: u64) -> Option<Self> {
+    pub fn for_retry(self, index: u64) -> Option<Self> {
         (index < self.min_index).then_some(Self {
             consistency: Consistency::AtLeast(self.min_index),
             ..self

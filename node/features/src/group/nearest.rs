@@ -9,10 +9,10 @@ use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId
 use serde::{Deserialize, Serialize};
 
 use crate::nearest::filter::{Filter, Predicate, Source};
-use crate::vector_index::IndexState;
+use crate::nearest::index::IndexState;
 
 /// The maximum number of rows scanned, including those of other views. Beyond it, the search fails.
-pub(crate) const SCANNED_ROWS_MAX: u64 = 2_000_000;
+pub const SCANNED_ROWS_MAX: u64 = 2_000_000;
 
 /// A nearest neighbor query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -22,13 +22,13 @@ pub struct NearestQuery {
     pub column: usize,
     /// The query vector, with the column's dimension.
     pub vector: Vector,
-    pub(crate) similarity: Similarity,
+    pub similarity: Similarity,
     /// The number of entities to return.
     pub count: usize,
     /// Rows older than this are excluded.
     pub since: Option<Timestamp>,
     /// An entity to exclude.
-    pub(crate) but: Option<EntityKey>,
+    pub but: Option<EntityKey>,
 }
 
 /// An entity with the similarity of its vector.
@@ -48,32 +48,32 @@ pub struct Neighbours {
     /// How many vectors were compared.
     pub compared: u64,
     /// Whether there were more than [`SCANNED_ROWS_MAX`] rows, in which case the rest were skipped.
-    pub(crate) is_cut: bool,
+    pub is_cut: bool,
 }
 
 /// A nearest neighbor query with a filter and exclusions, which an index may serve.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FilteredQuery {
-    pub(crate) nearest: NearestQuery,
-    pub(crate) filter: Option<Filter>,
+    pub nearest: NearestQuery,
+    pub filter: Option<Filter>,
     /// The entities to exclude, sorted. They include [`NearestQuery::but`].
-    pub(crate) excluded: Vec<EntityKey>,
+    pub excluded: Vec<EntityKey>,
     /// The number of candidates that a graph search keeps; `None` for an exact search.
-    pub(crate) effort: Option<usize>,
+    pub effort: Option<usize>,
 }
 
 /// The nearest entities, and how they were found.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct FilteredNeighbours {
-    pub(crate) neighbours: Neighbours,
+    pub neighbours: Neighbours,
     /// Whether a graph was searched, which may miss neighbors.
-    pub(crate) is_approximate: bool,
+    pub is_approximate: bool,
     /// The state of the column's index on the node that searched; `None` if it has none.
-    pub(crate) state: Option<IndexState>,
+    pub state: Option<IndexState>,
 }
 
 /// Collects the nearest of the vectors that are offered to it.
-pub(crate) struct TopK<'a> {
+pub struct TopK<'a> {
     query: &'a NearestQuery,
     /// A lower ranking score cannot be among the nearest.
     floor: f64,
@@ -81,7 +81,7 @@ pub(crate) struct TopK<'a> {
 }
 
 impl<'a> TopK<'a> {
-    pub(crate) fn new(query: &'a NearestQuery) -> Self {
+    pub fn new(query: &'a NearestQuery) -> Self {
         Self {
             query,
             floor: f64::NEG_INFINITY,
@@ -90,7 +90,7 @@ impl<'a> TopK<'a> {
     }
 
     /// Scores an entity's vector.
-    pub(crate) fn offer(&mut self, vector: &Vector, entity: impl FnOnce() -> EntityKey) {
+    pub fn offer(&mut self, vector: &Vector, entity: impl FnOnce() -> EntityKey) {
         let (metric, found) = (self.query.similarity, &mut self.nearest.found);
         let similarity = metric.compute(&self.query.vector, vector);
         self.nearest.compared += 1;
@@ -111,7 +111,7 @@ impl<'a> TopK<'a> {
     }
 
     /// Scores a stored row, unless it has expired or has no vector.
-    pub(crate) fn offer_row(&mut self, entity: &EntityKey, row: &Row) {
+    pub fn offer_row(&mut self, entity: &EntityKey, row: &Row) {
         let is_current = self
             .query
             .since
@@ -122,12 +122,12 @@ impl<'a> TopK<'a> {
     }
 
     /// The similarity of the neighbor at this zero-based rank so far.
-    pub(crate) fn similarity_at(&mut self, rank: usize) -> Option<f64> {
+    pub fn similarity_at(&mut self, rank: usize) -> Option<f64> {
         self.query.keep_top_k(&mut self.nearest.found);
         self.nearest.found.get(rank).map(|found| found.similarity)
     }
 
-    pub(crate) fn finish(mut self) -> Neighbours {
+    pub fn finish(mut self) -> Neighbours {
         self.query.keep_top_k(&mut self.nearest.found);
         self.nearest
     }
@@ -135,12 +135,12 @@ impl<'a> TopK<'a> {
 
 impl FilteredQuery {
     /// The compiled filter.
-    pub(crate) fn predicate(&self) -> Result<Option<Predicate<'_>>, Failure> {
+    pub fn predicate(&self) -> Result<Option<Predicate<'_>>, Failure> {
         self.filter.as_ref().map(Filter::predicate).transpose()
     }
 
     /// Whether a stored row passes the exclusions and the [`Self::predicate`].
-    pub(crate) fn admits(&self, predicate: Option<&Predicate<'_>>, entity: &EntityKey, row: &Row) -> bool {
+    pub fn admits(&self, predicate: Option<&Predicate<'_>>, entity: &EntityKey, row: &Row) -> bool {
         let read = |source: Source| (source.value(entity, row), source.time(row));
         self.excluded.binary_search(entity).is_err()
             && predicate.is_none_or(|predicate| predicate.passes_row(self.nearest.since, read))

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::hosted::{self, LocalQuery};
 use super::{Bounds, Query, READING, Reply};
-use crate::vector_index;
+use crate::nearest::index;
 
 /// The size of a reply to another node without its values.
 pub(super) const ENVELOPE_BYTES: usize = 1 << 10;
@@ -97,7 +97,7 @@ async fn query_local(
 ) -> Result<(Reply, ReadPoint), Failure> {
     if let Query::FilteredNearest(search) = &query {
         let groups = [(group, bounds)];
-        if let Some((found, points)) = Box::pin(vector_index::search(ctx, caller, search, &groups)).await? {
+        if let Some((found, points)) = index::search(ctx, caller, search, &groups).await? {
             return Ok((Reply::FilteredNearest(found), points[0]));
         }
     }
@@ -123,7 +123,7 @@ async fn query_local(
     let mut replies = hosted::read(ctx, caller, vec![local_query]).await;
     let mut reply = replies.pop().expect("the query has a reply")?;
     if let (Query::FilteredNearest(search), Reply::FilteredNearest(found)) = (&*query, &mut reply) {
-        found.state = vector_index::state(ctx, &search.nearest);
+        found.state = index::state(ctx, &search.nearest);
     }
     Ok((reply, point))
 }

@@ -17,7 +17,7 @@ const BYTES_PER_TEXT_BYTE: usize = 32;
 
 /// Where a filter's input is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Source {
+pub enum Source {
     /// The join key at this position.
     Key(usize),
     /// The column at this position in stored rows.
@@ -26,7 +26,7 @@ pub(crate) enum Source {
 
 /// A validated filter with resolved names.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Filter {
+pub struct Filter {
     /// Identifies the view's schema version and the filter's text.
     id: String,
     expression: Expression,
@@ -37,14 +37,14 @@ pub(crate) struct Filter {
 }
 
 /// A filter that is ready for evaluation. A row passes if the result is true, and not if it is null.
-pub(crate) struct Predicate<'a> {
+pub struct Predicate<'a> {
     filter: &'a Filter,
     formula: Formula,
 }
 
 impl Source {
     /// The value in a row. A row that predates the column has null.
-    pub(crate) fn value(self, entity: &EntityKey, row: &Row) -> Value {
+    pub fn value(self, entity: &EntityKey, row: &Row) -> Value {
         match self {
             Self::Key(position) => entity.0.get(position).map_or(Value::Null, Value::from),
             Self::Column(position) => row.value(position).clone(),
@@ -52,7 +52,7 @@ impl Source {
     }
 
     /// The event time of the value, which is earlier than its row's if a partial update has kept it.
-    pub(crate) fn time(self, row: &Row) -> Timestamp {
+    pub fn time(self, row: &Row) -> Timestamp {
         match self {
             Self::Key(_) => row.event_time,
             Self::Column(position) => row.time_of(position),
@@ -62,7 +62,7 @@ impl Source {
 
 impl Filter {
     /// Parses a filter and checks it against the view.
-    pub(crate) fn new(view: &InstalledView, text: &str) -> Result<Self, Failure> {
+    pub fn new(view: &InstalledView, text: &str) -> Result<Self, Failure> {
         let invalid = |reason: String| Failure::invalid("filter", reason);
         let mut transformation = transformation(expression::parse(text).map_err(invalid)?);
         transformation.round_for_columns(view);
@@ -96,7 +96,7 @@ impl Filter {
     }
 
     /// Like [`Self::new`], for the current time and without parsing the same text again. `None` if the text is empty.
-    pub(crate) fn cached(ctx: &Context, view: &InstalledView, text: &str) -> Result<Option<Self>, Failure> {
+    pub fn cached(ctx: &Context, view: &InstalledView, text: &str) -> Result<Option<Self>, Failure> {
         if text.trim().is_empty() {
             return Ok(None);
         }
@@ -117,12 +117,12 @@ impl Filter {
     }
 
     /// The names of the join keys and columns that it reads.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.inputs.iter().map(|(name, ..)| name.as_str())
     }
 
     /// Compiles the filter.
-    pub(crate) fn predicate(&self) -> Result<Predicate<'_>, Failure> {
+    pub fn predicate(&self) -> Result<Predicate<'_>, Failure> {
         let type_of = |name: &str| {
             self.inputs
                 .iter()
@@ -140,17 +140,17 @@ impl Filter {
 
 impl Predicate<'_> {
     /// Where its inputs are stored.
-    pub(crate) fn sources(&self) -> impl Iterator<Item = Source> {
+    pub fn sources(&self) -> impl Iterator<Item = Source> {
         self.filter.inputs.iter().map(|input| input.1)
     }
 
     /// A key under which its results can be cached; `None` if they depend on the time.
-    pub(crate) fn cache_key(&self) -> Option<&str> {
+    pub fn cache_key(&self) -> Option<&str> {
         (!reads_time(&self.filter.expression)).then_some(self.filter.id.as_str())
     }
 
     /// Evaluates one row of the columns of [`Self::sources`].
-    pub(crate) fn passes(&self, columns: &[&[Value]], row: usize) -> bool {
+    pub fn passes(&self, columns: &[&[Value]], row: usize) -> bool {
         matches!(
             self.formula.compute(columns, row, self.filter.now),
             Value::Bool(true)
@@ -158,11 +158,7 @@ impl Predicate<'_> {
     }
 
     /// Evaluates one row, given the value and event time of each source. Values from before `since` have expired.
-    pub(crate) fn passes_row(
-        &self,
-        since: Option<Timestamp>,
-        read: impl Fn(Source) -> (Value, Timestamp),
-    ) -> bool {
+    pub fn passes_row(&self, since: Option<Timestamp>, read: impl Fn(Source) -> (Value, Timestamp)) -> bool {
         let current = |(value, time)| if since <= Some(time) { value } else { Value::Null };
         let values: Vec<Value> = self.sources().map(read).map(current).collect();
         let columns: Vec<&[Value]> = values.iter().map(std::slice::from_ref).collect();

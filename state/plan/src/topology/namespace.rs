@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use covey_placement::feasible;
 use covey_state::access::project::DEFAULT_NAMESPACE;
 use covey_state::id::ViewId;
 use covey_state::id::{GroupId, NodeId};
@@ -16,7 +17,6 @@ use covey_state::record::Record;
 use covey_state::slot::{SLOTS, Span};
 use covey_state::topology::Cluster;
 use covey_state::topology::namespace::{Namespace, Policy};
-use covey_state::topology::placement::feasible;
 use covey_state::topology::regions::Regions;
 
 use crate::draft::{Draft, PlanError, PlanResult};

@@ -6,6 +6,7 @@
 
 use std::ops::ControlFlow;
 
+use covey_placement::score;
 use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
@@ -14,7 +15,6 @@ use covey_state::machine::validation::{conflict, ensure, invalid, wrong_state};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::topology::namespace::Policy;
-use covey_state::topology::placement::score;
 use covey_state::topology::{Node, NodeState, Placement};
 
 use crate::draft::{Draft, PlanError, PlanResult};

@@ -2,11 +2,11 @@
 //!
 //! Invariant: no node outside a namespace's regions is added to its groups.
 
+use covey_placement::{feasible, largest_odd};
 use covey_state::id::GroupId;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, check_token, ensure, invalid, wrong_state};
 use covey_state::topology::namespace::{Namespace, Policy};
-use covey_state::topology::placement::{feasible, largest_odd};
 use covey_state::topology::regions::{REGIONS_MAX, Regions};
 use covey_state::topology::{Node, Placement};
 

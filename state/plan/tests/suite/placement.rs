@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use covey_placement::{is_close, moves, place};
 use covey_state::id::NodeId;
-use covey_state::topology::placement::{is_close, moves, place};
 use covey_state::topology::{NodeState, Pins, Placement, Weight};
 
 use clusters::{Placements, history, node, plain, state, with_extra_node};

@@ -4,11 +4,13 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
+use covey_run_search::{
+    Attribute, Column, Comparison, Condition, Lifecycle, Order, RunSortKey, Search, ValuePredicate, find,
+};
 use covey_state::machine::output::CommandOutput;
 use covey_state::registry::tracking::{
-    Attribute, Batch, Column, Comparison, Condition, Lifecycle, MetricValue, Order, Point, RunChange,
-    RunKind, RunSortKey, RunSpec, SOFT_DELETE_RETENTION_MICROS, Search, TrackingCommand, ValuePredicate,
-    content, experiments_with_runs, files, find, history,
+    Batch, MetricValue, Point, RunChange, RunKind, RunSpec, SOFT_DELETE_RETENTION_MICROS, TrackingCommand,
+    content, experiments_with_runs, files, history,
 };
 use covey_state::time_span::DAY;
 use covey_state::{Command, Fault, Key, MemoryState, Record, Rejection, Request, StateReader, Timestamp};

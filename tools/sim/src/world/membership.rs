@@ -8,7 +8,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use covey_cluster::Peer;
-use covey_state::topology::placement::{Demand, Problem, place};
+use covey_placement::{Demand, Problem, place};
 use covey_state::topology::split::SlotTable;
 use covey_state::topology::{self, NodeState, Placement};
 use covey_state::{GroupId, NodeId, Timestamp};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use covey_placement::{Problem, place};
 use covey_state::id::{GroupId, NodeId, Timestamp};
 use covey_state::slot::Span;
 use covey_state::topology::namespace::Namespace;
-use covey_state::topology::placement::{Problem, place};
 use covey_state::topology::{Cluster, NodeState, Pins, Placement};
 use covey_state::{Change, ClusterVersion, Command, Key, Record};
 

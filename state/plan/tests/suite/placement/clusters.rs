@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
+use covey_placement::{Demand, Problem};
 use covey_state::id::{GroupId, NodeId, Timestamp};
 use covey_state::topology::namespace::Policy;
-use covey_state::topology::placement::{Demand, Problem};
 use covey_state::topology::{Node, NodeState, Placement, Weight};
 
 pub(crate) type Placements = BTreeMap<GroupId, Placement>;

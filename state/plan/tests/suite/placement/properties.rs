@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
+use covey_placement::{Problem, Score, score};
 use covey_state::id::{GroupId, NodeId};
 use covey_state::topology::namespace::Policy;
-use covey_state::topology::placement::{Problem, Score, score};
 use covey_state::topology::{Node, NodeState, Placement, Weight};
 
 use super::clusters::Placements;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use covey_placement::{Problem, place};
 use covey_state::id::{GroupId, NodeId};
 use covey_state::topology::NodeState;
 use covey_state::topology::namespace::Policy;
-use covey_state::topology::placement::{Problem, place};
 
 use super::clusters::{Placements, history, node, plain};
 

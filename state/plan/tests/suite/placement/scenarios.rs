@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_placement::{MoveReason, Problem, feasible, moves, place};
 use covey_state::id::{GroupId, NodeId};
 use covey_state::topology::namespace::Policy;
-use covey_state::topology::placement::{MoveReason, Problem, feasible, moves, place};
 use covey_state::topology::{NodeState, Pins, Placement, Weight};
 
 use super::clusters::{Placements, node, plain};

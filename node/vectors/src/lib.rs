@@ -31,15 +31,15 @@ use covey_state::value::vector::Similarity;
 use covey_state::{DataType, GroupId, Key, Record, Row, StateReader, ViewId};
 use covey_storage::{RowChange, RowFeed, StateDb};
 use futures::future::try_join_all;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 pub use maintenance::run;
 
-use crate::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest};
-use crate::nearest::filter::Source;
-use crate::nearest::vector_column;
+use covey_features::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest};
+use covey_features::nearest::filter::Source;
+use covey_features::nearest::index::{self, IndexState};
+use covey_features::nearest::vector_column;
 use table::Table;
 use table_search::{Execution, TableSearch};
 
@@ -49,20 +49,6 @@ const READY_BACKLOG_MAX: usize = 256;
 const INLINE_CHANGES_MAX: usize = 16;
 /// How long a search waits for the table to follow a cut, before it scans the stored rows.
 const CUT_WAIT_MAX: Duration = Duration::from_secs(2);
-
-/// The state of an index, from the most ready to the least.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub(crate) enum IndexState {
-    /// The graph has all but a few rows.
-    Ready,
-    /// The graph is searched, and many newer rows are scanned.
-    CatchingUp,
-    /// Searches are exact.
-    #[default]
-    Building,
-    /// The index does not fit, so searches scan the stored rows.
-    OutOfMemory,
-}
 
 /// Everything that determines the contents of an index. If it changes, the index is rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,12 +123,12 @@ pub fn statuses(ctx: &Context, view: &InstalledView) -> Vec<v1::VectorIndexStatu
 }
 
 /// The state on this node of the index on a query's column, if there is one.
-pub(crate) fn state(ctx: &Context, query: &Nearest) -> Option<IndexState> {
+fn state(ctx: &Context, query: &Nearest) -> Option<IndexState> {
     Some(Indexes::find(ctx, query)?.progress().state)
 }
 
 /// Searches local replicas once they provide their consistency levels. Returns `None` if the stored rows must be scanned instead.
-pub(crate) async fn search(
+async fn search(
     ctx: &Context,
     caller: &Caller,
     query: &FilteredQuery,
@@ -211,25 +197,14 @@ fn knows_all_cuts(ctx: &Context, group: GroupId, bounds: Bounds) -> bool {
         && last_cut(&ctx.control.current().slots, group) <= known
 }
 
-impl IndexState {
-    pub(crate) const fn into_wire(self) -> v1::VectorIndexState {
-        match self {
-            Self::Ready => v1::VectorIndexState::Ready,
-            Self::CatchingUp => v1::VectorIndexState::CatchingUp,
-            Self::Building => v1::VectorIndexState::Building,
-            Self::OutOfMemory => v1::VectorIndexState::OutOfMemory,
-        }
-    }
-
-    /// The state of an index that has loaded all groups.
-    const fn of_backlog(backlog: usize, rows: usize) -> Self {
-        if backlog <= READY_BACKLOG_MAX {
-            Self::Ready
-        } else if backlog <= rows / 4 {
-            Self::CatchingUp
-        } else {
-            Self::Building
-        }
+/// The state of an index that has loaded all groups.
+const fn state_of_backlog(backlog: usize, rows: usize) -> IndexState {
+    if backlog <= READY_BACKLOG_MAX {
+        IndexState::Ready
+    } else if backlog <= rows / 4 {
+        IndexState::CatchingUp
+    } else {
+        IndexState::Building
     }
 }
 
@@ -262,7 +237,7 @@ impl Spec {
 
 impl Indexes {
     fn of(ctx: &Context) -> MutexGuard<'_, Vec<Arc<Index>>> {
-        let indexes: &Self = ctx.vector_indexes.get();
+        let indexes: &Self = index::storage(ctx).get();
         indexes.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -307,7 +282,7 @@ impl Index {
         let table = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let unlinked = table.unlinked + listed;
         let state = if is_tracked {
-            IndexState::of_backlog(unlinked, table.rows)
+            crate::state_of_backlog(unlinked, table.rows)
         } else {
             IndexState::Building
         };

@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::str::CharIndices;
 
-use crate::registry::tracking::Comparison;
+use crate::Comparison;
 
 /// A filter token.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Group;
 use super::balance::is_worth_moving;
 use super::fleet::{Eligibility, Fleet};
-use crate::id::{GroupId, NodeId};
-use crate::topology::NodeState;
+use covey_state::id::{GroupId, NodeId};
+use covey_state::topology::NodeState;
 
 /// The learners of every group.
 pub(super) fn assign(

@@ -1,7 +1,7 @@
 //! Search queries: filter conditions and sort order.
 
-use crate::registry::tracking::like::like;
-use crate::registry::tracking::{MetricValue, RunKind};
+use crate::like::like;
+use covey_state::registry::tracking::{MetricValue, RunKind};
 
 /// A column to filter or sort runs by.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub enum Attribute {
     Name,
     /// Its user: a string.
     User,
-    /// Its status, as in [`crate::registry::tracking::RunStatus::name`].
+    /// Its status, as in [`covey_state::registry::tracking::RunStatus::name`].
     Status,
     /// The run that logged this model: a string.
     Source,

@@ -1,6 +1,6 @@
 //! The placement of group replicas on nodes: a pure, stable, idempotent planner.
 //!
-//! Its goals, in priority order; `tests/suite/placement` checks each on generated clusters:
+//! Its goals, in priority order; `state/plan/tests/suite/placement` checks each on generated clusters:
 //!
 //! 1. *Replication.* A group has the largest odd number of voters that its policy and available nodes allow. A node is available
 //!    if it is open (active and responsive) or already holds a replica of the group.
@@ -37,10 +37,10 @@ mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::{GroupId, NodeId};
-use crate::topology::namespace::Policy;
-use crate::topology::regions::Regions;
-use crate::topology::{Node, Pins, Placement, Weight};
+use covey_state::id::{GroupId, NodeId};
+use covey_state::topology::namespace::Policy;
+use covey_state::topology::regions::Regions;
+use covey_state::topology::{Node, Pins, Placement, Weight};
 
 pub use self::cost::is_close;
 pub use self::moves::{Move, MoveReason, moves};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{GroupId, Timestamp};
-use crate::registry::tracking::MetricValue;
+use covey_state::id::{GroupId, Timestamp};
+use covey_state::registry::tracking::MetricValue;
 
 /// A run's sort value for one column. All values in a column are the same variant, or [`Rank::Last`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::NodeId;
-use crate::topology::Node;
-use crate::topology::namespace::{Policy, REGION_VOTERS, VOTERS_PER_REGION_MAX, ZONE_VOTERS};
+use covey_state::id::NodeId;
+use covey_state::topology::Node;
+use covey_state::topology::namespace::{Policy, REGION_VOTERS, VOTERS_PER_REGION_MAX, ZONE_VOTERS};
 
 /// How well voters satisfy a policy; larger is better. Only scores for the same number of voters can be compared.
 pub type Score = [usize; 4];

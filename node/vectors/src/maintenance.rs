@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use covey_features::nearest::index;
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
@@ -56,6 +57,9 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
         let (mut changes, mut tasks) = (ctx.control.changes(), JoinSet::new());
         let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
         Indexes::of(&ctx).clear();
+        let search: index::Search =
+            |ctx, caller, query, groups| Box::pin(crate::search(ctx, caller, query, groups));
+        index::register(&ctx, search, crate::state);
         loop {
             let wanted = declared(&ctx);
             Indexes::of(&ctx).retain(|index| wanted.contains(&index.spec));
@@ -430,7 +434,7 @@ impl Index {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let (rows, unlinked) = (table.rows(), table.unlinked().len());
         let state = if self.groups().iter().all(|group| table.is_loaded(*group)) {
-            IndexState::of_backlog(unlinked, rows)
+            crate::state_of_backlog(unlinked, rows)
         } else {
             progress.state.max(IndexState::Building)
         };

@@ -4,13 +4,11 @@ use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use super::source::Scope;
-use crate::key::Key;
-use crate::machine::state_reader::{Fault, StateReader};
-use crate::record::Record;
-use crate::registry::tracking::{
-    Attribute, Column, DatasetField, DatasetInput, MetricValue, Rank, Run, RunPart, RunSortKey, Search,
-    ValuePredicate,
-};
+use crate::{Attribute, Column, DatasetField, Rank, RunSortKey, Search, ValuePredicate};
+use covey_state::key::Key;
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::record::Record;
+use covey_state::registry::tracking::{DatasetInput, MetricValue, Run, RunPart};
 
 /// Matches a group's runs, reading only the parts that the search needs.
 pub(super) struct RunMatcher<'a> {
@@ -178,7 +176,7 @@ fn part_of(column: &Column) -> Option<RunPart> {
     reason = "microseconds are exact until the year 2255"
 )]
 fn attribute_of(run: &Run, attribute: Attribute) -> ColumnValue<'_> {
-    let time = |at: crate::id::Timestamp| ColumnValue::Number(at.micros() as f64);
+    let time = |at: covey_state::id::Timestamp| ColumnValue::Number(at.micros() as f64);
     match attribute {
         Attribute::Id => ColumnValue::Text(&run.id),
         Attribute::Name => ColumnValue::Text(&run.name),

@@ -15,7 +15,7 @@ use covey_state::{GroupId, Row, Timestamp, Value};
 use super::Spec;
 use super::graph::Graph;
 use super::selection::Selections;
-use crate::nearest::filter::Source;
+use covey_features::nearest::filter::Source;
 
 const CACHE_LINE_BYTES: usize = 64;
 /// The memory per slot for the entity lookup, the free and unlinked slots, and cached selections.

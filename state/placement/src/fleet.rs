@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::Problem;
-use crate::id::NodeId;
-use crate::topology::{Node, NodeState};
+use covey_state::id::NodeId;
+use covey_state::topology::{Node, NodeState};
 
 /// A node's eligibility for replicas and leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

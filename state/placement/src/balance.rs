@@ -2,7 +2,7 @@
 
 use super::cost::BASE;
 use super::voters::Assignment;
-use crate::id::NodeId;
+use covey_state::id::NodeId;
 
 /// How many of a node's heaviest or lightest groups are considered for a swap.
 const SWAP_CANDIDATES_MAX: usize = 64;

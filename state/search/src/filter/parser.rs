@@ -3,7 +3,7 @@
 use super::token::{Span, Token, tokenize};
 use super::vocabulary::{Entity, Kind, Vocabulary};
 use super::{CLAUSES_MAX, Name};
-use crate::registry::tracking::{Comparison, ValuePredicate};
+use crate::{Comparison, ValuePredicate};
 
 pub(super) struct Parser<'t> {
     text: &'t str,

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::{Group, Problem};
-use crate::id::GroupId;
-use crate::topology::{Placement, Weight};
+use covey_state::id::GroupId;
+use covey_state::topology::{Placement, Weight};
 
 /// The cost of an empty, idle replica. Divisible by 4; see [`STEP`].
 pub(super) const BASE: u64 = 1_000;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::fleet::{Eligibility, Fleet};
 use super::spread::{self, Score, with_swap};
 use super::{Group, balance, largest_odd};
-use crate::id::NodeId;
+use covey_state::id::NodeId;
 
 /// An assignment that is being built.
 pub(super) struct Assignment<'a> {

@@ -6,8 +6,9 @@ use std::ops::Range;
 use super::matcher::RunMatcher;
 use super::prefilter::Prefilter;
 use super::source::{DescendingScan, IndexEntry, RangeScan, Scope, Source};
-use crate::machine::state_reader::{Fault, StateReader};
-use crate::registry::tracking::{IndexValue, Lifecycle, MetricValue, Rank, RunSortKey};
+use crate::{Lifecycle, Rank, RunSortKey};
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::registry::tracking::{IndexValue, MetricValue};
 
 /// Bounds on the runs evaluated per step. The minimum amortizes a step's fixed cost.
 const RUNS_PER_STEP_MAX: usize = 100;

@@ -1,7 +1,7 @@
 //! The grammar, rule by rule.
 
 use super::*;
-use crate::registry::tracking::Comparison;
+use crate::Comparison;
 
 fn parse_one(filter: &str) -> Condition {
     let mut conditions = parse_run_filter(filter).unwrap_or_else(|reason| panic!("{filter}: {reason}"));

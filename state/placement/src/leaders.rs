@@ -6,7 +6,7 @@ use super::Group;
 use super::balance::is_worth_moving;
 use super::cost::BASE;
 use super::fleet::{Eligibility, Fleet};
-use crate::id::NodeId;
+use covey_state::id::NodeId;
 
 /// The leader chosen for a group.
 pub(super) struct LeaderChoice {

@@ -2,9 +2,9 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::key::Key;
-use crate::machine::state_reader::{Fault, StateReader};
-use crate::registry::tracking::{IndexValue, MetricValue, RunKind};
+use covey_state::key::Key;
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::registry::tracking::{IndexValue, MetricValue, RunKind};
 
 /// The run kind and experiment being searched.
 pub(super) type Scope = (RunKind, u64);

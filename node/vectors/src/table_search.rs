@@ -8,8 +8,8 @@ use covey_state::{GroupId, Value};
 use super::Declined;
 use super::graph::Candidate;
 use super::table::Table;
-use crate::group::{FilteredQuery, TopK};
-use crate::nearest::filter::Predicate;
+use covey_features::group::{FilteredQuery, TopK};
+use covey_features::nearest::filter::Predicate;
 
 /// The estimate of the passing rows tests this many slots, or stops once this many have passed.
 const SAMPLES_MAX: usize = 1_024;
@@ -272,10 +272,10 @@ mod tests {
     use covey_state::{Row, Timestamp, ViewId};
 
     use super::*;
-    use crate::group::Nearest;
-    use crate::nearest::filter::Source;
-    use crate::vector_index::Spec;
-    use crate::vector_index::table::{Generation, Update};
+    use crate::Spec;
+    use crate::table::{Generation, Update};
+    use covey_features::group::Nearest;
+    use covey_features::nearest::filter::Source;
 
     /// An entity at a position on a line. Even and odd entities are in different groups.
     fn update(entity: i16, position: Option<f32>) -> Update {

@@ -14,12 +14,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::id::Timestamp;
-use crate::machine::state_reader::{Fault, StateReader};
-use crate::registry::tracking::{
-    Attribute, Column, Comparison, Condition, DatasetField, IndexValue, Lifecycle, MetricValue, Order,
-    RunSortKey, Search, TextField, ValuePredicate,
+use crate::{
+    Attribute, Column, Comparison, Condition, DatasetField, Lifecycle, Order, RunSortKey, Search,
+    ValuePredicate,
 };
+use covey_state::id::Timestamp;
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::registry::tracking::{IndexValue, MetricValue, TextField};
 
 use self::access_path::{AccessPath, Page};
 use self::matcher::RunMatcher;

@@ -5,10 +5,10 @@ use std::fmt;
 
 use super::spread::{score, with_swap};
 use super::{Fleet, Problem, fleet::Eligibility};
-use crate::id::{GroupId, NodeId};
-use crate::topology::Placement;
-use crate::topology::namespace::Policy;
-use crate::topology::regions::{ANYWHERE, Regions};
+use covey_state::id::{GroupId, NodeId};
+use covey_state::topology::Placement;
+use covey_state::topology::namespace::Policy;
+use covey_state::topology::regions::{ANYWHERE, Regions};
 
 /// The reason for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
