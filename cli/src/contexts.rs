@@ -158,7 +158,6 @@ impl Contexts {
         Ok(())
     }
 
-    /// A context with this endpoint.
     pub(crate) fn find_by_endpoint(mut self, endpoint: &str) -> Option<Context> {
         // Several users may have logged in to one endpoint, so the selected context comes first.
         let current = self.current.take().and_then(|name| self.contexts.remove(&name));

@@ -20,7 +20,6 @@ const OVERHEAD_BYTES: usize = 1_024;
 pub(crate) struct Busy {
     /// The name of the queue.
     pub(crate) queue: Cow<'static, str>,
-    /// Its limit.
     pub(crate) limit: usize,
     /// When to try again.
     pub(crate) retry_after: Duration,

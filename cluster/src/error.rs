@@ -21,14 +21,10 @@ pub enum Error {
     },
     /// This node holds no replica of the group.
     #[error("group {group} has no replica on this node")]
-    NotHosted {
-        /// The group.
-        group: GroupId,
-    },
+    NotHosted { group: GroupId },
     /// The replica on this node stopped after a fault; other groups and other nodes are unaffected.
     #[error("group {group} is stopped on this node: {reason}")]
     Stopped {
-        /// The group.
         group: GroupId,
         /// The fault.
         reason: String,
@@ -36,7 +32,6 @@ pub enum Error {
     /// The local replica's store is corrupt. It stays stopped until it is rebuilt.
     #[error("group {group} is corrupt on this node: {reason}")]
     Corrupt {
-        /// The group.
         group: GroupId,
         /// What was found, and where.
         reason: String,
@@ -44,9 +39,7 @@ pub enum Error {
     /// The deadline expired. A proposal may still commit: retry with the same request id to get its result.
     #[error("{operation} on group {group} did not finish in time, last error: {last_error}")]
     Deadline {
-        /// The group.
         group: GroupId,
-        /// The operation.
         operation: &'static str,
         /// Why the last attempt failed.
         last_error: String,
@@ -56,7 +49,6 @@ pub enum Error {
     Overloaded {
         /// The name of the queue.
         queue: Cow<'static, str>,
-        /// Its limit.
         limit: usize,
         /// When to try again; clients should add jitter.
         retry_after: Duration,
@@ -64,17 +56,14 @@ pub enum Error {
     /// The entry is larger than the limit. Nothing was done.
     #[error("an entry of {bytes} bytes for group {group} is larger than the limit of {limit} bytes")]
     TooLarge {
-        /// The group.
         group: GroupId,
         /// The entry's size.
         bytes: usize,
-        /// The limit.
         limit: usize,
     },
     /// The group rejected a membership change.
     #[error("group {group} rejected the change: {reason}")]
     Rejected {
-        /// The group.
         group: GroupId,
         /// The reason for the rejection.
         reason: String,
@@ -86,27 +75,19 @@ pub enum Error {
          synchronisation (NTP) of both"
     )]
     ClockAhead {
-        /// The group.
         group: GroupId,
-        /// This node.
         node: NodeId,
-        /// The leader.
         leader: NodeId,
         /// How far it is ahead, and the limit.
         ahead: ClockAhead,
     },
     /// No address is known for the node.
     #[error("node {node} is not known here")]
-    UnknownNode {
-        /// The node.
-        node: NodeId,
-    },
+    UnknownNode { node: NodeId },
     /// A node's address cannot be parsed.
     #[error("address `{address}` of node {node} is invalid: {reason}")]
     Address {
-        /// The node.
         node: NodeId,
-        /// The address.
         address: String,
         /// What is wrong with it.
         reason: String,
@@ -116,7 +97,6 @@ pub enum Error {
     Storage {
         /// The attempted operation.
         action: &'static str,
-        /// The group.
         group: GroupId,
         /// The storage error.
         #[source]

@@ -230,7 +230,6 @@ async fn call_node<C: LeaderCall>(
     call.there(&inner.transport, target, until).await
 }
 
-/// The search for a leader.
 struct LeaderSearch<'a> {
     inner: &'a Inner,
     group: GroupId,

@@ -27,7 +27,6 @@ impl fmt::Display for Identity {
 /// A node and where to reach it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Peer {
-    /// The node.
     pub node: NodeId,
     /// Where other nodes reach it, `host:port`.
     pub peer_addr: String,

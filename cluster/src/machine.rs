@@ -53,7 +53,6 @@ impl fmt::Display for ClockAhead {
 /// The position of an entry in the log of its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
-    /// The group.
     pub group: GroupId,
     /// The term in which it was proposed.
     pub term: u64,

@@ -32,9 +32,7 @@ use crate::transport::Transport;
 /// A change that the leader makes.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
-    /// Add a learner.
     AddLearner(Peer),
-    /// Replace the voters.
     ReplaceVoters {
         /// The new voter set.
         voters: BTreeSet<NodeId>,

@@ -8,7 +8,6 @@ use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
 use crate::error::Error;
 use crate::status::GroupStatus;
 
-/// The metrics of a host.
 #[derive(Debug, Clone)]
 pub struct HostMetrics {
     /// Frames sent to a peer.
@@ -25,17 +24,12 @@ pub struct HostMetrics {
     pub forwarded_rejected: IntCounterVec,
     /// Connections established to a peer.
     pub connections: IntCounterVec,
-    /// Snapshots sent.
     pub snapshots_sent: IntCounter,
-    /// Snapshots received.
     pub snapshots_received: IntCounter,
-    /// Bytes of snapshots sent.
     pub snapshot_bytes_sent: IntCounter,
-    /// Bytes of snapshots received.
     pub snapshot_bytes_received: IntCounter,
     /// Bytes of snapshots that did not have to be sent again when a transfer was resumed.
     pub snapshot_bytes_resumed: IntCounter,
-    /// Entries applied.
     pub entries_applied: IntCounter,
     /// Batches in which they were applied.
     pub batches_applied: IntCounter,

@@ -34,7 +34,6 @@ pub enum Consistency {
 /// A state of the local replica that satisfies a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadPoint {
-    /// The group.
     pub group: GroupId,
     /// The last entry that the state is known to include.
     pub index: u64,

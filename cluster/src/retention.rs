@@ -27,7 +27,6 @@ const RETAINED_DIVISOR: u64 = 4;
 /// A log to purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PurgeTarget {
-    /// The group.
     pub(crate) group: GroupId,
     /// Bytes to retain.
     pub(crate) keep: u64,

@@ -18,7 +18,6 @@ const READ_BYTES: usize = 16 << 20;
 /// A summary of a replica on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SurvivingReplica {
-    /// The group.
     pub group: GroupId,
     /// The index of its last entry.
     pub last: u64,

@@ -37,11 +37,9 @@ impl fmt::Display for Role {
 /// A replica's status at a point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// The group.
     pub group: GroupId,
     /// The role of this replica.
     pub role: Role,
-    /// The term it is in.
     pub term: u64,
     /// The leader, as far as this replica knows.
     pub leader: Option<NodeId>,

@@ -30,13 +30,11 @@ pub enum Step {
 /// The members of a group as its leader knows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
-    /// The leader.
     pub leader: Option<NodeId>,
     /// The voters; during a change, those before and after it.
     pub voters: BTreeSet<NodeId>,
     /// Whether the group is in joint consensus, so that the old voters still count.
     pub joint: bool,
-    /// The learners.
     pub learners: BTreeSet<NodeId>,
     /// The members that have nearly all of the leader's log.
     pub caught_up: BTreeSet<NodeId>,

@@ -13,7 +13,6 @@ use covey_state::NodeId;
 pub struct ReplicaSurvey {
     /// The term and the index of its last entry; `None` if it is empty.
     pub last: Option<(u64, u64)>,
-    /// The term that it is in.
     pub term: u64,
     /// The index of the last entry in its state.
     pub applied: u64,

@@ -27,7 +27,6 @@ use crate::throttle::ByteThrottle;
 use locate::Search;
 use page::{MarkCall, Page, PageResult, fetch_page};
 
-/// Keys in one range.
 const RANGE_KEYS: u64 = 4_096;
 /// Approximate bytes per range.
 const RANGE_BYTES: u64 = 1 << 20;
@@ -112,7 +111,6 @@ impl Verification {
     }
 }
 
-/// One comparison.
 pub(crate) struct Comparison<'a> {
     pub(crate) inner: &'a Arc<Inner>,
     pub(crate) group: GroupId,

@@ -24,9 +24,7 @@ const DESCRIBED_MAX: usize = 20;
 /// The findings in the history of one workload.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Findings {
-    /// The workload.
     pub workload: String,
-    /// The number of operations.
     pub operations: usize,
     /// Operations that succeeded.
     pub ok: usize,

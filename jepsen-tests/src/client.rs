@@ -24,7 +24,6 @@ use crate::history::{Call, Event, OpResponse, Outcome, Recorder};
 const DEADLINE: Duration = Duration::from_secs(4);
 /// How much longer the client waits for the response.
 const GRACE: Duration = Duration::from_secs(1);
-/// The timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a request did not succeed.
@@ -74,7 +73,6 @@ impl CallError {
         }
     }
 
-    /// The outcome of a write with this error.
     pub(crate) fn into_write_outcome(self) -> Outcome {
         match self {
             Self::NotDone(why) => Outcome::Failed { why },

@@ -36,7 +36,6 @@ pub struct Verdict {
     pub findings: Vec<Findings>,
     /// The number of items whose values differ between nodes.
     pub divergent: usize,
-    /// The counts of each kind of fault.
     pub faults: BTreeMap<FaultKind, FaultCount>,
 }
 

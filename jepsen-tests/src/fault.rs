@@ -145,7 +145,6 @@ impl FaultKind {
         }
     }
 
-    /// The lane of the kind.
     pub fn lane(self) -> Lane {
         match self {
             Self::Kill
@@ -176,7 +175,6 @@ impl FaultKind {
 pub struct Step {
     /// The number of the fault in the run, from 1.
     pub number: usize,
-    /// The kind of the fault.
     pub kind: FaultKind,
     /// When it begins, in milliseconds from the start of the run.
     pub at_ms: u64,
@@ -268,7 +266,6 @@ pub struct InjectedFault {
     pub what: String,
     /// The evidence that it took effect, or the reason why it did not.
     pub effect: String,
-    /// Whether it took effect.
     pub took_effect: bool,
     /// Whether Covey violated a guarantee that must hold even during this fault; `effect` then describes it.
     #[serde(default)]

@@ -40,7 +40,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time limit for the cluster to settle.
 pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The configuration of a fleet.
 #[derive(Debug, Clone)]
 pub struct FleetConfig {
     /// The binary under test.
@@ -104,7 +103,6 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// The configuration of the fleet.
     pub fn config(&self) -> &FleetConfig {
         &self.config
     }

@@ -34,7 +34,6 @@ pub struct Event {
     pub called_us: u64,
     /// When the outcome was known, or when the client gave up.
     pub ended_us: u64,
-    /// The outcome.
     pub outcome: Outcome,
 }
 
@@ -48,10 +47,7 @@ pub enum Call {
         fresh: ReadConsistency,
     },
     /// Sets the value.
-    Write {
-        /// The value.
-        value: u64,
-    },
+    Write { value: u64 },
     /// Sets the value to `new` if it is `expected`.
     CompareAndSet {
         /// The expected value; 0 if there should be none.
@@ -60,10 +56,7 @@ pub enum Call {
         new: u64,
     },
     /// Appends an item to a list.
-    Append {
-        /// The item.
-        item: u64,
-    },
+    Append { item: u64 },
     /// Adds an item to a counter.
     Add {
         /// The size of the item.
@@ -77,7 +70,6 @@ pub enum Call {
         from: usize,
         /// The position of the account that receives.
         to: usize,
-        /// The amount.
         amount: i64,
     },
     /// Uploads a file and registers a model version that references it.
@@ -127,10 +119,7 @@ pub enum Outcome {
         why: String,
     },
     /// The operation may have taken effect, or may still do so.
-    Unknown {
-        /// Why the outcome is unknown.
-        why: String,
-    },
+    Unknown { why: String },
 }
 
 /// The response to an operation.
@@ -143,7 +132,6 @@ pub enum OpResponse {
     Mismatch,
     /// The current value; 0 if there is none.
     Value {
-        /// The value.
         value: u64,
         /// The staleness that the response reports, in microseconds.
         staleness_us: u64,
@@ -163,10 +151,7 @@ pub enum OpResponse {
         sum: i64,
     },
     /// The requested elements of a set, and how often each was counted.
-    Elements {
-        /// Each element with its count.
-        counts: Vec<(String, u64)>,
-    },
+    Elements { counts: Vec<(String, u64)> },
     /// The accounts of a bank, read together.
     Accounts {
         /// The balance of each account, by position.
@@ -178,7 +163,6 @@ pub enum OpResponse {
     Prediction {
         /// The feature value.
         feature: u64,
-        /// The prediction.
         prediction: f64,
     },
     /// A completely downloaded file.

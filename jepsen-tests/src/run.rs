@@ -34,14 +34,12 @@ const FAULTS: &str = "faults.json";
 const VERDICT: &str = "verdict.json";
 const TIMELINE: &str = "timeline.html";
 
-/// The configuration of a run.
 #[derive(Debug, Clone)]
 pub struct RunConfig {
     /// The configuration of the cluster.
     pub fleet: FleetConfig,
     /// The workloads of the clients.
     pub workloads: Vec<WorkloadKind>,
-    /// The kinds of faults.
     pub faults: Vec<FaultKind>,
     /// The seed of the faults and of the clients' choices.
     pub seed: u64,

@@ -82,7 +82,6 @@ impl WorkloadKind {
         }
     }
 
-    /// The workload with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }

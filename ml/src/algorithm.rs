@@ -19,7 +19,6 @@ pub use constraints::NamedConstraints;
 
 /// Maximum depth of a decision tree: linfa recurses once per level.
 pub const TREE_DEPTH_MAX: u32 = 32;
-/// Maximum trees in a forest.
 pub const FOREST_TREES_MAX: u32 = 1_000;
 /// Maximum k-means clusters.
 pub const CLUSTERS_MAX: u32 = 1_000;
@@ -58,14 +57,12 @@ pub enum Algorithm {
     },
     /// A binary classification tree (linfa-trees, Gini), used while a cluster has 0.1 nodes.
     DecisionTree {
-        /// Maximum depth.
         depth_max: u32,
         /// Minimum rows per leaf.
         leaf_rows_min: u32,
     },
     /// Bagged classification trees (linfa-ensemble), used while a cluster has 0.1 nodes.
     RandomForest {
-        /// Number of trees.
         trees: u32,
         /// Maximum depth of each tree.
         depth_max: u32,
@@ -83,9 +80,7 @@ pub enum Algorithm {
     },
     /// k-means with k-means++ initialization, used while a cluster has 0.1 nodes.
     KMeans {
-        /// Number of clusters.
         clusters: u32,
-        /// Maximum iterations.
         iterations_max: u32,
         /// Seed for the initial centroids.
         seed: u64,
@@ -102,14 +97,12 @@ pub enum Algorithm {
     },
     /// A cross-validation trial: trained on some rows and evaluated on others.
     Tried {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The split into training and validation rows.
         fold: Fold,
     },
     /// An algorithm whose labels are class names.
     Named {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The class names in byte order. A class's number is its index here.
         classes: Vec<String>,
@@ -121,44 +114,37 @@ pub enum Algorithm {
     },
     /// k-means with k-means++ initialization on a sample.
     Clusters {
-        /// Number of clusters.
         clusters: u32,
-        /// Maximum iterations.
         iterations_max: u32,
         /// Seed for the sample and the initial centroids.
         seed: u64,
     },
     /// An algorithm with monotone constraints or class weights whose names are not yet resolved.
     Wishing {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The unresolved constraints and weights.
         wishes: NamedConstraints,
     },
     /// An algorithm with a holdout, on rows that are not sorted by time.
     Dated {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The rows that are held out.
         latest: HoldoutBoundary,
     },
     /// An algorithm that never sees the test rows. Requires cluster version 3.
     Tested {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The split into training and test rows.
         split: TestSplit,
     },
     /// An algorithm on a training set with negative sampling. Requires cluster version 3.
     Sampled {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// How the training set was sampled.
         sampling: Sampling,
     },
     /// An algorithm with a holdout, on rows whose labels are from after their timestamps. Requires cluster version 3.
     Gapped {
-        /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The held-out rows, and the unused ones before them.
         gap: ValidationGap,

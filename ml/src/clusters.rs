@@ -64,7 +64,6 @@ impl Clustering {
         self.centres.is_empty().then_some(SeedingSample { seed, share })
     }
 
-    /// The centres.
     pub fn centres(&self) -> &[Vec<f64>] {
         &self.centres
     }

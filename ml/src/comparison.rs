@@ -55,7 +55,6 @@ pub enum Outcome {
 /// The result of a comparison.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Comparison {
-    /// The outcome.
     pub outcome: Outcome,
     /// The number of labeled rows per model; the smaller one if they differ.
     pub rows: u64,

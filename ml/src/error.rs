@@ -13,7 +13,6 @@ pub enum Error {
     /// A job names an algorithm that does not exist.
     #[error("`{name}` is not one of {known}")]
     UnknownAlgorithm {
-        /// The name.
         name: String,
         /// The supported algorithms.
         known: String,
@@ -21,7 +20,6 @@ pub enum Error {
     /// A job sets a hyper-parameter that its algorithm does not have.
     #[error("{algorithm} has no parameter `{name}`")]
     UnknownParameter {
-        /// The algorithm.
         algorithm: &'static str,
         /// The parameter.
         name: String,
@@ -31,7 +29,6 @@ pub enum Error {
     NotInteger {
         /// The hyper-parameter.
         name: &'static str,
-        /// The value.
         value: f64,
     },
     /// A requested column is missing.
@@ -105,7 +102,6 @@ pub enum Error {
         what: String,
         /// The count.
         actual: u64,
-        /// The limit.
         limit: u64,
     },
     /// There is not enough data.
@@ -127,7 +123,6 @@ pub enum Error {
         rows: u64,
         /// The label that all of them have.
         label: String,
-        /// The algorithm.
         algorithm: &'static str,
     },
     /// No feature has a value in any row.
@@ -194,7 +189,6 @@ pub enum Error {
     /// A library algorithm rejected the data.
     #[error("{algorithm} cannot be fitted: {reason}")]
     Fit {
-        /// The algorithm.
         algorithm: &'static str,
         /// The error message of the library.
         reason: String,

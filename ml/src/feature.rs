@@ -37,7 +37,6 @@ pub struct FeatureSpec {
 }
 
 impl FeatureSpec {
-    /// A numeric feature.
     pub fn numeric(name: impl Into<String>) -> FeatureSpec {
         FeatureSpec {
             name: name.into(),
@@ -45,7 +44,6 @@ impl FeatureSpec {
         }
     }
 
-    /// A categorical feature.
     pub fn categorical(name: impl Into<String>) -> FeatureSpec {
         FeatureSpec {
             name: name.into(),

@@ -58,7 +58,6 @@ impl ColumnValues {
         self.len() == 0
     }
 
-    /// The kind of the values.
     pub fn kind(&self) -> ValueKind {
         match self {
             ColumnValues::Float(_) => ValueKind::Float,
@@ -167,7 +166,6 @@ impl Frame {
         Ok(Frame { columns, rows })
     }
 
-    /// Number of rows.
     pub fn rows(&self) -> usize {
         self.rows
     }

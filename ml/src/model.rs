@@ -36,7 +36,6 @@ pub const FORMAT_VERSION: u32 = 1;
 /// A complete model as plain data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Artifact {
-    /// The format of this artifact.
     pub format_version: u32,
     /// How it was trained.
     pub algorithm: Algorithm,

@@ -53,14 +53,12 @@ pub enum FittedFeature {
 }
 
 impl FittedFeature {
-    /// The feature's name.
     pub fn name(&self) -> &str {
         match self {
             FittedFeature::Numeric { name, .. } | FittedFeature::Categorical { name, .. } => name,
         }
     }
 
-    /// The feature's kind.
     pub fn kind(&self) -> FeatureKind {
         match self {
             FittedFeature::Numeric { .. } => FeatureKind::Numeric,

@@ -31,13 +31,10 @@ pub struct NumericShape {
     pub edges: Vec<f64>,
     /// Number of training values.
     pub count: u64,
-    /// Their mean.
     pub mean: f64,
     /// Their population standard deviation.
     pub standard_deviation: f64,
-    /// Their minimum.
     pub min: f64,
-    /// Their maximum.
     pub max: f64,
 }
 
@@ -95,13 +92,10 @@ impl CategoricalShape {
 /// The frozen shape of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FeatureShape {
-    /// A numeric feature.
     Numeric(NumericShape),
-    /// A categorical feature.
     Categorical(CategoricalShape),
 }
 
-/// One feature of a profile.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FeatureProfile {
     /// The feature, and the column it is read from.

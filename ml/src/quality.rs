@@ -40,9 +40,7 @@ pub struct Sample<'a> {
 /// A metric's value on a sample, with its uncertainty.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Estimate {
-    /// The value.
     pub value: f64,
-    /// Its standard error.
     pub standard_error: f64,
     /// The lower bound of the 95% confidence interval.
     pub lower: f64,

@@ -76,7 +76,6 @@ pub struct Calibration {
 /// The importance of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Importance {
-    /// The feature.
     pub feature: String,
     /// The mean absolute SHAP value over all margins.
     pub mean_amount: f64,
@@ -85,11 +84,9 @@ pub struct Importance {
 /// The rows in which a feature has a given value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Slice {
-    /// The feature.
     pub feature: String,
     /// The value; `None` for rows without one.
     pub value: Option<String>,
-    /// Number of rows.
     pub rows: u64,
     /// Metrics on these rows.
     pub metrics: BTreeMap<String, f64>,

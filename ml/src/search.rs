@@ -64,7 +64,6 @@ pub struct Trial {
 /// A search in progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Search {
-    /// The search plan.
     pub plan: Plan,
     /// All trials, in order.
     pub trials: Vec<Trial>,

@@ -17,7 +17,6 @@ const MERGED_POINTS_MAX: usize = 32_768;
 /// A weighted value.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Point {
-    /// The value.
     pub value: f64,
     /// The number of values that it represents.
     pub weight: u64,

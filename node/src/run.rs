@@ -64,7 +64,6 @@ pub enum StartMode {
     },
     /// Create a new cluster.
     Bootstrap(NewCluster),
-    /// Fail to start.
     Fail,
 }
 

@@ -28,9 +28,7 @@ use table::{Row, rows};
 /// A permission that a call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequiredPermission {
-    /// The action.
     pub action: Action,
-    /// The object kind.
     pub kind: ObjectKind,
     /// Where the request names the object: the path of a field such as `spec.name`, or the parameter of a route; empty if it names
     /// none.
@@ -44,7 +42,6 @@ pub struct RequiredPermission {
 /// The objects on which a request that names none needs a permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
-    /// All in the cluster.
     Cluster,
     /// All in the request's project. The service must not reach beyond it.
     Project,
@@ -105,7 +102,6 @@ pub enum AccessRequirement {
 /// A call of the public API.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// Its access requirement.
     pub requirement: AccessRequirement,
     /// A permission that replaces the required ones, if it is held on all objects of the kind in the request's project.
     pub alternative: Option<(Action, ObjectKind)>,

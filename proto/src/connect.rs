@@ -28,7 +28,6 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Returns the codec for a content type.
     pub fn from_content_type(content_type: &str) -> Option<Self> {
         let (name, charset) = content_type.split_once(';').unwrap_or((content_type, ""));
         let charset = charset.trim().to_ascii_lowercase();

@@ -52,7 +52,6 @@ struct FieldViolation {
 pub enum Detail {
     /// When to try again.
     RetryAfter(Duration),
-    /// The invalid field.
     Field(InvalidField),
 }
 

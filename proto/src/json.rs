@@ -66,7 +66,6 @@ impl Method {
         service.methods().find(|known| known.name() == method).map(Self)
     }
 
-    /// Whether the method is unary.
     pub fn is_unary(&self) -> bool {
         !self.0.is_client_streaming() && !self.0.is_server_streaming()
     }

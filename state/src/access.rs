@@ -190,7 +190,6 @@ named_enum! {
 /// An object, or all objects of a kind.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 pub struct Object {
-    /// Its kind.
     #[n(0)]
     pub kind: ObjectKind,
     /// Its name; `None` for all objects of the kind, or for a singleton.
@@ -302,10 +301,8 @@ fn matches(pattern: &str, name: &str) -> bool {
 /// A named set of permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Role {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// Its permissions.
@@ -365,10 +362,8 @@ impl FromStr for Subject {
 /// Assigns a role to users and groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct RoleBinding {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// The role.
     #[n(1)]
     pub role: String,
     /// The users and groups.

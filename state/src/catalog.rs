@@ -52,10 +52,8 @@ impl Annotations {
 /// The kind of object that features describe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Entity {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// The join keys, in key order; at least one.
@@ -149,10 +147,8 @@ const fn is_unmarked(pii: &bool) -> bool {
 /// A feature view as declared: one entity, typed columns, and aggregates over windows of event time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct FeatureView {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// The entity whose join keys its rows carry.
@@ -268,7 +264,6 @@ pub struct RequestFeature {
     /// The feature's name in requests and in model signatures.
     #[n(0)]
     pub name: String,
-    /// Its type.
     #[n(1)]
     pub data_type: DataType,
     /// Whether it contains PII. Its stored values then require read permission on `column/SERVICE__NAME`.
@@ -303,10 +298,8 @@ pub struct ViewSelection {
 /// A named list of features that a model is trained on and served with.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct FeatureService {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// Features read from the store, in feature order; see [`ViewSelection::name_of`] for the names in vectors.
@@ -504,13 +497,10 @@ pub enum Removable {
     /// A feature service. Its pinned revisions remain.
     #[n(0)]
     Service,
-    /// A deployment.
     #[n(1)]
     Deployment,
-    /// A monitor.
     #[n(2)]
     Monitor,
-    /// A pipeline.
     #[n(3)]
     Pipeline,
 }

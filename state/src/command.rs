@@ -27,7 +27,6 @@ pub enum Command {
     InitCluster {
         /// Random identity.
         #[n(0)] id: u128,
-        /// Human-readable name.
         #[n(1)] name: String,
         /// Data groups, a power of two.
         #[n(2)] groups: u64,
@@ -48,7 +47,6 @@ pub enum Command {
     /// Control: sets the desired members of a group if its placement is still at `expected` (0 for none).
     #[n(4)]
     SetPlacement {
-        /// The group.
         #[n(0)] group: GroupId,
         /// The revision that this replaces.
         #[n(1)] expected: u64,
@@ -58,7 +56,6 @@ pub enum Command {
     /// Control: creates a namespace, or changes its placement policy.
     #[n(5)]
     PutNamespace {
-        /// Its name.
         #[n(0)] name: String,
         /// The failures that its groups must survive.
         #[n(1)] policy: namespace::Policy,
@@ -70,7 +67,6 @@ pub enum Command {
     /// Control: records that a group has been created by its only voter.
     #[n(6)]
     FoundGroup {
-        /// The group.
         #[n(0)] group: GroupId,
         /// The node that created it.
         #[n(1)] node: NodeId,
@@ -84,7 +80,6 @@ pub enum Command {
     /// Control: activates a schema version, which every data group has installed.
     #[n(9)]
     ActivateView {
-        /// The view's name.
         #[n(0)] name: String,
         /// The version that has been installed.
         #[n(1)] schema_version: u32,
@@ -98,7 +93,6 @@ pub enum Command {
     /// Control: sets where replicas run if the deployment is still at this revision.
     #[n(12)]
     PlaceDeployment {
-        /// The deployment's name.
         #[n(0)] name: String,
         /// The revision that this replaces.
         #[n(1)] expected: u64,
@@ -120,7 +114,6 @@ pub enum Command {
     /// Data: stores rows of one view; this group holds all their entities.
     #[n(17)]
     PushRows {
-        /// The view.
         #[n(0)] view: ViewId,
         /// The schema version that the values follow.
         #[n(1)] schema_version: u32,
@@ -146,7 +139,6 @@ pub enum Command {
     /// Data: registers a model.
     #[n(18)]
     CreateModel {
-        /// Unique name.
         #[n(0)] name: String,
         /// What it predicts.
         #[n(1)] description: String,
@@ -156,7 +148,6 @@ pub enum Command {
     CreateVersion {
         /// The model's name.
         #[n(0)] model: String,
-        /// The version's specification.
         #[n(1)] spec: VersionSpec,
     },
     /// Data: moves an alias if it still points to `expected` (`None` skips this check).
@@ -164,13 +155,11 @@ pub enum Command {
     SetAlias {
         /// The model's name.
         #[n(0)] model: String,
-        /// The alias.
         #[n(1)] alias: String,
         /// The version to point to; `None` removes the alias.
         #[n(2)] version: Option<u64>,
         /// The version that it must point to; `Some(None)` means that the alias must not be set.
         #[cbor(n(3), with = "crate::machine::packed")] expected: Option<Option<u64>>,
-        /// Human-readable reason.
         #[n(4)] reason: String,
     },
     /// Data: registers a built dataset; its version and time are set by the decision.
@@ -179,9 +168,7 @@ pub enum Command {
     /// Data: submits a job.
     #[n(22)]
     SubmitJob {
-        /// Unique id.
         #[n(0)] id: String,
-        /// The job's specification.
         #[n(1)] spec: job::JobSpec,
     },
     /// Data: a coordinator takes a job over and gets the next epoch.
@@ -245,7 +232,6 @@ pub enum Command {
     /// Data: adds a delta of counters to drift windows.
     #[n(28)]
     FlushDrift {
-        /// The deployment.
         #[n(0)] deployment: String,
         /// The node that collected the counters.
         #[n(1)] source: FlushSource,
@@ -268,13 +254,10 @@ pub enum Command {
     /// Data: stores a window's drift report and alert, if any.
     #[n(29)]
     ReportDrift {
-        /// The deployment.
         #[n(0)] deployment: String,
-        /// The version.
         #[n(1)] version: VersionId,
         /// Start of the window.
         #[n(2)] window: Timestamp,
-        /// The drift report.
         #[n(3)] report: DriftReport,
         /// The alert to raise; one per window and version is kept.
         #[n(4)] alert: Option<Alert>,
@@ -282,7 +265,6 @@ pub enum Command {
     /// Data: joins labels to predictions by id.
     #[n(30)]
     RecordLabels {
-        /// The deployment.
         #[n(0)] deployment: String,
         /// Length of the time windows that outcomes are grouped by, in microseconds.
         #[n(1)] window_micros: i64,
@@ -294,7 +276,6 @@ pub enum Command {
     StartPipeline {
         /// The declaration.
         #[n(0)] pipeline: Pipeline,
-        /// The trigger.
         #[n(1)] trigger: String,
         /// The event time it is started at.
         #[n(2)] as_of: Timestamp,
@@ -302,7 +283,6 @@ pub enum Command {
     /// Data: advances a run if it is still at the stage of rank `from`.
     #[n(32)]
     AdvancePipeline {
-        /// The pipeline's name.
         #[n(0)] name: String,
         /// The run.
         #[n(1)] number: u64,

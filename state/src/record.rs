@@ -299,7 +299,6 @@ pub enum Record {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unexpected record kind in the map: expected {expected}")]
 pub struct WrongKind {
-    /// The expected kind.
     pub expected: &'static str,
 }
 

@@ -25,10 +25,8 @@ use crate::value::{DataType, FeatureKind};
 /// A registered model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Model {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// The next version number. Numbers start at 1 and are never reused.
@@ -298,7 +296,6 @@ pub struct ModelVersion {
     /// The version's number, from 1.
     #[n(1)]
     pub number: u64,
-    /// Its specification.
     #[n(2)]
     pub spec: VersionSpec,
     /// When it was registered.
@@ -317,7 +314,6 @@ pub struct VersionId {
     /// The model's name.
     #[n(0)]
     pub model: String,
-    /// The version's number.
     #[n(1)]
     pub number: u64,
 }
@@ -340,10 +336,8 @@ pub struct AliasMove {
     /// When it was moved, by the cluster's clock.
     #[n(2)]
     pub at: Timestamp,
-    /// Who moved it.
     #[n(3)]
     pub by: String,
-    /// Human-readable reason.
     #[n(4)]
     pub reason: String,
 }

@@ -27,7 +27,6 @@ pub struct Cluster {
     /// Random identity, 128 bits.
     #[n(0)]
     pub id: u128,
-    /// Human-readable name.
     #[n(1)]
     pub name: String,
     /// Data groups of the namespace `default`, a power of two, immutable.
@@ -48,7 +47,6 @@ pub struct Cluster {
     /// The next view id.
     #[n(7)]
     pub next_view: u32,
-    /// When it was created.
     #[n(8)]
     pub created_at: Timestamp,
     /// The newest completed backup has every write that was acknowledged before this time. Since cluster version 3.
@@ -106,10 +104,8 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// A node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Node {
-    /// Its id.
     #[n(0)]
     pub id: NodeId,
     /// Where peers reach it, `host:port`.
@@ -130,7 +126,6 @@ pub struct Node {
     /// Its membership state.
     #[n(6)]
     pub state: NodeState,
-    /// When it joined.
     #[n(7)]
     pub joined_at: Timestamp,
     /// The name in its certificate, which never changes. `None` until it has presented one.

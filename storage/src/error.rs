@@ -43,7 +43,6 @@ pub enum Error {
     /// Stored data is intact but requires a newer binary. It is left untouched.
     #[error("{location} was written by a newer release; run that release on this node: {reason}")]
     Newer {
-        /// Location of the data.
         location: DataLocation,
         /// How this was detected.
         reason: String,
@@ -82,7 +81,6 @@ pub enum Error {
     /// An append is not contiguous with the log.
     #[error("log of group {group} continues at index {expected}, append has index {found}")]
     Gap {
-        /// The group.
         group: GroupId,
         /// The expected index.
         expected: u64,
@@ -92,7 +90,6 @@ pub enum Error {
     /// A requested entry has been purged from the log: the state or a snapshot covers it.
     #[error("entry {index} of group {group} was purged, the log begins at {first}")]
     Purged {
-        /// The group.
         group: GroupId,
         /// The requested index.
         index: u64,
@@ -101,16 +98,10 @@ pub enum Error {
     },
     /// A snapshot install is briefly in progress. If it fails midway, the next snapshot or restart completes it.
     #[error("state of group {group} is being replaced by a snapshot")]
-    InstallUnfinished {
-        /// The group.
-        group: GroupId,
-    },
+    InstallUnfinished { group: GroupId },
     /// The group was erased while the batch was being built.
     #[error("state of group {group} was erased before the changes were written")]
-    Erased {
-        /// The group.
-        group: GroupId,
-    },
+    Erased { group: GroupId },
     /// A snapshot belongs to another group.
     #[error("snapshot of group {found} offered to group {expected}")]
     WrongGroup {
@@ -168,35 +159,27 @@ pub enum DataLocation {
     },
     /// An entire log: its tail is unreadable, or a database rewrite dropped it.
     Log {
-        /// The group.
         group: GroupId,
     },
-    /// A log entry.
     LogEntry {
-        /// The group.
         group: GroupId,
-        /// The index of the entry.
         index: u64,
     },
     /// A log marker: vote, purged or committed.
     LogMarker {
-        /// The group.
         group: GroupId,
         /// Which marker.
         kind: &'static str,
     },
     /// A record of a group's state.
     State {
-        /// The group.
         group: GroupId,
         /// The column family.
         table: &'static str,
         /// The formatted key, or its bytes in hex if it cannot be decoded.
         key: String,
     },
-    /// A snapshot file.
     SnapshotFile {
-        /// The group.
         group: GroupId,
         /// The file.
         path: PathBuf,

@@ -42,7 +42,6 @@ pub use group::GroupLog;
 /// Called once, on the committer thread, when a job is durable or has failed. It must not block.
 pub type WriteCallback = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
-/// One entry of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
     /// The entry's index. Indexes are contiguous.

@@ -164,7 +164,6 @@ mod tests {
 
     use super::*;
 
-    /// Variable-length values.
     fn variable_length_value() -> impl Strategy<Value = Value> {
         let element = Element::new(DataType::String).unwrap();
         let list = move |strings: Vec<String>| {

@@ -15,7 +15,6 @@ pub(super) struct Line {
     pub(super) points: Vec<(f64, f64)>,
 }
 
-/// A chart.
 pub(super) struct Chart<'a> {
     pub(super) title: &'a str,
     /// The note below the title: the unit, the source, or how to read the chart.

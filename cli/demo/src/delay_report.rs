@@ -13,11 +13,9 @@ const WRONG_BY: f64 = 20.0;
 /// One report about a flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DelayReport<'y> {
-    /// The flight.
     pub(super) flight: &'y Flight,
     /// When the flight left or landed.
     pub(super) at: i64,
-    /// When the report was created.
     pub(super) created_at: i64,
     /// The reported delay in minutes.
     pub(super) delay: f64,

@@ -13,7 +13,6 @@ use covey_client::{Client, Identity};
 use parking_lot::RwLock;
 use tonic::{Code, Status};
 
-/// The timeout of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of a request, including all attempts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);

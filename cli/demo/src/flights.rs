@@ -232,7 +232,6 @@ impl ParquetTable {
         })
     }
 
-    /// The number of rows.
     pub fn rows(&self) -> usize {
         self.batch.num_rows()
     }

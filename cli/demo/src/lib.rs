@@ -48,7 +48,6 @@ pub use processes::{NodeProcess, free_port};
 use scenario::DemoScenario;
 pub use security::Security;
 
-/// Options of the demo.
 #[derive(Debug, Clone)]
 pub struct DemoOptions {
     /// Whether to leave the cluster running at the end.

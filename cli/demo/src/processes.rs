@@ -71,7 +71,6 @@ impl NodeProcess {
         format!("127.0.0.1:{}", self.api_port)
     }
 
-    /// The address for peers.
     pub fn peer_address(&self) -> String {
         format!("127.0.0.1:{}", self.peer_port)
     }

@@ -18,7 +18,6 @@ impl ProgressPrinter {
     }
 }
 
-/// One phase of the demo.
 pub(super) struct DemoPhase {
     bar: ProgressBar,
     name: String,

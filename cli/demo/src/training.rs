@@ -208,7 +208,6 @@ pub(crate) async fn performance(fleet: &Fleet) -> Result<Vec<v1::Performance>> {
     Ok(reply.into_inner().windows)
 }
 
-/// A version of a model.
 async fn version(fleet: &Fleet, model: &str, number: u64) -> Result<v1::ModelVersion> {
     let which = Some(v1::get_version_request::Which::Number(number));
     let request = v1::GetVersionRequest {

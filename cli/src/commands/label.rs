@@ -18,7 +18,6 @@ use super::model::version_of;
 use super::predict::id_text;
 use crate::access::Access;
 
-/// Labels per request.
 const LABELS_PER_REQUEST: usize = 1_000;
 /// The maximum number of rejected rows printed with a reason. The rest are only counted.
 const REASONS_MAX: u64 = 20;

@@ -191,7 +191,6 @@ impl VersionChoice {
     }
 }
 
-/// A version of a model.
 pub(crate) async fn version_of(
     client: &Client,
     model: &str,

@@ -134,7 +134,6 @@ impl ParquetFile {
         Ok(if is_copied { copied } else { self })
     }
 
-    /// The file's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

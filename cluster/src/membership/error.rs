@@ -19,11 +19,9 @@ pub enum MembershipError {
     /// A corrupt replica is needed, because too few others are intact.
     #[error("group {group} is left with {intact} intact voters of {voters}, which is not a majority")]
     NoMajority {
-        /// The group.
         group: GroupId,
         /// Intact voters, excluding the corrupt one.
         intact: usize,
-        /// All voters.
         voters: usize,
     },
 }

@@ -18,7 +18,6 @@ use crate::survey::{GroupSurvey, ReplicaSurvey};
 /// An order to recover a group on this node.
 #[derive(Debug, Clone)]
 pub struct Recovery {
-    /// The group.
     pub group: GroupId,
     /// The nodes that are fenced first.
     pub lost: BTreeSet<NodeId>,

@@ -27,7 +27,6 @@ pub(super) struct AppendContext {
 }
 
 impl Network {
-    /// Encodes an append message.
     pub(super) fn encode_append(&self, request: AppendRequest) -> (AppendContext, OutboundMessage) {
         let previous = request.prev_log_id;
         let context = AppendContext {

@@ -34,7 +34,6 @@ pub(crate) enum CertificateMismatch {
         owner: NodeId,
         presented: String,
     },
-    /// It is a user certificate.
     #[error("the certificate belongs to {0}, not to a node")]
     User(String),
 }

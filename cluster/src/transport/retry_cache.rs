@@ -24,7 +24,6 @@ pub(super) struct TransferGuard<'a> {
 }
 
 impl SnapshotRetryCache {
-    /// Begins the transfer of a snapshot.
     pub(super) fn begin_transfer(&self, group: GroupId, data: SnapshotData) -> TransferGuard<'_> {
         TransferGuard {
             cache: self,

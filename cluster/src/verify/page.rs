@@ -26,7 +26,6 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The checksums of one page on one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Page {
-    /// Its ranges.
     pub(super) ranges: Vec<RangeChecksum>,
     /// The first key, formatted for display.
     pub(super) first: String,

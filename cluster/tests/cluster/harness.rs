@@ -65,7 +65,6 @@ pub(crate) fn config() -> HostConfig {
     }
 }
 
-/// A running node.
 struct RunningNode {
     host: Host,
     registry: prometheus::Registry,
@@ -386,7 +385,6 @@ impl Cluster {
     }
 }
 
-/// Ids of nodes.
 pub(crate) fn ids(numbers: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
     numbers.into_iter().map(NodeId::new).collect()
 }

@@ -18,11 +18,9 @@ pub enum Address {
 /// A directory or a single file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StorageLocation {
-    /// A local path.
     Local(PathBuf),
     /// `s3://bucket/prefix`, or Hadoop's `s3a://` and `s3n://`.
     Bucket {
-        /// The bucket's name.
         name: String,
         /// The key prefix, without leading or trailing slash; empty for the whole bucket.
         prefix: String,

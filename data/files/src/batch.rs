@@ -40,7 +40,6 @@ impl fmt::Display for RowLocation {
 pub struct BadCell {
     /// The row, by its position in the batch.
     pub row: usize,
-    /// The column.
     pub column: String,
     /// The error message, with the value and a hint.
     pub reason: String,
@@ -115,7 +114,6 @@ impl Batch {
         Ok(batch)
     }
 
-    /// The number of rows.
     pub fn rows(&self) -> usize {
         self.locations.len()
     }

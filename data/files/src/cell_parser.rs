@@ -79,7 +79,6 @@ impl CellParser {
         }
     }
 
-    /// A parser for the cells of a file.
     pub(crate) fn for_file(options: &FormatOptions, surveyor: Surveyor) -> Self {
         Self {
             phase: Phase::Pending(surveyor),

@@ -29,9 +29,7 @@ pub enum EncodeError {
     /// A column holds a value of another type.
     #[error("`{column}` is {data_type} but contains {found}")]
     Type {
-        /// The column.
         column: String,
-        /// Its type.
         data_type: DataType,
         /// The value.
         found: String,

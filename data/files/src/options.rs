@@ -174,7 +174,6 @@ impl ValueOptions {
 /// How a file is written. Each option that is not set is detected from the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FormatOptions {
-    /// The file format.
     pub format: Option<FileFormat>,
     /// The options for all columns.
     pub values: ValueOptions,

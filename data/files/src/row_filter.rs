@@ -51,7 +51,6 @@ pub struct IngestFilter {
 pub struct FilteredBatch {
     /// The rows to send.
     pub batch: Batch,
-    /// The rejected rows.
     pub rejected: Vec<BadRow>,
 }
 

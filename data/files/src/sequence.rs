@@ -12,7 +12,6 @@ use serde_json::Value as Json;
 use super::cell_parser::ColumnParser;
 use super::{cell, json_text, number};
 
-/// Parses a bytes value.
 pub(super) fn parse_bytes(text: &str) -> Result<Value, String> {
     let decoded = match text.strip_prefix("\\x") {
         Some(digits) => decode_hex(digits),

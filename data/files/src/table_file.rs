@@ -120,7 +120,6 @@ impl TableFile {
         }
     }
 
-    /// Whether it is a Parquet file.
     pub fn is_parquet(&self) -> bool {
         matches!(self.source, Source::Parquet(_))
     }

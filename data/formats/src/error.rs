@@ -12,7 +12,6 @@ pub enum ImportError {
     /// The file is corrupt or malformed.
     #[error("{place} of the {format} model: {reason}")]
     Corrupt {
-        /// The format.
         format: &'static str,
         /// The field or line, for instance `tree 12, node 3`.
         place: String,
@@ -22,7 +21,6 @@ pub enum ImportError {
     /// The model is valid but uses an unsupported feature.
     #[error("{format} models with {what} cannot be served yet")]
     Unsupported {
-        /// The format.
         format: &'static str,
         /// The library's name for the feature.
         what: String,
@@ -43,13 +41,11 @@ pub enum ImportError {
         what: &'static str,
         /// Its actual value.
         actual: u64,
-        /// The limit.
         limit: u64,
     },
     /// The file lacks the data needed for exact explanations.
     #[error("this {format} model cannot be explained: {reason}")]
     Unexplained {
-        /// The format.
         format: &'static str,
         /// What is missing, or which part of the model has no explanation.
         reason: String,
@@ -63,7 +59,6 @@ pub enum ImportError {
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[error("a `{algorithm}` model cannot be exported to {library}: only {written} can")]
 pub struct ExportError {
-    /// The algorithm.
     pub algorithm: &'static str,
     /// The target library.
     pub library: &'static str,

@@ -27,7 +27,6 @@ pub(crate) fn detect(bytes: &[u8]) -> bool {
     bytes.starts_with(b"tree\n") || bytes.starts_with(b"tree\r\n")
 }
 
-/// Reads a model.
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let text = std::str::from_utf8(bytes)
         .map_err(|error| corrupt(format!("byte {}", error.valid_up_to()), "it is not valid UTF-8"))?;

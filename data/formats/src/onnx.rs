@@ -99,7 +99,6 @@ pub(crate) fn detect(bytes: &[u8]) -> bool {
     )
 }
 
-/// Reads a model.
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let Model { mut graph, versions } = Model::read(bytes)?;
     // Old files name the weights among the inputs, too.

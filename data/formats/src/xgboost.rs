@@ -56,7 +56,6 @@ fn is_legacy_binary(bytes: &[u8]) -> bool {
     })
 }
 
-/// Reads a model.
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     if is_legacy_binary(bytes) {
         return Err(unsupported(

@@ -16,7 +16,6 @@ use crate::harness::onnx_parity;
 use crate::harness::parity::{Compare, Comparison, assert_parity};
 use crate::harness::ulps::ulp_distance;
 
-/// The libraries to compare with.
 const LIBRARIES: [(Format, &str, Compare); 4] = [
     (Format::Xgboost, "XGBoost", xgboost::compare),
     (Format::Lightgbm, "LightGBM", lightgbm::compare),

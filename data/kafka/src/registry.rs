@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep};
 use super::avro::AvroSchema;
 use super::protobuf::ProtobufSchema;
 
-/// The timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a response, and of a schema together with its references.
 const SCHEMA_BYTES_MAX: usize = 4 << 20;
@@ -38,7 +37,6 @@ const NOT_FOUND_INTERVAL: Duration = Duration::from_millis(250);
 /// The characters that are escaped in a subject.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// A schema registry.
 #[derive(Debug)]
 pub(super) struct SchemaRegistry {
     url: String,

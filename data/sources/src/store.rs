@@ -191,7 +191,6 @@ impl Store {
         join_path(&self.directory.to_string(), path)
     }
 
-    /// The error for a corrupt file.
     pub fn corrupt_error(&self, path: &str, reason: &dyn std::fmt::Display) -> FileReadError {
         let message = format!("file `{}` cannot be read: {reason}", self.display_name(path));
         FileReadError::new(message, "check that the table opens elsewhere")

@@ -223,7 +223,6 @@ pub(crate) fn rows(items: &[String], columns: &[(&str, Vec<i64>)]) -> v1::Table 
     }
 }
 
-/// A column of a table.
 pub(crate) fn column(name: &str, values: Vec<v1::Value>) -> v1::TableColumn {
     v1::TableColumn {
         name: name.to_owned(),

@@ -21,7 +21,6 @@ pub(crate) enum FileRole {
     StateTable,
     /// The write-ahead log of the state database.
     StateJournal,
-    /// Any file of a snapshot.
     Snapshot,
 }
 
@@ -98,7 +97,6 @@ pub(crate) struct BitFlip {
 }
 
 impl BitFlip {
-    /// The name of the file.
     pub(crate) fn file_name(&self) -> String {
         let name = self.path.file_name().unwrap_or_default();
         name.to_string_lossy().into_owned()

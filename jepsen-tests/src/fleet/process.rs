@@ -148,7 +148,6 @@ impl Process {
         self.signal(Signal::STOP)
     }
 
-    /// Resumes the process.
     pub(crate) fn resume(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }

@@ -18,7 +18,6 @@ pub enum CounterCall {
 /// The responses of a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CounterOutput {
-    /// The totals.
     Total {
         /// The number of items.
         count: u64,

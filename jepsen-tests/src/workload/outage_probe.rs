@@ -19,7 +19,6 @@ use crate::waiting::retry_request;
 
 /// The item that is read.
 const ITEM: &str = "outage";
-/// Its value.
 const VALUE: i64 = 20;
 /// The linear model's exact prediction for it.
 const PREDICTION: f64 = 41.0;

@@ -6,9 +6,7 @@ use covey_jepsen::model::{AppendList, CasRegister, ListCall, ListOutput, Registe
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-/// A history of a register.
 pub(crate) type RegisterHistory = Vec<Operation<RegisterCall, RegisterOutput>>;
-/// A history of a list.
 pub(crate) type ListHistory = Vec<Operation<ListCall, ListOutput>>;
 
 /// The size of a history, and the fraction of operations with unknown outcomes.

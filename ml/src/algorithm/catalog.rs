@@ -39,7 +39,6 @@ pub struct AlgorithmInfo {
 /// A string hyperparameter.
 #[derive(Debug, Clone, Copy)]
 pub struct StringParameter {
-    /// Its name.
     pub name: &'static str,
     /// The default value.
     pub default: &'static str,

@@ -33,7 +33,6 @@ pub trait Store: Debug + Send {
 pub enum BinStorage {
     /// In memory, which is much faster.
     InMemory,
-    /// In a spill store.
     Spilled(Box<dyn Store>),
 }
 

@@ -61,7 +61,6 @@ pub enum GrownNode {
         /// The left child; the right one is after it.
         children: u32,
     },
-    /// A leaf.
     Leaf {
         /// What it adds to the score.
         value: f64,
@@ -76,7 +75,6 @@ pub enum GrownNode {
 pub struct GrownTree {
     /// The output to which its leaves add.
     pub output: u32,
-    /// Its nodes.
     pub nodes: Vec<GrownNode>,
 }
 

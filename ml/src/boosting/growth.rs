@@ -34,7 +34,6 @@ pub(super) struct TreeGrower {
     issued: Vec<NodeSplit>,
 }
 
-/// A committed node.
 #[derive(Debug, Clone, Copy)]
 struct CommittedNode {
     /// Its worker ID.
@@ -288,7 +287,6 @@ impl TreeGrower {
 }
 
 impl Node {
-    /// Its value as a leaf.
     fn leaf_value(&self, plan: &Plan, scale: Scale) -> f64 {
         let weights = Weights::new(scale, plan.settings.l1, self.l2);
         weights.leaf(self.total).clamp(self.bounds.0, self.bounds.1)

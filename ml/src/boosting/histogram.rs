@@ -100,9 +100,7 @@ fn power_of_two(exponent: i32) -> f64 {
 /// The histogram of a node: the sums of every bin, column after column.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Histogram {
-    /// The number of rows.
     pub rows: u64,
-    /// The sums of each bin.
     pub bins: Vec<Sums>,
 }
 
@@ -160,7 +158,6 @@ impl Layout {
         Layout { starts }
     }
 
-    /// The number of columns.
     pub(super) fn columns(&self) -> usize {
         self.starts.len() - 1
     }

@@ -39,7 +39,6 @@ pub enum WorkerCommand {
     Rank(Vec<Rank>),
     /// Adds the finished tree to the scores. Response: [`WorkerResponse::Extent`].
     Finish {
-        /// The tree.
         tree: GrownTree,
         /// The worker ID of each node. A worker that did not grow the tree traverses it for each row instead.
         grew_as: Vec<u32>,
@@ -50,15 +49,12 @@ pub enum WorkerCommand {
         score: f64,
         /// The number of rounds if the prediction is their mean, 0 if it is their sum.
         averaged: u32,
-        /// The trees.
         trees: Vec<GrownTree>,
     },
 }
 
-/// A node split.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeSplit {
-    /// The node.
     pub node: u32,
     /// Which rows go left.
     pub question: BinCondition,
@@ -84,7 +80,6 @@ pub struct Rank {
     pub node: u32,
     /// How many digits are known.
     pub known: u32,
-    /// These digits.
     pub digits: u32,
 }
 
@@ -241,7 +236,6 @@ impl WorkerResponse {
         }
     }
 
-    /// The error for an unexpected response.
     pub(super) fn unexpected(&self, expected: &'static str) -> Error {
         Error::UnexpectedPartial {
             expected,

@@ -18,10 +18,7 @@ pub enum Objective {
     /// Log loss of labels 0 and 1.
     Logistic,
     /// Log loss of the labels 0, 1, … below `classes`.
-    Softmax {
-        /// The number of classes.
-        classes: u32,
-    },
+    Softmax { classes: u32 },
     /// Squared error, which fits the mean.
     Squared,
     /// Absolute error, which fits the median.

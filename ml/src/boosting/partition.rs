@@ -102,17 +102,14 @@ impl Rows {
         Ok(())
     }
 
-    /// The number of rows.
     pub(super) fn count(&self) -> usize {
         self.labels.len()
     }
 
-    /// Their bins.
     pub(super) fn bins(&self) -> &BinMatrix {
         &self.bins
     }
 
-    /// All labels.
     pub(super) fn labels(&self) -> &[f64] {
         &self.labels
     }
@@ -122,7 +119,6 @@ impl Rows {
         &self.weights
     }
 
-    /// Their queries.
     pub(super) fn queries(&self) -> &Queries {
         &self.queries
     }
@@ -135,7 +131,6 @@ impl Rows {
         self.weights.get(row).copied().unwrap_or(1.0)
     }
 
-    /// Whether a row is a training row.
     pub(super) fn is_training(&self, row: usize) -> bool {
         !self.held_out[row]
     }

@@ -18,7 +18,6 @@ pub struct Plan {
     pub features: Vec<FeatureSpec>,
     /// The bins of each feature, from [`super::summary::Summary::bins`].
     pub columns: Vec<ColumnBins>,
-    /// The settings.
     pub settings: Settings,
 }
 

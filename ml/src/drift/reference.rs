@@ -22,7 +22,6 @@ pub(super) enum Counts<'a> {
 }
 
 impl<'a> Reference<'a> {
-    /// The counts.
     pub const fn counts(self) -> &'a ProfileCounts {
         match self {
             Reference::Training(counts) | Reference::Served(counts) => counts,

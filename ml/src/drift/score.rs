@@ -126,11 +126,9 @@ impl FeatureDrift {
 /// The verdict on the whole dataset in one window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// Too few rows for a verdict.
     TooFewRows,
     /// Not drifted.
     Stable,
-    /// Drifted.
     Drifted,
 }
 
@@ -147,7 +145,6 @@ pub struct DriftReport {
     pub drifted_share: f64,
     /// Drifted features that are watched.
     pub watched_drifted: Vec<String>,
-    /// The verdict.
     pub verdict: Verdict,
 }
 

@@ -69,7 +69,6 @@ impl Categories<'_> {
         zip_cells(&self.reference.categories, &self.current.categories)
     }
 
-    /// All rows.
     pub(super) fn rows(&self) -> Cell {
         let mut rows = Cell::sum(&self.named());
         rows += self.unnamed();
@@ -117,7 +116,6 @@ impl Categories<'_> {
         Cell::new(reference.other + reference.new, current.other + current.new)
     }
 
-    /// The cells for the categories.
     fn cells(&self) -> Vec<Cell> {
         let mut named = self.named();
         let is_covered = self.named_singletons() * COVERED_RARITY <= self.rows().reference;

@@ -14,7 +14,6 @@ const PER_CLASS_METRICS_MAX: usize = 20;
 pub struct ClassRows {
     /// Rows with this label.
     pub rows: u64,
-    /// Rows for which the class was predicted.
     pub predicted: u64,
     /// True positives.
     pub hits: u64,

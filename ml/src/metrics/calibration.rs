@@ -9,7 +9,6 @@ use crate::error::Result;
 /// Bins of a calibration table.
 pub const CALIBRATION_BINS: usize = 10;
 
-/// One bin.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct CalibrationBin {
     /// Rows whose probability falls into the bin.

@@ -79,7 +79,6 @@ impl Design {
         design
     }
 
-    /// Number of rows.
     pub fn rows(&self) -> usize {
         self.starts.len() - 1
     }

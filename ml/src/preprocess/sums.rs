@@ -160,9 +160,7 @@ impl CategoricalSums {
 /// Sums of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FeatureSums {
-    /// For a numeric feature.
     Numeric(NumericSums),
-    /// For a categorical feature.
     Categorical(CategoricalSums),
 }
 

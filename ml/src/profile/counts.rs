@@ -202,20 +202,16 @@ impl CategoricalCounts {
 /// Counts of one feature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeatureCounts {
-    /// A numeric feature.
     Numeric(NumericCounts),
-    /// A categorical feature.
     Categorical(CategoricalCounts),
 }
 
 /// Counts of a set of rows on the bins of a profile.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProfileCounts {
-    /// Rows counted.
     pub rows: u64,
     /// One entry per feature, in profile order.
     pub features: Vec<FeatureCounts>,
-    /// Counts for the predictions.
     pub prediction: NumericCounts,
 }
 

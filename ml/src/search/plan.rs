@@ -32,7 +32,6 @@ pub enum Method {
 pub struct Plan {
     /// The search strategy.
     pub method: Method,
-    /// The number of trials.
     pub trials: u32,
     /// One train/validation split per fold.
     pub folds: Vec<Split>,

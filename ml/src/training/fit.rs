@@ -33,19 +33,25 @@ use super::task::{Partial, Task};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Fit {
     /// One round of Gram matrices.
-    Gram { l2: f64 },
+    Gram {
+        l2: f64,
+    },
     /// One round per trial point.
     Descent(NewtonSolver),
     /// One round on one node.
     Local,
     /// One round to compute the plan's bins. Only reached by jobs that an earlier build started.
     Bins(Plan),
-    /// Tree training.
     Trees(TreeTraining),
     /// One round of per-class moments.
-    Moments { variance_smoothing: f64 },
+    Moments {
+        variance_smoothing: f64,
+    },
     /// One round per trial point, for more than two classes.
-    Classes { descent: NewtonSolver, classes: usize },
+    Classes {
+        descent: NewtonSolver,
+        classes: usize,
+    },
     /// One round for the initial centres, then one per iteration.
     Clusters(Clustering),
     /// One round to pool the categories of high-cardinality columns.
@@ -60,7 +66,6 @@ pub(super) struct IterationStats {
     pub(super) gradient_max: Option<f64>,
 }
 
-/// The result of a fit.
 pub(super) struct FitResult {
     pub(super) parameters: Parameters,
     pub(super) metrics: BTreeMap<String, f64>,

@@ -33,7 +33,6 @@ pub enum Split {
     },
     /// Group k-fold: rows with the same value in a column stay together.
     Group {
-        /// The column.
         column: String,
         /// The number of folds.
         parts: u32,

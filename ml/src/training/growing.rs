@@ -47,11 +47,9 @@ pub struct PartitionSpan {
     pub number: usize,
     /// The number of rows in earlier partitions.
     pub first: usize,
-    /// The number of rows in this partition.
     pub rows: usize,
     /// The number of rows in the dataset.
     pub total_rows: usize,
-    /// The number of partitions.
     pub partitions: usize,
 }
 

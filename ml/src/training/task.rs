@@ -34,20 +34,15 @@ use crate::report::sums::ReportSums;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Task {
     /// Computes feature statistics.
-    Preprocess {
-        /// The training spec.
-        spec: TrainingSpec,
-    },
+    Preprocess { spec: TrainingSpec },
     /// Computes the Gram matrix and moments.
     Gram {
-        /// The training spec.
         spec: TrainingSpec,
         /// Maps features to design columns.
         preprocessor: Preprocessor,
     },
     /// Computes the loss, gradient and Hessian at a point.
     Gradient {
-        /// The training spec.
         spec: TrainingSpec,
         /// Maps features to design columns.
         preprocessor: Preprocessor,
@@ -58,21 +53,18 @@ pub enum Task {
     },
     /// Fits a library algorithm. Requires a single partition.
     Local {
-        /// The training spec.
         spec: TrainingSpec,
         /// Maps features to design columns.
         preprocessor: Preprocessor,
     },
     /// Computes metrics on the training rows, and the distribution of predictions.
     Evaluate {
-        /// The training spec.
         spec: TrainingSpec,
         /// The model.
         artifact: Artifact,
     },
     /// Counts the rows in each bin of the reference profile.
     Profile {
-        /// The training spec.
         spec: TrainingSpec,
         /// The model.
         artifact: Artifact,
@@ -80,27 +72,21 @@ pub enum Task {
         profile: ReferenceProfile,
     },
     /// Summarizes feature values for binning.
-    Bins {
-        /// The training spec.
-        spec: TrainingSpec,
-    },
+    Bins { spec: TrainingSpec },
     /// Grows trees. Runs on all partitions of a worker at once: see [`shard`](super::growing::shard).
     Grow {
-        /// The training spec.
         spec: TrainingSpec,
         /// Features, bins and settings.
         plan: Plan,
     },
     /// Computes the moments of each class.
     Moments {
-        /// The training spec.
         spec: TrainingSpec,
         /// Maps features to design columns.
         preprocessor: Preprocessor,
     },
     /// Samples the rows from which the initial centres are chosen.
     Sample {
-        /// The training spec.
         spec: TrainingSpec,
         /// Maps features to design columns.
         preprocessor: Preprocessor,
@@ -109,7 +95,6 @@ pub enum Task {
     },
     /// Sums the rows nearest to each centre.
     Cluster {
-        /// The training spec.
         spec: TrainingSpec,
         /// Maps features to design columns.
         preprocessor: Preprocessor,
@@ -120,7 +105,6 @@ pub enum Task {
     },
     /// Computes the sums for the evaluation report.
     Report {
-        /// The training spec.
         spec: TrainingSpec,
         /// The model.
         artifact: Artifact,
@@ -129,7 +113,6 @@ pub enum Task {
     },
     /// Tallies the labels of rare categories.
     Pool {
-        /// The training spec.
         spec: TrainingSpec,
         /// The columns.
         crowded: Vec<PooledColumn>,
@@ -161,7 +144,6 @@ pub enum Partial {
     Evaluate {
         /// Sums of losses and errors.
         sums: EvaluationSums,
-        /// Sums of the predictions.
         predictions: NumericSums,
     },
     /// Result of `Task::Profile`.
@@ -209,7 +191,6 @@ impl Task {
         }
     }
 
-    /// The training spec.
     pub fn spec(&self) -> &TrainingSpec {
         match self {
             Task::Preprocess { spec }

@@ -101,7 +101,6 @@ impl Trainer {
         })
     }
 
-    /// The training spec.
     pub fn spec(&self) -> &TrainingSpec {
         &self.spec
     }

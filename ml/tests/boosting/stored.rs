@@ -33,7 +33,6 @@ impl Store for MemoryStore {
     }
 }
 
-/// A disk that is full.
 #[derive(Debug)]
 struct FullDisk;
 

@@ -79,7 +79,6 @@ impl AuditBuffer {
         }
     }
 
-    /// Records that a token was used.
     pub(super) fn record_token_use(&self, token: &str, now: Timestamp) {
         let mut uses = self.uses();
         match uses.get_mut(token) {

@@ -73,7 +73,6 @@ pub async fn remove_binding(
     change(context, caller, visibility.admit_binding_removal(&stored, name)?).await
 }
 
-/// All bindings.
 pub async fn bindings(context: &Context, caller: &Caller) -> Result<Vec<RoleBinding>, Failure> {
     let found = scan(context, caller, Key::RoleBinding(String::new())).await?;
     let bindings = found.into_iter().filter_map(|record| match record {
@@ -90,7 +89,6 @@ pub async fn create_token(context: &Context, caller: &Caller, spec: TokenSpec) -
     token_named(context, caller, &name).await
 }
 
-/// Revokes a token.
 pub async fn revoke_token(context: &Context, caller: &Caller, name: String) -> Result<v1::Token, Failure> {
     if settings(context, caller).await?.authentication {
         check_admin_lockout(context, caller, Some(&name)).await?;

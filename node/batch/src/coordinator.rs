@@ -71,7 +71,6 @@ struct Coordinator {
     is_committed: bool,
 }
 
-/// A node's result for a partition.
 type PartitionResult = (NodeId, u64, Result<FinishedPartition, Failure>);
 
 /// The partition failures since the last success.

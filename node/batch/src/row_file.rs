@@ -44,7 +44,6 @@ impl RowFile {
         opened.map_err(|error| unreadable(&error))
     }
 
-    /// The number of rows.
     pub(super) fn rows(&self) -> u64 {
         let rows = self.head.metadata().file_metadata().num_rows();
         u64::try_from(rows).unwrap_or(0)
@@ -60,12 +59,10 @@ impl RowFile {
         self.head.schema()
     }
 
-    /// The number of rows in a partition.
     pub(super) fn partition_rows(&self) -> u64 {
         partition_rows(self.rows(), self.bytes())
     }
 
-    /// The number of rows in a step.
     pub(super) fn step_rows(&self) -> usize {
         let rows = rows_within(STEP_BYTES, self.rows(), self.bytes());
         usize::try_from(rows.min(STEP_ROWS_MAX)).unwrap_or(1)

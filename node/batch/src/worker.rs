@@ -23,7 +23,6 @@ const LOADED_JOBS_MAX: usize = 3;
 /// They are dropped when there was no work for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The actor type.
 pub(super) struct Worker;
 
 /// The messages to the actor.

@@ -18,7 +18,6 @@ use super::flush_queue::FlushQueue;
 /// How often counters are flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The actor.
 pub(super) struct Flusher;
 
 /// The messages of the actor.

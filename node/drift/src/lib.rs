@@ -107,7 +107,6 @@ pub async fn apply_monitor(context: &Context, caller: &Caller, monitor: Monitor)
     Ok(monitor)
 }
 
-/// All monitors.
 pub fn monitors(context: &Context) -> Vec<Monitor> {
     context.control.current().monitors.values().cloned().collect()
 }

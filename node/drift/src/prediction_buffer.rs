@@ -101,7 +101,6 @@ impl PredictionBuffer {
         self.rows >= BUFFERED_ROWS_MAX || self.bytes >= BUFFERED_BYTES_MAX
     }
 
-    /// Whether the buffer is empty.
     pub(super) const fn is_empty(&self) -> bool {
         self.rows == 0
     }
@@ -148,7 +147,6 @@ fn fitting_prefix(rows: &ServedRows, count_max: usize, bytes_max: usize) -> (usi
     (count, bytes)
 }
 
-/// Bytes of one row.
 fn row_bytes(columns: &[ServedColumn], row: usize) -> usize {
     let value = |column: &ServedColumn| match column.values[row].content() {
         Content::Text(text) => size_of::<Value>() + text.len(),

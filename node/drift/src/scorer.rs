@@ -31,7 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Open windows per page.
 const PAGE_SIZE: usize = 100;
 
-/// The actor.
 pub(super) struct Scorer;
 
 /// The messages of the actor.

@@ -105,7 +105,6 @@ pub struct Tally {
 struct TallyState {
     /// By version, start and length.
     windows: BTreeMap<(VersionId, Timestamp, i64), BufferedWindow>,
-    /// The counters of all segments.
     segment_counters: usize,
     predictions: PredictionBuffer,
     lost: u64,

@@ -30,7 +30,6 @@ pub struct StoredCatalog {
 pub struct AppliedObject {
     /// `entity`, `view` or `service`.
     pub kind: &'static str,
-    /// Its name.
     pub name: String,
     /// The schema version of a view; 0 for other objects.
     pub version: u64,
@@ -175,7 +174,6 @@ pub fn read<'a>(ctx: &'a Context, caller: &'a Caller) -> BoxFuture<'a, Result<St
     })
 }
 
-/// Removes a service.
 pub async fn remove_service(ctx: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     catalog_sync::commit(ctx, caller, Command::Remove(Removable::Service, name)).await
 }

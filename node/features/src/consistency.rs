@@ -56,7 +56,6 @@ impl Freshness {
         }
     }
 
-    /// The consistency for one of the groups.
     pub fn for_group(&self, group: GroupId) -> Consistency {
         match self {
             Self::Linearizable => Consistency::Linearizable,

@@ -57,7 +57,6 @@ pub const READING: Purpose = Purpose {
     hint: "request fewer rows or features at a time",
 };
 
-/// A query with its group and bounds.
 type GroupQuery = (GroupId, Bounds, Arc<Query>);
 
 /// A query to a group.
@@ -71,7 +70,6 @@ pub enum Query {
     Spine(SpinePage),
     /// The newest dead letters of a view.
     Letters {
-        /// The view.
         view: ViewId,
         /// The maximum number of dead letters to return.
         limit: usize,

@@ -27,7 +27,6 @@ const PREALLOCATED_KEYS_MAX: usize = 1_024;
 /// The times as of which the rows of a table are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadTimes {
-    /// The times.
     pub times: Times,
     /// Whether rows from exactly these times, and rows that became known later, are visible.
     pub cutoff: Cutoff,
@@ -62,7 +61,6 @@ impl ReadTimes {
 /// The request to one group, and the destinations of its results.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupReads {
-    /// The group.
     pub group: GroupId,
     /// The reads, at most one for each view.
     pub reads: Vec<ViewRead>,

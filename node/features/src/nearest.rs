@@ -36,7 +36,6 @@ pub const EXCLUDED_MAX: usize = 10_000;
 /// The query vector of a search.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Target {
-    /// This vector.
     Vector(Vector),
     /// The vector of an entity in the searched view. The entity is excluded from the results.
     Entity(EntityKey),
@@ -45,7 +44,6 @@ pub enum Target {
 /// A nearest neighbor search.
 #[derive(Debug, Clone)]
 pub struct Search<'a> {
-    /// The view to search.
     pub view: &'a InstalledView,
     /// The name of its vector column.
     pub column: &'a str,

@@ -32,7 +32,6 @@ pub struct OnlineRead<'a> {
     pub rows: &'a TableRows,
     /// One event time for each row, or one for all rows; empty to read the current values.
     pub as_of: Vec<Timestamp>,
-    /// The consistency of the read.
     pub consistency: Freshness,
     /// The inputs of the model that the features are for. Features that the model does not use are read only if `rows` has the
     /// columns that they need.

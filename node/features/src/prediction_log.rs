@@ -31,7 +31,6 @@ pub const SAMPLED_LOG_WARNING: &str = "the prediction log is a sample";
 /// The part of a prediction log to read.
 #[derive(Debug, Clone)]
 pub struct PredictionLogRange {
-    /// The deployment.
     pub deployment: String,
     /// The earliest event time.
     pub from: Timestamp,

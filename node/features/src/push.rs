@@ -109,7 +109,6 @@ impl PushId {
 pub struct Push {
     /// The name of the view or stream.
     pub view: String,
-    /// The rows.
     pub rows: TableRows,
     /// For each row its number among all equal rows that the client sends; only missing rows are then written. Empty if all rows
     /// should be written.

@@ -84,7 +84,6 @@ const ALERTING_CODES: [&str; 5] = [
 /// The state of the admission middleware.
 #[derive(Clone)]
 pub struct AdmissionControl {
-    /// The parts of the running node.
     pub context: Context,
     /// Tracks whether this node still belongs to the cluster.
     pub membership: Membership,

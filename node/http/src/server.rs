@@ -66,7 +66,6 @@ impl Audience {
 pub struct Ports {
     /// The port for clients.
     pub api: TcpListener,
-    /// The port for peers.
     pub peer: TcpListener,
 }
 

@@ -32,7 +32,6 @@ pub struct DeadLetterRow {
     pub reason: String,
     /// When the row was rejected.
     pub at: Timestamp,
-    /// The event time of the row.
     pub event_time: Timestamp,
     /// The names of the join keys and columns for which the row has values.
     pub names: Vec<String>,

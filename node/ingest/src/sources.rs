@@ -49,7 +49,6 @@ enum IngestError {
     /// A recovery has undone a change of the source.
     #[error(transparent)]
     Undone(FileReadError),
-    /// An error in the cluster.
     #[error("{}", chain(.0))]
     Cluster(Failure),
 }

@@ -158,7 +158,6 @@ pub async fn all_replicas(context: &Context, caller: &Caller) -> Vec<Replica> {
         .into_replicas()
 }
 
-/// Describes this node.
 pub fn describe(context: &Context) -> v1::GetNodeReply {
     let cluster = context
         .control

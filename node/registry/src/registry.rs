@@ -34,9 +34,7 @@ pub use protection::{protect, publish_protection};
 /// A change of an alias, with its precondition.
 #[derive(Debug, Clone)]
 pub struct AliasChange {
-    /// The model.
     pub model: String,
-    /// The alias.
     pub alias: String,
     /// The new version; `None` deletes the alias.
     pub version: Option<u64>,

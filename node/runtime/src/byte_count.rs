@@ -21,7 +21,6 @@ const UNITS: [Unit; 9] = [
     Unit::Byte,
 ];
 
-/// A number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ByteCount(pub u64);

@@ -84,7 +84,6 @@ pub struct NodeComponents {
     pub vacated: Vacated,
     /// The last contact with each node and the size of each group; maintained while this node leads the control group.
     pub liveness: Liveness,
-    /// The metrics of this node.
     pub metrics: Arc<Metrics>,
     /// The memory budgets of requests and jobs.
     pub memory: Memory,
@@ -102,7 +101,6 @@ pub struct NodeComponents {
     pub disks: Disks,
     /// The stored row counts of accounts that have a quota.
     pub stored_rows: StoredRows,
-    /// The configuration of this node.
     pub config: Arc<Config>,
     /// The number of this node's starts, which distinguishes its current process from earlier ones.
     pub incarnation: u64,

@@ -73,7 +73,6 @@ pub enum Failure {
     NotFound {
         /// The object's kind.
         kind: &'static str,
-        /// Its name.
         name: String,
     },
     /// The cluster cannot do it now; the same request may succeed later.
@@ -95,7 +94,6 @@ pub enum Failure {
     /// A queue is full.
     #[error("{what} is busy; try again in {} ms", retry_after.as_millis())]
     Busy {
-        /// What is busy.
         what: String,
         /// When to try again.
         retry_after: Duration,
@@ -120,7 +118,6 @@ pub enum Failure {
         what: &'static str,
         /// How much it needs, as far as that was determined.
         needed: ByteCount,
-        /// The limit.
         limit: ByteCount,
         /// What to do.
         hint: &'static str,
@@ -140,7 +137,6 @@ pub enum Failure {
     /// Another node returned an error.
     #[error("node {node} answered: {}", status.message())]
     Peer {
-        /// The node.
         node: NodeId,
         /// Its status, whose code is forwarded.
         status: Box<Status>,

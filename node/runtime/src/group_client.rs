@@ -75,7 +75,6 @@ covey_proto::thread_safe!(GroupClient: parts, reads, empty_scans, quorum, publis
 
 /// The client's dependencies.
 pub struct Parts {
-    /// The id of this node.
     pub node: NodeId,
     /// The number of data groups of the namespace `default`.
     pub groups: u64,
@@ -108,7 +107,6 @@ impl GroupClient {
         }
     }
 
-    /// The id of this node.
     pub fn node(&self) -> NodeId {
         self.parts.node
     }

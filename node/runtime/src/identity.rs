@@ -44,9 +44,7 @@ pub struct BootstrapSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// The id of the cluster.
     pub cluster_id: Uuid,
-    /// The id of the node.
     pub node_id: NodeId,
     /// The number of times this node has started.
     pub incarnation: u64,

@@ -36,7 +36,6 @@ pub struct LivenessSnapshot {
 /// The responses of the nodes in one round.
 #[derive(Debug, Clone, Default)]
 pub struct HeartbeatRound<'a> {
-    /// The nodes that responded.
     pub responded: BTreeSet<NodeId>,
     /// The nodes that should not lead, because of clock skew or a full disk.
     pub unfit: BTreeSet<NodeId>,

@@ -59,7 +59,6 @@ pub struct Trace {
 #[derive(Debug)]
 pub struct SpanGuard(Box<Span>);
 
-/// The span of a request.
 #[derive(Debug)]
 pub struct RequestSpan {
     span: SpanGuard,

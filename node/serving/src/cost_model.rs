@@ -30,10 +30,8 @@ pub(super) struct CostModel {
     batching: f64,
 }
 
-/// A queued request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct QueuedRequest {
-    /// Its rows.
     pub(super) rows: usize,
     /// The time until its deadline.
     pub(super) time_left: Duration,

@@ -138,7 +138,6 @@ mod tests {
         }
     }
 
-    /// The report of a node with one replica.
     fn report(
         node: u64,
         model: &str,

@@ -36,7 +36,6 @@ const LOST_AFTER: Duration = Duration::from_secs(5);
 /// A node is low on memory when it uses more than this many tenths of its limit.
 const MEMORY_TENTHS_MAX: u64 = 9;
 
-/// The actor type.
 pub(super) struct Driver;
 
 /// The message that triggers a check of all placements.

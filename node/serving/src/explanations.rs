@@ -37,7 +37,6 @@ const EXPLAINING: Purpose = Purpose {
 pub(crate) struct RowExplanations {
     /// The inputs, in the order of the signature.
     inputs: Vec<String>,
-    /// The margins of a row.
     margins: Vec<String>,
     /// Row by row and margin by margin: one value for each input, and the expected margin.
     values: Vec<f64>,

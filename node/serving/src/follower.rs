@@ -37,7 +37,6 @@ const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::fr
 /// Time limit for resolving the target.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The actor type.
 pub(super) struct Follower;
 
 /// The message that triggers a check of the target.

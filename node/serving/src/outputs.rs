@@ -188,7 +188,6 @@ impl OutputPlan {
         })
     }
 
-    /// The version of the outputs.
     pub fn version(&self) -> &str {
         &self.program.version
     }

@@ -28,7 +28,6 @@ const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration
 /// After running for this long, a replica's earlier failures no longer count.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// The actor type.
 pub(super) struct Reconciler;
 
 /// The messages to the actor.

@@ -29,7 +29,6 @@ use super::replica_table::ServedDeployment;
 use super::scoring::{ReplicaContext, ScoreRequest, ScoreResponse};
 use super::timeout::CallTimeout;
 
-/// The actor type.
 pub(super) struct Replica;
 
 /// The arguments of the actor.

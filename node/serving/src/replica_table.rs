@@ -241,7 +241,6 @@ impl ServedDeployment {
         lock(&self.state).spec.log_predictions
     }
 
-    /// The specification with its default service.
     pub(super) fn spec_and_service(&self) -> (Deployment, Option<DefaultService>) {
         let state = lock(&self.state);
         (state.spec.clone(), state.service.clone())

@@ -55,7 +55,6 @@ impl RequestSchema {
         adapt::typed_inputs(&self.version.spec)
     }
 
-    /// The version's specification.
     pub const fn spec(&self) -> &VersionSpec {
         &self.version.spec
     }

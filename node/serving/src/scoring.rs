@@ -51,7 +51,6 @@ pub(super) struct ScoreRequest {
     pub(super) meter: Arc<Meter>,
     /// The time after which the result is useless.
     pub(super) deadline: Instant,
-    /// When the request was sent.
     pub(super) sent_at: Instant,
     /// Whether a fallback has to respond at the deadline, even if the model blocks.
     pub(super) has_fallback: bool,

@@ -70,7 +70,6 @@ struct Listeners {
     tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
 }
 
-/// The stores of a node.
 pub(super) struct NodeStores {
     pub(super) raftdb: RaftDb,
     pub(super) statedb: StateDb,

@@ -40,7 +40,6 @@ const UNKNOWN_METHOD: &str = "BREW";
 /// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AuthOutcome {
-    /// The connection failed.
     ConnectionFailed,
     /// The caller is not authenticated.
     Unauthenticated,

@@ -18,7 +18,6 @@ const ARCHITECTURE: &str = "x86_64";
 /// The script that queries a cluster.
 const SCRIPT: &str = "answers.sh";
 
-/// One release.
 pub(crate) struct Release {
     /// The commit from which it was built.
     pub(crate) commit: String,
@@ -177,7 +176,6 @@ impl Release {
         .await;
     }
 
-    /// The recorded responses.
     pub(crate) fn recorded_responses(&self, queries: QuerySet) -> Vec<CliResponse> {
         let recorded = responses::read(&self.read(queries.file()));
         assert!(!recorded.is_empty(), "{} has no responses", queries.file());

@@ -8,10 +8,8 @@ use covey_testkit::nodes::{Nodes, until};
 pub(crate) const DAY: i64 = 86_400_000_000;
 /// The time at which the trips begin, in microseconds since the epoch.
 pub(crate) const START: i64 = 20_000 * DAY;
-/// Trips per day.
 pub(crate) const TRIPS_PER_DAY: i64 = 200;
 
-/// One trip.
 #[derive(Debug, Clone)]
 pub(crate) struct Trip {
     pub(crate) id: String,
@@ -41,7 +39,6 @@ fn trip(number: i64, shift: f64) -> Trip {
     }
 }
 
-/// A column of a table.
 pub(crate) fn column<T>(name: &str, items: &[T], value: impl Fn(&T) -> Kind) -> v1::TableColumn {
     let values = items
         .iter()

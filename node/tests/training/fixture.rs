@@ -201,7 +201,6 @@ impl TrainingFixture {
             .map(tonic::Response::into_inner)
     }
 
-    /// A version of the model.
     pub(crate) async fn version(&self, number: u64) -> v1::ModelVersion {
         let which = Some(v1::get_version_request::Which::Number(number));
         let request = v1::GetVersionRequest {
@@ -362,7 +361,6 @@ fn trips(numbers: std::ops::Range<i64>) -> v1::Table {
     }
 }
 
-/// A request with this request id.
 fn with_request_id<T>(message: T, request_id: &str) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request

@@ -55,7 +55,6 @@ enum SearchEntry {
     Trainer,
 }
 
-/// A decoded checkpoint.
 #[derive(Debug, Default)]
 pub(super) struct DecodedCheckpoint {
     /// The search, if there is one.

@@ -26,7 +26,6 @@ const COORDINATOR: &str = "job coordinator";
 pub struct Claim {
     /// The node that coordinates the job.
     pub context: Context,
-    /// The claimed job.
     pub job: Job,
     /// The permissions that its owner needs, once they are known.
     permissions: Arc<OnceLock<Permissions>>,

@@ -132,7 +132,6 @@ impl ClaimedJob {
         Ok((dataset, search, search_bytes, trainer))
     }
 
-    /// A new trainer.
     fn new_trainer(context: &Context, job: &Job, dataset: &DatasetManifest) -> Result<Trainer, Failure> {
         let algorithm = settings::algorithm(&job.spec, context.control.current().version())?;
         let partitions = if algorithm.is_distributed() { dataset.partitions.len() } else { 1 };

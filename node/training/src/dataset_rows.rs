@@ -48,7 +48,6 @@ enum Source {
     OnDisk(Vec<Mutex<()>>),
 }
 
-/// One for each partition.
 pub(super) type PartitionCaches = Arc<Vec<Mutex<PartitionCache>>>;
 
 /// The rows of a partition while they are used.

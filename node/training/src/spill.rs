@@ -15,7 +15,6 @@ use uuid::Uuid;
 /// One training's bins may use the free disk space divided by this.
 const FREE_SPACE_DIVISOR: u64 = 2;
 
-/// The file.
 #[derive(Debug)]
 struct SpillFile(NewFile);
 

@@ -37,7 +37,6 @@ pub(super) const DECODING: Purpose = Purpose {
     hint: "train on fewer rows or features",
 };
 
-/// The actor type.
 pub(crate) struct Worker;
 
 /// A request to the worker for the frames of a training set.
@@ -54,7 +53,6 @@ pub(crate) struct RowsRequest {
     reply: RpcReplyPort<Result<(Arc<TrainingRows>, Lease), Failure>>,
 }
 
-/// A dataset in the cache.
 struct CachedDataset {
     content: Digest,
     /// The vectors that are decoded. Jobs that read other vectors have their own entry.
@@ -69,7 +67,6 @@ struct CachedDataset {
     whole: Option<Arc<TrainingRows>>,
 }
 
-/// The state of the worker.
 pub(crate) struct WorkerState {
     context: Context,
     /// The cached datasets; the most recently used one is the last.

@@ -97,7 +97,6 @@ impl<'a> TreeWorkerPool<'a> {
         })
     }
 
-    /// Whether all workers are local.
     pub(super) fn is_local_only(&self) -> bool {
         self.workers
             .iter()

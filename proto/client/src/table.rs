@@ -55,7 +55,6 @@ impl TableBuilder {
         )
     }
 
-    /// Builds the table.
     pub fn build(self) -> v1::Table {
         v1::Table {
             columns: self.0,

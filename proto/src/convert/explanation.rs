@@ -7,7 +7,6 @@ use crate::v1::Explanations;
 /// One margin of a row.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Margin<'a> {
-    /// The margin's name.
     pub name: &'a str,
     /// The base value: the expected margin when no input is known.
     pub expected: f64,

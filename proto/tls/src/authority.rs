@@ -22,7 +22,6 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
 /// A certificate and its key, in PEM.
 #[derive(Clone)]
 pub struct IssuedCertificate {
-    /// The certificate.
     pub certificate: String,
     /// The key; only its owner may read it.
     pub key: String,

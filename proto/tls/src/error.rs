@@ -60,7 +60,6 @@ pub enum Error {
     /// A document cannot be fetched.
     #[error("`{address}` cannot be read: {reason}")]
     Http {
-        /// The address.
         address: String,
         /// The cause.
         reason: String,

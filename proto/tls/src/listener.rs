@@ -18,7 +18,6 @@ use crate::subject::Subject;
 
 /// Maximum concurrent handshakes. Further connections wait in the listen backlog.
 const HANDSHAKES_MAX: usize = 256;
-/// Timeout for one handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, usually caused by the open file limit.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -21,7 +21,6 @@ pub enum Holder {
     Node(String),
     /// A user or a service.
     User {
-        /// Its name.
         name: String,
         /// The groups that it belongs to.
         groups: Vec<String>,

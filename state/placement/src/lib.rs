@@ -81,7 +81,6 @@ struct Group<'a> {
     regions: &'a Regions,
     /// The weight that the plan is based on: the previous one if it is close to the current one.
     weight: Weight,
-    /// The cost of a replica.
     replica_cost: u64,
     /// The cost of leading it.
     leader_cost: u64,

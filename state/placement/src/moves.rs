@@ -43,7 +43,6 @@ impl fmt::Display for MoveReason {
 /// One change to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// The group.
     pub group: GroupId,
     /// What moves: `voter`, `learner` or `leader`.
     pub role: &'static str,
@@ -51,7 +50,6 @@ pub struct Move {
     pub from: Option<NodeId>,
     /// The node that has it after the change, if any.
     pub to: Option<NodeId>,
-    /// The reason for the move.
     pub reason: MoveReason,
 }
 

@@ -22,7 +22,6 @@ pub enum Rank {
 }
 
 impl Rank {
-    /// The rank of a number.
     pub(super) const fn of_number(value: MetricValue, descending: bool) -> Self {
         match (value, descending) {
             (MetricValue::NAN, _) => Self::Last,

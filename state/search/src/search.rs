@@ -10,7 +10,6 @@ pub enum Column {
     Metric(String),
     /// A parameter.
     Param(String),
-    /// A tag.
     Tag(String),
     /// A built-in attribute.
     Attribute(Attribute),
@@ -46,7 +45,6 @@ pub enum Attribute {
 /// A string field of a dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DatasetField {
-    /// Its name.
     Name,
     /// Its version digest.
     Digest,
@@ -83,14 +81,12 @@ pub enum ValuePredicate {
     IsNot(String),
     /// Matches a pattern, where `%` matches any characters and `_` exactly one.
     Like {
-        /// The pattern.
         pattern: String,
         /// Whether matching is case-insensitive.
         any_case: bool,
     },
     /// The string is one of these.
     OneOf(Vec<String>),
-    /// The string is none of these.
     NoneOf(Vec<String>),
     /// There is no value.
     Missing,
@@ -99,7 +95,6 @@ pub enum ValuePredicate {
 }
 
 impl ValuePredicate {
-    /// Whether a number matches.
     pub fn matches_number(&self, number: f64) -> bool {
         match self {
             Self::Number(comparison, operand) => match comparison {
@@ -120,7 +115,6 @@ impl ValuePredicate {
         }
     }
 
-    /// Whether a string matches.
     pub fn matches_string(&self, text: &str) -> bool {
         match self {
             Self::Is(expected) => text == expected,
@@ -155,7 +149,6 @@ pub struct Condition {
 /// One column to sort by. Runs without a value, or with NaN, come last in both directions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
-    /// The column.
     pub column: Column,
     /// From the largest value to the smallest.
     pub descending: bool,

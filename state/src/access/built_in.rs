@@ -18,7 +18,6 @@ const ERASER: &str = "eraser";
 
 static BUILT_IN: LazyLock<Vec<Role>> = LazyLock::new(|| [roles(), compliance_roles()].concat());
 
-/// Returns the built-in roles.
 pub fn built_in() -> &'static [Role] {
     &BUILT_IN
 }

@@ -43,13 +43,10 @@ pub enum AccessCommand {
     /// Declares or changes a binding.
     #[n(2)]
     PutBinding(#[n(0)] RoleBinding),
-    /// Removes a binding.
     #[n(3)]
     RemoveBinding(#[n(0)] String),
-    /// Creates a token.
     #[n(4)]
     CreateToken(#[n(0)] TokenSpec),
-    /// Revokes a token.
     #[n(5)]
     RevokeToken(#[n(0)] String),
     /// Consumes a single-use token.

@@ -83,7 +83,6 @@ pub struct Principal {
 /// A role that a principal has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeldRole<'a> {
-    /// The role.
     pub role: &'a str,
     /// The binding that assigns it; `None` if it comes with the token or certificate.
     pub binding: Option<&'a str>,
@@ -119,7 +118,6 @@ pub struct Rules {
 pub enum Verdict {
     /// A role allows it.
     Allowed {
-        /// The role.
         role: String,
         /// The binding that assigns the role; `None` if it comes with the token or certificate.
         binding: Option<String>,
@@ -140,7 +138,6 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Whether it is allowed.
     pub const fn is_allowed(&self) -> bool {
         matches!(self, Self::Allowed { .. })
     }

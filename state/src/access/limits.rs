@@ -37,7 +37,6 @@ impl Limits {
         }
     }
 
-    /// Each limit with its name.
     pub const fn named(self) -> [(&'static str, Option<u64>); 4] {
         [
             ("requests_per_second", self.requests_per_second),

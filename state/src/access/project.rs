@@ -28,13 +28,10 @@ pub const LOCATIONS_MAX: usize = 100;
 /// Maximum number of [origins](Project::origins) per project.
 pub const ORIGINS_MAX: usize = 64;
 
-/// A project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Project {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// The namespace whose groups store its models, datasets, jobs, runs and prediction logs, and by default its entities. It
@@ -44,7 +41,6 @@ pub struct Project {
     /// The path and URL prefixes that its members may use in sources and exports without `alter cluster`.
     #[n(3)]
     pub locations: Vec<String>,
-    /// When it was created.
     #[n(4)]
     pub created_at: Timestamp,
     /// The limits that its callers share.
@@ -93,7 +89,6 @@ pub enum Succession {
 /// The other projects that may read a feature view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Share {
-    /// The view.
     #[n(0)]
     pub view: String,
     /// The view's entity, which their members may describe.

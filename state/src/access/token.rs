@@ -21,7 +21,6 @@ pub struct TokenSpec {
     /// SHA-256 of the secret.
     #[n(2)]
     pub secret: Digest,
-    /// When it expires.
     #[n(3)]
     pub expires_at: Timestamp,
     /// Whether it is single-use.
@@ -45,16 +44,12 @@ pub struct TokenSpec {
 /// A stored token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct ApiToken {
-    /// Its specification.
     #[n(0)]
     pub spec: TokenSpec,
-    /// When it was created.
     #[n(1)]
     pub created_at: Timestamp,
-    /// Who created it.
     #[n(2)]
     pub created_by: String,
-    /// When it was revoked.
     #[n(3)]
     pub revoked_at: Option<Timestamp>,
     /// Its last use, to within the interval at which nodes report uses.
@@ -69,11 +64,9 @@ pub struct ApiToken {
 /// Why a token is no longer valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenEndReason {
-    /// It was revoked.
     Revoked,
     /// It was single-use and has been used.
     Spent,
-    /// It has expired.
     Expired,
 }
 

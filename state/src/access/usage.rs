@@ -16,7 +16,6 @@ pub struct Counters {
     /// Thread time, in microseconds.
     #[n(0)]
     pub micros: u64,
-    /// Requests.
     #[n(1)]
     pub requests: u64,
     /// Bytes received and sent.

@@ -23,7 +23,6 @@ pub enum OwnerCommand {
         /// The object's kind.
         #[n(0)]
         kind: WorkKind,
-        /// Its name.
         #[n(1)]
         name: String,
         /// The owner that it must still have.

@@ -32,7 +32,6 @@ pub struct ServiceRevision {
 /// Names the definitions to compute features with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceRef<'a> {
-    /// The service's name.
     pub name: &'a str,
     /// A revision; `None` for the current definitions.
     pub revision: Option<u64>,

@@ -20,7 +20,6 @@ const SEARCH_EFFORT_DEFAULT: u32 = 64;
 /// An HNSW index on a vector column.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct VectorIndex {
-    /// The vector column.
     #[n(0)]
     pub column: String,
     /// The metric that the index accelerates.

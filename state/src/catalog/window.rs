@@ -209,10 +209,8 @@ impl fmt::Display for Function {
 /// One aggregate feature of a view.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Aggregate {
-    /// The aggregated column.
     #[n(0)]
     pub column: String,
-    /// The aggregate function.
     #[n(1)]
     pub function: Function,
     /// The window's length in microseconds, or [`LIFETIME_MICROS`].

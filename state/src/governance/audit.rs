@@ -169,7 +169,6 @@ pub struct Observation {
     /// Metadata from the receiving node.
     #[n(1)]
     pub origin: Origin,
-    /// The outcome.
     #[n(2)]
     pub outcome: Outcome,
     /// The last of these requests.
@@ -201,7 +200,6 @@ pub struct AuditRecord {
     /// The target object.
     #[n(5)]
     pub object: Object,
-    /// The outcome.
     #[n(6)]
     pub outcome: Outcome,
     /// The request (the last one, if aggregated).
@@ -260,7 +258,6 @@ impl AuditRecord {
 /// An audit record with its seal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct SealedRecord {
-    /// The record.
     #[n(0)]
     pub record: AuditRecord,
     /// SHA-256 of the previous seal and the record.
@@ -326,7 +323,6 @@ pub enum AuditIntegrity {
     Intact,
     /// The first record that is modified or missing.
     Broken {
-        /// Its number.
         number: u64,
         /// What is wrong with it.
         reason: &'static str,

@@ -26,17 +26,14 @@ pub enum Erasure {
     /// All of an entity's data in a view: the current row, history, replaced event versions and tiles.
     #[n(0)]
     Rows {
-        /// The view.
         #[n(0)]
         view: ViewId,
-        /// The entity.
         #[cbor(n(1), with = "crate::machine::packed")]
         entity: EntityKey,
     },
     /// A view's rejected rows.
     #[n(1)]
     DeadLetters {
-        /// The view.
         #[n(0)]
         view: ViewId,
         /// Each row's log index and position in its command.
@@ -56,7 +53,6 @@ pub enum Erasure {
     /// Outcomes of predictions: scores with their labels.
     #[n(3)]
     Outcomes {
-        /// The deployment.
         #[n(0)]
         deployment: String,
         /// Each outcome's window start and prediction id.
@@ -66,17 +62,14 @@ pub enum Erasure {
     /// The file of a training set version. Its manifest remains and records the erasure time.
     #[n(4)]
     Dataset {
-        /// The name.
         #[n(0)]
         name: String,
-        /// The version.
         #[n(1)]
         version: u64,
     },
     /// The files of a finished batch prediction. Its record remains and stores the erasure time.
     #[n(5)]
     Job {
-        /// The job's id.
         #[n(0)]
         id: String,
     },
@@ -102,10 +95,8 @@ pub enum Erasure {
     /// Like [`Self::Rows`], but keeps the rows after an event time. Needs cluster version 3.
     #[n(20)]
     RowsUntil {
-        /// The view.
         #[n(0)]
         view: ViewId,
-        /// The entity.
         #[cbor(n(1), with = "crate::machine::packed")]
         entity: EntityKey,
         /// The latest event time that is erased.
@@ -117,7 +108,6 @@ pub enum Erasure {
 /// The location of one day's predictions from one flush; see [`Key::Served`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 pub struct PredictionLogPosition {
-    /// The deployment.
     #[n(0)]
     pub deployment: String,
     /// The day of their event times.
@@ -142,7 +132,6 @@ impl PredictionLogPosition {
         }
     }
 
-    /// Their key.
     pub fn key(&self) -> Key {
         Key::Served(self.deployment.clone(), self.day, self.index, self.ordinal)
     }

@@ -47,7 +47,6 @@ pub enum Kind {
 /// An object in the graph, written `KIND/NAME` or `KIND/NAME@VERSION`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Vertex {
-    /// Its kind.
     pub kind: Kind,
     /// Its name. That of a column is `VIEW.COLUMN`, and that of an alias `MODEL@ALIAS`.
     pub name: String,

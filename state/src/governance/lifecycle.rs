@@ -57,13 +57,10 @@ pub enum LifecycleCommand {
 /// Objects that are declared together, in the order in which they are applied.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Declarations {
-    /// Entities.
     #[n(0)]
     pub entities: Vec<Entity>,
-    /// Views.
     #[n(1)]
     pub views: Vec<FeatureView>,
-    /// Services.
     #[n(2)]
     pub services: Vec<FeatureService>,
     /// The schema version that each view must have. If set, no open load is discarded. Since cluster version 4.

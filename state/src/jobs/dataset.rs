@@ -107,7 +107,6 @@ pub struct DatasetSpec {
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetManifest {
-    /// Its specification.
     #[n(0)]
     pub spec: DatasetSpec,
     /// The version, from 1.

@@ -19,10 +19,8 @@ use crate::registry::output_files::Part;
 /// The as-of time for a row's features.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum RowTime {
-    /// The time in this column of the row.
     #[n(0)]
     Column(#[n(0)] String),
-    /// A fixed timestamp for all rows.
     #[n(1)]
     Fixed(#[n(0)] Timestamp),
 }
@@ -79,7 +77,6 @@ impl BatchPrediction {
         ])
     }
 
-    /// The number of chunks.
     pub const fn chunk_count(&self) -> u64 {
         match self.partition_rows {
             0 => 0,
@@ -177,7 +174,6 @@ pub struct SearchSpec {
     /// The search strategy.
     #[n(0)]
     pub method: SearchMethod,
-    /// The number of trials.
     #[n(1)]
     pub trials: u32,
     /// The number of cross-validation folds.
@@ -200,7 +196,6 @@ pub struct JobSpec {
     /// The dataset's name.
     #[n(0)]
     pub dataset: String,
-    /// The dataset's version.
     #[n(1)]
     pub dataset_version: u64,
     /// The algorithm, for instance `logistic_regression`.
@@ -372,10 +367,8 @@ impl JobState {
 /// A stored job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Job {
-    /// Unique id.
     #[n(0)]
     pub id: String,
-    /// Its specification.
     #[n(1)]
     pub spec: JobSpec,
     /// Its lifecycle state.
@@ -399,13 +392,11 @@ pub struct Job {
     /// Metrics of the result, by name.
     #[n(8)]
     pub metrics: BTreeMap<String, f64>,
-    /// When it was submitted.
     #[n(9)]
     pub submitted_at: Timestamp,
     /// When it last changed.
     #[n(10)]
     pub updated_at: Timestamp,
-    /// Who submitted it.
     #[n(11)]
     pub submitted_by: String,
     /// The result of a batch prediction: one Parquet file split into consecutive parts.

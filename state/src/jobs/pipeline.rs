@@ -34,7 +34,6 @@ pub const LEGACY_GATE_METRICS: [&str; 11] = [
 /// A pipeline as declared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Pipeline {
-    /// Unique name.
     #[n(0)]
     pub name: String,
     /// The model that is retrained.
@@ -49,7 +48,6 @@ pub struct Pipeline {
     /// How much event time before the trigger the new set covers, in microseconds; `None` for everything.
     #[n(4)]
     pub lookback_micros: Option<i64>,
-    /// The algorithm.
     #[n(5)]
     pub algorithm: String,
     /// Hyperparameters by name.
@@ -185,7 +183,6 @@ pub struct GateResult {
     /// The champion's version.
     #[n(0)]
     pub champion: u64,
-    /// The comparison.
     #[n(1)]
     pub comparison: Comparison,
 }
@@ -216,17 +213,14 @@ pub enum Stage {
     /// Training on it.
     #[n(1)]
     Training {
-        /// The dataset's version.
         #[n(0)]
         dataset_version: u64,
-        /// The job.
         #[n(1)]
         job: String,
     },
     /// Comparing the new version with the champion.
     #[n(2)]
     Gate {
-        /// The dataset's version.
         #[n(0)]
         dataset_version: u64,
         /// The new version.
@@ -266,14 +260,12 @@ pub enum Stage {
     /// Running a batch prediction and writing its result.
     #[n(6)]
     Predicting {
-        /// The job.
         #[n(0)]
         job: String,
     },
     /// The predictions are in the view.
     #[n(7)]
     Written {
-        /// The job.
         #[n(0)]
         job: String,
         /// The number of rows that the view has from this run.
@@ -302,7 +294,6 @@ impl Stage {
     }
 }
 
-/// One run of a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct PipelineRun {
     /// The pipeline's declaration when the run started.

@@ -56,7 +56,6 @@ pub struct Deleted {
     /// The log index of the last one.
     #[n(0)]
     pub index: u64,
-    /// Its time.
     #[n(1)]
     pub at: Timestamp,
     /// An estimate of the bytes that all of them have deleted, before compression.

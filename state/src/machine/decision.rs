@@ -15,7 +15,6 @@ pub type PlanFn = fn(&dyn StateReader, Position, &Request) -> Result<Decision, F
 /// The position of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The group.
     pub group: GroupId,
     /// The index in the group's log.
     pub index: u64,

@@ -42,7 +42,6 @@ pub enum CommandOutput {
     /// The command succeeded and returns no value.
     #[n(0)]
     Done,
-    /// The node's id.
     #[n(1)]
     Node(#[n(0)] NodeId),
     /// The view's id and schema version.

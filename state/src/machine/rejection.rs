@@ -26,7 +26,6 @@ pub enum Rejection {
         /// The object kind.
         #[n(0)]
         kind: String,
-        /// Its name.
         #[n(1)]
         name: String,
     },
@@ -37,7 +36,6 @@ pub enum Rejection {
         /// The object kind.
         #[n(0)]
         kind: String,
-        /// Its name.
         #[n(1)]
         name: String,
     },
@@ -48,7 +46,6 @@ pub enum Rejection {
         /// The object kind.
         #[n(0)]
         kind: String,
-        /// Its name.
         #[n(1)]
         name: String,
         /// What the caller expected.
@@ -65,10 +62,8 @@ pub enum Rejection {
         /// The object kind.
         #[n(0)]
         kind: String,
-        /// Its name.
         #[n(1)]
         name: String,
-        /// The state it is in.
         #[n(2)]
         state: String,
         /// What to do instead.
@@ -82,7 +77,6 @@ pub enum Rejection {
         /// The limited quantity.
         #[n(0)]
         what: String,
-        /// The limit.
         #[n(1)]
         limit: u64,
     },

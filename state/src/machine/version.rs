@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::feature::ClusterFeature;
 
-/// A cluster version.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]

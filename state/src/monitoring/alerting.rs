@@ -222,7 +222,6 @@ pub struct QualityCondition {
 /// A rule as declared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct AlertRule {
-    /// Unique name.
     #[n(0)]
     pub name: String,
     /// The monitored signal.
@@ -296,10 +295,8 @@ pub struct AlertInstance {
     pub details: BTreeMap<String, String>,
 }
 
-/// A rule and the state of its alerts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct AlertRuleState {
-    /// The rule.
     #[n(0)]
     pub rule: AlertRule,
     /// Notifications are silenced until this time.
@@ -327,7 +324,6 @@ pub enum CopyKind {
     /// A completed backup.
     #[n(0)]
     Backup,
-    /// A mirror.
     #[n(1)]
     Mirror,
 }
@@ -347,7 +343,6 @@ pub enum AlertCommand {
     /// Raises an alert for a subject, or updates a firing one whose details have changed.
     #[n(3)]
     Raise {
-        /// The rule.
         #[n(0)]
         rule: String,
         /// The affected object.

@@ -31,10 +31,8 @@ pub const DRIFT_SHARE_DEFAULT: f64 = 0.5;
 /// A drift monitor's declaration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Monitor {
-    /// Unique name.
     #[n(0)]
     pub name: String,
-    /// The deployment.
     #[n(1)]
     pub deployment: String,
     /// Length of a window of event time, in microseconds.
@@ -123,7 +121,6 @@ pub struct FeatureCounts {
 /// Counters of a window: one entry per feature in signature order, then one for the predictions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WindowCounts {
-    /// Rows counted.
     pub rows: u64,
     /// Per feature.
     pub features: Vec<FeatureCounts>,
@@ -184,7 +181,6 @@ impl FeatureCounts {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 pub struct FlushSource {
-    /// The node.
     #[n(0)]
     pub node: NodeId,
     /// Increments each time the node starts.
@@ -334,7 +330,6 @@ pub struct DriftReport {
     /// Whether the window as a whole, or one of its segments, has drifted.
     #[n(2)]
     pub drifted: bool,
-    /// When it was scored.
     #[n(3)]
     pub scored_at: Timestamp,
     /// Whether the window had not ended yet: then no alert is raised, and the window is scored again. `None` means no.
@@ -353,7 +348,6 @@ impl DriftReport {
         self.preliminary.unwrap_or_default()
     }
 
-    /// The reports of its segments.
     pub fn segments(&self) -> &[(String, Self)] {
         match &self.details {
             Some(details) => &details.segments,

@@ -37,7 +37,6 @@ pub const CHANGED_DAYS_MAX: usize = 256;
 /// One column of the prediction log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServedColumn {
-    /// Its name.
     pub name: String,
     /// The type of its values.
     pub data_type: DataType,
@@ -148,7 +147,6 @@ pub struct LastChanges {
     /// The last change to predictions or labels.
     #[n(0)]
     pub any: u64,
-    /// The last change to labels.
     #[n(1)]
     pub labels: u64,
 }

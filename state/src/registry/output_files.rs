@@ -21,13 +21,11 @@ pub struct Part {
     /// The position of its first chunk in the artifact's chunk list.
     #[n(0)]
     pub first_chunk: u64,
-    /// The number of its chunks.
     #[n(1)]
     pub chunks: u64,
     /// Its size, without the padding in its last chunk.
     #[n(2)]
     pub bytes: u64,
-    /// The number of its rows.
     #[n(3)]
     pub rows: u64,
     /// SHA-256 of the file, without padding.

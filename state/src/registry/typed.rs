@@ -55,7 +55,6 @@ pub struct TensorShape {
 /// An output that keeps its type.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct OutputField {
-    /// Its name.
     #[n(0)]
     pub name: String,
     /// A tensor is a list of its elements, in row-major order.

@@ -166,7 +166,6 @@ impl<'a> BlockReader<'a> {
         })
     }
 
-    /// The number of rows.
     pub const fn row_count(&self) -> usize {
         self.rows
     }

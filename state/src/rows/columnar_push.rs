@@ -32,7 +32,6 @@ const CONTENT_BYTES_MAX: usize = 16 << 20;
 /// The fields of [`crate::Command::PushRows`], with the rows and their copy numbers encoded by column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct ColumnarPush {
-    /// The view.
     #[n(0)]
     pub view: ViewId,
     /// The schema version that the values follow.

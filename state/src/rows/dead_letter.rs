@@ -87,7 +87,6 @@ pub struct LetterOrigin {
 /// The input of a rejected row, limited to [`RAW_BYTES_MAX`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Raw {
-    /// The content.
     #[cbor(n(0), with = "crate::machine::packed")]
     pub content: RawContent,
     /// Whether its end is missing.
@@ -111,7 +110,6 @@ pub struct RawMessage {
     pub offset: i64,
     /// Its timestamp, if it has one.
     pub at: Option<Timestamp>,
-    /// Its key.
     pub key: Option<Vec<u8>>,
     /// Its value; `None` for a tombstone.
     pub value: Option<Vec<u8>>,
@@ -167,13 +165,11 @@ pub struct Receipt {
 /// Rows that a source read or that are replayed. The fields are those of [`crate::Command::PushRows`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct TracedPush {
-    /// The view.
     #[n(0)]
     pub view: ViewId,
     /// The schema version that the values follow.
     #[n(1)]
     pub schema_version: u32,
-    /// The rows.
     #[cbor(n(2), with = "crate::machine::packed")]
     pub rows: Vec<IncomingRow>,
     /// Rows to reject regardless of schema.
@@ -260,7 +256,6 @@ pub struct ReplayedRow {
 /// Deletes and updates dead letters after a replay, or discards them. Missing ones are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct LetterUpdate {
-    /// The view.
     #[n(0)]
     pub view: ViewId,
     /// Each dead letter's new reason, or `None` to delete it.

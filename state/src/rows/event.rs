@@ -13,12 +13,10 @@ use crate::rows::read::RowVisibility;
 /// Maximum retained versions per event; older ones are dropped.
 pub const VERSIONS_MAX: usize = 100;
 
-/// One version of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventVersion {
     /// The row that reports it.
     pub row: RowVersion,
-    /// Whether this version deletes the event.
     pub deleted: bool,
 }
 
@@ -43,13 +41,11 @@ impl EventVersion {
 }
 
 impl Event {
-    /// All versions.
     #[inline]
     pub fn versions(&self) -> &[EventVersion] {
         &self.0
     }
 
-    /// The current version.
     #[inline]
     pub fn current(&self) -> Option<&EventVersion> {
         self.0.last()

@@ -33,7 +33,6 @@ impl<'a> HistoryEntry<'a> {
         }
     }
 
-    /// The number of rows.
     #[inline]
     pub const fn row_count(&self) -> usize {
         match self {

@@ -25,7 +25,6 @@ pub const MARKS_MAX: usize = 10_000;
 /// A source as declared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Source {
-    /// Unique name.
     #[n(0)]
     pub name: String,
     /// The destination view; immutable.
@@ -216,7 +215,6 @@ impl Mark {
 }
 
 impl SourceCommand {
-    /// The name of the source.
     pub const fn name(&self) -> &String {
         match self {
             Self::Put(source) => &source.name,

@@ -21,10 +21,8 @@ pub enum ApprovalCommand {
         /// The model's name.
         #[n(0)]
         model: String,
-        /// The alias.
         #[n(1)]
         alias: String,
-        /// Whether it is protected.
         #[n(2)]
         is_protected: bool,
     },
@@ -39,7 +37,6 @@ pub enum DeploymentChange {
     /// Replaces the declaration.
     #[n(0)]
     Apply(#[n(0)] Box<Deployment>),
-    /// Removes the deployment.
     #[n(1)]
     Remove,
     /// Rolls back to this version.

@@ -34,7 +34,6 @@ pub struct Comparison {
     /// The metric's name, as declared.
     #[n(0)]
     pub metric: String,
-    /// The outcome.
     #[n(1)]
     pub outcome: Outcome,
     /// Explains the outcome, or what is missing.
@@ -54,10 +53,8 @@ pub struct Comparison {
 /// The numbers behind an outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Estimates {
-    /// The candidate's metric.
     #[n(0)]
     pub candidate: MetricValue,
-    /// The baseline's metric.
     #[n(1)]
     pub baseline: MetricValue,
     /// The lower confidence bound of the candidate's improvement.
@@ -94,7 +91,6 @@ pub struct PairSet {
     /// The rollout; see [`crate::serving::rollout::ActiveRollout::id`].
     #[n(0)]
     pub rollout: Timestamp,
-    /// The number of pairs.
     #[n(1)]
     pub pairs: u64,
     /// When they expire, together with the newest of their logged predictions.
@@ -105,13 +101,11 @@ pub struct PairSet {
 /// A change to the score pairs of a rollout.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct PairCommand {
-    /// The deployment.
     #[n(0)]
     pub deployment: String,
     /// The rollout; see [`crate::serving::rollout::ActiveRollout::id`].
     #[n(1)]
     pub rollout: Timestamp,
-    /// The change.
     #[n(2)]
     pub change: PairChange,
 }

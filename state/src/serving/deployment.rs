@@ -36,7 +36,6 @@ pub enum Target {
 /// The service revision that a deployment provides to versions without a feature service.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct DefaultService {
-    /// The service's name.
     #[n(0)]
     pub name: String,
     /// The pinned revision.

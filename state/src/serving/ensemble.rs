@@ -51,7 +51,6 @@ pub struct Step {
 /// A feature value and the model that handles matching rows.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Case {
-    /// The value.
     #[n(0)]
     pub value: Value,
     /// The model.

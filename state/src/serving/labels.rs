@@ -70,7 +70,6 @@ pub enum LabelSource {
 /// The labels of one command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct LabelBatch {
-    /// The deployment.
     #[n(0)]
     pub deployment: String,
     /// Length of the time windows that outcomes are grouped by, in microseconds.

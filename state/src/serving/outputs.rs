@@ -51,7 +51,6 @@ pub enum Output {
     /// The codes of the rules whose condition is true, in their order.
     #[n(1)]
     Rules {
-        /// The output's name.
         #[n(0)]
         name: String,
         /// The conditions, each named by its code.

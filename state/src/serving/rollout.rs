@@ -94,7 +94,6 @@ impl Limits {
         auc.into_iter().chain(named)
     }
 
-    /// Whether any limit needs labels.
     pub fn needs_labels(&self) -> bool {
         self.tolerances().next().is_some()
     }
@@ -249,13 +248,11 @@ pub enum Stage {
     RolledBack,
 }
 
-/// A rollout transition.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct RolloutTransition {
     /// When, by the clock of the control group.
     #[n(0)]
     pub at: Timestamp,
-    /// The number of the rollout.
     #[n(1)]
     pub number: u64,
     /// The new version.
@@ -264,7 +261,6 @@ pub struct RolloutTransition {
     /// The stage entered.
     #[n(3)]
     pub to: Stage,
-    /// The reason.
     #[n(4)]
     pub reason: String,
     /// Who triggered it.
@@ -284,20 +280,17 @@ pub enum RolloutChange {
         /// The model of which it is a version.
         #[n(0)]
         model: String,
-        /// The version.
         #[n(1)]
         version: u64,
     },
     /// Reports evidence on the candidate, which may trigger a transition.
     #[n(1)]
     Judge {
-        /// The number of the rollout.
         #[n(0)]
         number: u64,
         /// The step in which it was gathered.
         #[n(1)]
         step: Option<u32>,
-        /// The evidence.
         #[n(2)]
         evidence: Evidence,
     },
@@ -307,7 +300,6 @@ pub enum RolloutChange {
         /// The action.
         #[n(0)]
         order: ManualAction,
-        /// Human-readable reason.
         #[n(1)]
         reason: String,
         /// The evidence at that time.
@@ -326,7 +318,6 @@ pub enum RolloutChange {
         /// The version to serve.
         #[n(2)]
         to: u64,
-        /// Human-readable reason.
         #[n(3)]
         reason: String,
     },

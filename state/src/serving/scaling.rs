@@ -74,7 +74,6 @@ pub struct ScalingChange {
     /// The new count.
     #[n(1)]
     pub to: u32,
-    /// The reason.
     #[n(2)]
     pub reason: String,
 }
@@ -99,7 +98,6 @@ pub struct ScalingRecord {
     /// The new count.
     #[n(1)]
     pub replicas: u32,
-    /// The reason.
     #[n(2)]
     pub reason: String,
 }

@@ -21,7 +21,6 @@ const RETRY_MICROS_MAX: i64 = HOUR;
 /// Declares recurring backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct BackupSchedule {
-    /// Its name.
     #[n(0)]
     pub name: String,
     /// An absolute directory or `s3://BUCKET/PREFIX`.
@@ -72,7 +71,6 @@ pub struct Published {
     pub is_complete: bool,
 }
 
-/// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct AttemptResult {
     /// The backup, unless the attempt must be repeated.

@@ -71,10 +71,8 @@ impl fmt::Display for Policy {
     }
 }
 
-/// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Namespace {
-    /// Unique name.
     #[n(0)]
     pub name: String,
     /// The groups that it was created with.
@@ -83,7 +81,6 @@ pub struct Namespace {
     /// Their placement policy.
     #[n(2)]
     pub policy: Policy,
-    /// When it was created.
     #[n(3)]
     pub created_at: Timestamp,
     /// The regions that its data is restricted to. Since cluster version 3.

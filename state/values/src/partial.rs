@@ -68,7 +68,6 @@ pub struct Partial {
 /// A row that a merged row has values from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writer {
-    /// Its version.
     pub version: RowVersion,
     /// The columns that it wrote; `None` for all.
     pub columns: Option<ColumnSet>,

@@ -68,7 +68,6 @@ pub fn group_of_name(name: &str, groups: u64) -> GroupId {
     group_of_slot(slot_of(name.as_bytes()), groups)
 }
 
-/// The slot of an entity.
 pub fn slot_of_entity(entity: &EntityKey) -> u16 {
     let mut hash = 0;
     for part in &entity.0 {

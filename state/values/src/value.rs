@@ -198,7 +198,6 @@ pub enum Value {
 /// A value's payload, without its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Content<'a> {
-    /// Null.
     Null,
     /// 64 bits.
     Bits(u64),

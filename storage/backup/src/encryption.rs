@@ -143,7 +143,6 @@ impl Keys {
         self.0.first().map(Key::name)
     }
 
-    /// The IDs of all keys.
     pub(crate) fn ids(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(Key::name)
     }
@@ -268,7 +267,6 @@ impl Write for BackupFileWriter {
     }
 }
 
-/// A writer that encrypts.
 pub struct EncryptingWriter<W> {
     inner: W,
     cipher: LessSafeKey,
@@ -329,7 +327,6 @@ impl<W: Write> Write for EncryptingWriter<W> {
     }
 }
 
-/// A reader that decrypts.
 pub struct DecryptingReader<R> {
     inner: BufReader<R>,
     cipher: LessSafeKey,

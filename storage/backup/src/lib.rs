@@ -151,7 +151,6 @@ pub struct GroupFile {
     pub name: String,
     /// The table whose keys it holds.
     pub table: String,
-    /// The number of keys.
     pub keys: u64,
     /// Its length.
     pub bytes: u64,
@@ -224,7 +223,6 @@ pub struct Backup {
     root: PathBuf,
     /// The backup's name within `root`.
     pub name: String,
-    /// Its manifest.
     pub manifest: Manifest,
     /// The decryption keys.
     keys: Keys,

@@ -40,7 +40,6 @@ impl RestorePoint {
         Self::at_cut(whole.unwrap_or(newest), keys)
     }
 
-    /// The cut of a backup.
     pub fn at_cut(backup: Backup, keys: Keys) -> Result<Self, BackupError> {
         let at = backup.manifest.cut_micros.map(Timestamp::from_micros);
         Ok(Self {

@@ -15,7 +15,6 @@ use crate::{Authenticity, Backup, BackupError, shelf};
 /// Selects the backups of a schedule to keep.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention<'a> {
-    /// The cluster's ID.
     pub cluster_id: &'a str,
     /// The name of the schedule.
     pub schedule: &'a str,

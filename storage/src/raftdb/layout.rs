@@ -8,13 +8,11 @@ pub(super) const KEY_BYTES: usize = 17;
 /// What a key holds. The numbers are on disk and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The vote.
     Vote = 0,
     /// The last purged index and the purge marker.
     Purged = 1,
     /// The commit marker.
     Committed = 2,
-    /// An entry.
     Entry = 3,
     /// The condition that a re-created replica has to meet before it may vote.
     Probation = 4,
@@ -47,12 +45,10 @@ fn key(group: GroupId, kind: u8, index: u64) -> [u8; KEY_BYTES] {
     key
 }
 
-/// The key of a marker.
 pub(super) fn marker_key(group: GroupId, kind: Kind) -> [u8; KEY_BYTES] {
     key(group, kind as u8, 0)
 }
 
-/// The key of an entry.
 pub(super) fn entry_key(group: GroupId, index: u64) -> [u8; KEY_BYTES] {
     key(group, Kind::Entry as u8, index)
 }

@@ -17,7 +17,6 @@ use crate::error::Error;
 pub(super) struct LogMemory {
     /// Corruption detected at open. Every call returns this error.
     pub(super) corruption: Option<Error>,
-    /// The vote.
     pub(super) vote: Option<Bytes>,
     /// The condition that a re-created replica has to meet before it may vote.
     pub(super) probation: Option<Bytes>,
@@ -197,7 +196,6 @@ impl LogMemory {
         }
     }
 
-    /// Clears the log.
     pub(super) fn clear(&mut self) {
         *self = Self {
             sequence: self.sequence,

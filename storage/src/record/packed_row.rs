@@ -144,7 +144,6 @@ impl<'a> PackedRow<'a> {
             .expect("every field is inside the header")
     }
 
-    /// The number of columns.
     pub const fn columns(&self) -> usize {
         self.slots.len() / SLOT_BYTES
     }

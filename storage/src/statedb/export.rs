@@ -20,7 +20,6 @@ use crate::planted::{Bug, is_planted};
 /// Describes a group snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotManifest {
-    /// The group.
     pub group: GroupId,
     /// The last applied marker, or `None` if nothing was applied.
     pub applied: Option<Bytes>,
@@ -28,7 +27,6 @@ pub struct SnapshotManifest {
     pub files: Vec<SnapshotFile>,
 }
 
-/// One file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFile {
     /// Its name inside the snapshot's directory.
@@ -100,7 +98,6 @@ impl Export {
         &self.files
     }
 
-    /// The group.
     pub fn group(&self) -> GroupId {
         self.view.group()
     }

@@ -25,9 +25,7 @@ pub struct RowFeed {
 /// A row that was written or deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowChange {
-    /// The row's group.
     pub group: GroupId,
-    /// The row's entity.
     pub entity: EntityKey,
     sequence: u64,
 }
@@ -103,7 +101,6 @@ impl RowFeed {
         self.lock().cuts.retain(|(listed, _)| *listed != cut);
     }
 
-    /// The view.
     pub(super) const fn view(&self) -> ViewId {
         self.view
     }

@@ -36,7 +36,6 @@ impl StateSnapshot {
         }
     }
 
-    /// A view of one group in this snapshot.
     pub fn group(&self, group: GroupId) -> GroupView {
         GroupView::new(self.inner.clone(), group, self.unfinished.contains(&group))
             .restricted_to(self.leftovers.get(&group).copied())

@@ -97,7 +97,6 @@ impl GroupView {
             .insert_sums(self.group, &layout::window_sums_key(self.group, of), sums);
     }
 
-    /// The group ID.
     pub(super) const fn group(&self) -> GroupId {
         self.group
     }

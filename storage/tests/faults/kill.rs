@@ -268,7 +268,6 @@ fn killed_export_changes_nothing_and_can_be_retried() {
     }
 }
 
-/// A snapshot of the new data.
 fn export_new_data(files: &Path) -> SnapshotManifest {
     let source = TempDir::new().unwrap();
     let group = StateDb::open(source.path(), StateDbConfig::default())

@@ -15,7 +15,6 @@ use crate::storage::sample::{apply, contents, durably, log_entries, noise, puts}
 const GROUP: GroupId = GroupId::new(4);
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 
-/// An operator key.
 pub(crate) fn key(byte: u8) -> OperatorKey {
     let mut keys = OperatorKey::parse_all(&hex::encode([byte; 32])).unwrap();
     keys.remove(0)

@@ -25,7 +25,6 @@ const PAUSE_DURATION: Duration = Duration::from_secs(600);
 const WRITERS: usize = 32;
 const ROWS: usize = 20;
 const ROW_BYTES: usize = 256;
-/// The timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for the stopped node to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);

@@ -54,7 +54,6 @@ impl SingleNode {
         self.cluster.process_ids()
     }
 
-    /// Stops the node.
     pub(crate) async fn stop(self) -> Result<()> {
         self.cluster.stop().await
     }

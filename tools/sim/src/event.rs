@@ -15,7 +15,6 @@ use crate::sim_time::SimTime;
 pub enum Event {
     /// A node has started from its on-disk state.
     Started {
-        /// The node.
         node: NodeId,
         /// The number of times that it has started.
         incarnation: u64,
@@ -23,15 +22,9 @@ pub enum Event {
         durable: Durable,
     },
     /// A node has stopped.
-    Stopped {
-        /// The node.
-        node: NodeId,
-    },
+    Stopped { node: NodeId },
     /// A node has erased its replica of the group, because it is no longer a member.
-    Forgot {
-        /// The node.
-        node: NodeId,
-    },
+    Forgot { node: NodeId },
     /// A change of the group's voters was requested.
     VotersRequested {
         /// The new voters.
@@ -62,7 +55,6 @@ pub enum Event {
     Appended(Appended),
     /// A client sends a push of rows or a flush of drift counters.
     Requested {
-        /// The request.
         request: String,
         /// The rows or counters in the request.
         counts: Counts,
@@ -93,7 +85,6 @@ pub struct Durable {
 /// An entry that a state machine has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The node.
     pub node: NodeId,
     /// The index of the entry.
     pub index: u64,
@@ -114,9 +105,7 @@ pub struct Applied {
 /// An append that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
-    /// The request.
     pub request: String,
-    /// The model.
     pub model: String,
     /// The version's number.
     pub number: u64,
@@ -129,7 +118,6 @@ pub struct Appended {
 /// A push or a flush that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counted {
-    /// The request.
     pub request: String,
     /// The number of accepted rows in the response; `None` for a flush.
     pub accepted: Option<u64>,
@@ -140,7 +128,6 @@ pub struct Counted {
 /// The counts of a node when it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recounted {
-    /// The node.
     pub node: NodeId,
     /// The requested consistency.
     pub consistency: Consistency,
@@ -155,13 +142,11 @@ pub struct Recounted {
 /// A completed read.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Read {
-    /// The client.
     pub client: usize,
     /// The node that served it.
     pub node: NodeId,
     /// The requested consistency.
     pub consistency: Consistency,
-    /// The model.
     pub model: String,
     /// The model's version count.
     pub count: u64,

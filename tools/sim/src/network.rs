@@ -138,7 +138,6 @@ impl Network {
         state.break_streams(|stream| stream.from == node || stream.to == node, 50);
     }
 
-    /// Sets the network conditions.
     pub(crate) fn set_conditions(&self, conditions: Weather) {
         self.lock().conditions = conditions;
     }

@@ -39,13 +39,11 @@ pub struct Violation {
 
 /// A node's observable state.
 pub struct ObservedNode {
-    /// The node.
     pub node: NodeId,
     /// The number of times that it has started.
     pub incarnation: u64,
     /// Its own status.
     pub status: GroupStatus,
-    /// Its log.
     pub log: GroupLog,
 }
 
@@ -97,7 +95,6 @@ impl Default for Properties {
 }
 
 impl Properties {
-    /// Checks all properties.
     pub fn check(&mut self, step: &StepView<'_>) -> Result<(), Violation> {
         for property in &mut self.0 {
             let name = property.name();
@@ -170,7 +167,6 @@ fn entries(node: &ObservedNode, from: u64, to: u64) -> Result<Vec<(u64, u32, wir
     Ok(found)
 }
 
-/// A set of voters.
 type VoterConfig = BTreeSet<NodeId>;
 
 /// Builds voter sets from node IDs.

@@ -182,7 +182,6 @@ impl Schedule {
         self.faults.iter().any(|(_, fault)| *fault == Fault::Divide)
     }
 
-    /// The ids of the nodes.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
         (1..=self.nodes).map(NodeId::new)
     }

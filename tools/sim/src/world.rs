@@ -62,7 +62,6 @@ pub enum Failure {
     /// Starting or crashing a node failed, which must never happen.
     #[error("at {at}: {cause:#}")]
     Stuck {
-        /// The time of the failure.
         at: SimTime,
         /// The underlying error.
         cause: anyhow::Error,
@@ -86,7 +85,6 @@ pub struct Summary {
     pub duration: SimTime,
     /// The outcomes of client operations.
     pub tally: Tally,
-    /// The number of faults.
     pub faults: u64,
     /// The number of groups at the end.
     pub groups: usize,

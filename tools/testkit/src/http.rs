@@ -11,7 +11,6 @@ pub struct HttpResponse {
     pub status: u16,
     /// The headers, in lower case.
     head: String,
-    /// The response body.
     pub body: Vec<u8>,
 }
 

@@ -43,7 +43,6 @@ pub(super) struct ExpectedView {
 }
 
 impl Cell {
-    /// A number.
     pub(super) const fn number(number: f64) -> Self {
         Self::Bits(number.to_bits())
     }

@@ -56,7 +56,6 @@ impl Get {
     }
 }
 
-/// The as-of timestamp of each row.
 fn row_timestamps(batch: &Batch, column: &str) -> Result<Vec<i64>, CliError> {
     let invalid =
         |reason: String| CliError::rejected(reason, "pass another column or a timestamp to --as-of");

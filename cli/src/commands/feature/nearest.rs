@@ -59,7 +59,6 @@ enum SimilarityMetric {
     Euclidean,
 }
 
-/// A query vector.
 #[derive(Debug, Clone, PartialEq)]
 struct QueryVector(Vec<f32>);
 

@@ -11,7 +11,6 @@ use covey_state::catalog::transformation::Transformation;
 use covey_state::catalog::{FeatureView, ViewSelection};
 use covey_state::registry::component;
 
-/// The consumers of a feature.
 #[derive(Debug, Default, PartialEq)]
 struct FeatureConsumers {
     services: BTreeSet<String>,

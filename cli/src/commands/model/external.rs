@@ -42,7 +42,6 @@ pub(crate) struct External {
 
 /// A model file to upload.
 pub(crate) struct ModelFile {
-    /// Its path.
     pub(crate) path: PathBuf,
     /// The names of the inputs, unless the file has them.
     pub(crate) inputs: Vec<String>,

@@ -28,7 +28,6 @@ pub(crate) struct BatchPrediction {
     pub(crate) id: Option<String>,
     /// The deployment whose model predicts.
     pub(crate) deployment: String,
-    /// The rows.
     pub(crate) rows: RowSource,
     /// Whether the rows hold the inputs of the model.
     pub(crate) raw: bool,

@@ -17,7 +17,6 @@ const DEPTH_MAX: u8 = 8;
 /// The `PageType` of a dictionary page.
 const DICTIONARY_PAGE: u64 = 2;
 
-/// The sizes of a page.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PageSize {
     pub(super) is_dictionary: bool,

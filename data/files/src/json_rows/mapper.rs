@@ -46,7 +46,6 @@ impl ObjectMapper {
         }
     }
 
-    /// The keys of the latest object.
     pub(super) fn latest_keys(&self) -> &[String] {
         self.shapes
             .first()

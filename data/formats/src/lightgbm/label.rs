@@ -16,7 +16,6 @@ const LINE_PREFIX: &str = "pandas_categorical:";
 /// The categories of one column, by their position in the training data.
 #[derive(Debug, PartialEq)]
 pub(super) enum Labels {
-    /// Strings.
     Strings(Vec<String>),
     /// Numbers, and booleans as 0 and 1.
     Numbers(Vec<f64>),

@@ -46,7 +46,6 @@ pub(super) struct Sections<'a> {
     pub head: Fields<'a>,
     /// The number of trees.
     pub count: usize,
-    /// All trees.
     trees: &'a str,
     /// What follows the trees: importances, parameters, and what the Python package adds.
     pub tail: &'a str,

@@ -27,7 +27,6 @@ impl<'a> Inputs<'a> {
         self.0.get(position).copied().flatten()
     }
 
-    /// The only input.
     pub(super) fn only(&self) -> OperatorResult<&'a Tensor> {
         self.get(0)
     }
@@ -65,7 +64,6 @@ impl From<ImportError> for OperatorError {
     }
 }
 
-/// An operator with one output.
 pub(super) fn single_output(
     compute: impl Fn(&Inputs<'_>, &Meter) -> OperatorResult<Tensor> + Send + Sync + 'static,
 ) -> OperatorResult<Compute> {
@@ -77,7 +75,6 @@ pub(super) fn unsupported<T>(what: impl Into<String>) -> OperatorResult<T> {
     Err(OperatorError::Unsupported(what.into()))
 }
 
-/// Reads an operator.
 pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Compute> {
     let readers = match node.domain {
         "" | "ai.onnx" => [

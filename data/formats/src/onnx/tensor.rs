@@ -44,7 +44,6 @@ pub(super) enum OperatorError {
     Import(ImportError),
 }
 
-/// The result of an operator.
 pub(super) type OperatorResult<T> = Result<T, OperatorError>;
 
 /// The error for an invalid graph.

@@ -14,11 +14,9 @@ pub(super) const DEPTH_MAX: usize = 64;
 /// A document token.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token<'a> {
-    /// Null.
     Null,
     /// A boolean.
     Bool(bool),
-    /// An integer.
     Integer(i64),
     /// A number, rounded to `f32` as XGBoost does.
     Number(f32),

@@ -17,7 +17,6 @@ pub(crate) struct Comparison {
     pub(crate) rows: usize,
     /// The margin difference, if the library reports margins.
     pub(crate) margins: Option<MaxDifference>,
-    /// The prediction difference.
     pub(crate) predictions: MaxDifference,
     /// Whether both are within tolerance.
     pub(crate) passed: bool,

@@ -22,7 +22,6 @@ pub(super) struct FileAction {
     pub(super) changes_data: bool,
 }
 
-/// The actions of one commit.
 #[derive(Default)]
 pub(super) struct CommitActions {
     /// The operation that its writer reported, such as `MERGE`.

@@ -39,7 +39,6 @@ struct Leaf {
     is_first: bool,
 }
 
-/// Metadata files by version.
 type Versions = BTreeMap<u64, Vec<MetadataFile>>;
 
 impl Directory {

@@ -58,7 +58,6 @@ pub(super) enum Content {
 /// The fields of an Avro record.
 struct Record(Vec<(String, Avro)>);
 
-/// Reads a manifest list.
 pub(super) fn read_list(file: File) -> Result<Vec<Manifest>, Defect> {
     let mut manifests = Vec::new();
     for value in avro::open(file)? {

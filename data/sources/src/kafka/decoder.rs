@@ -31,7 +31,6 @@ pub struct DecoderConfig {
 pub struct MissingSchema {
     /// The index of the first message that needs the schema. Those before it can be decoded.
     pub message: usize,
-    /// The error.
     pub error: FileReadError,
 }
 

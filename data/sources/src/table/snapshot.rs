@@ -44,9 +44,7 @@ pub struct Commit {
     pub kind: CommitKind,
     /// Its name for messages, such as `DELETE in version 7`.
     pub name: String,
-    /// The files that it adds.
     pub added: Vec<DataFile>,
-    /// The files that it removes.
     pub removed: Vec<DataFile>,
 }
 

@@ -13,7 +13,6 @@ pub(crate) struct DataLoss {
     pub(crate) names: u64,
 }
 
-/// The content of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FileContent {
     /// The current content, as readers see it.

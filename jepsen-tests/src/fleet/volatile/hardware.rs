@@ -9,7 +9,6 @@ use rustix::io::Errno;
 #[derive(Debug, Default)]
 pub(super) struct DiskHardware {
     sync_delay: Duration,
-    /// The number of delayed syncs.
     delayed_syncs: u64,
     /// The number of power cuts.
     cuts: u64,
@@ -20,7 +19,6 @@ pub(super) struct DiskHardware {
 /// A sync in progress.
 #[derive(Debug)]
 pub(super) struct PendingSync {
-    /// The duration of the sync.
     pub(super) duration: Duration,
     cuts: u64,
 }
@@ -37,7 +35,6 @@ impl DiskHardware {
         std::mem::take(&mut self.delayed_syncs)
     }
 
-    /// Begins a sync.
     pub(super) fn begin(&mut self) -> PendingSync {
         self.delayed_syncs += u64::from(!self.sync_delay.is_zero());
         PendingSync {
@@ -58,7 +55,6 @@ impl DiskHardware {
         self.off = true;
     }
 
-    /// Restores the power.
     pub(super) fn restore_power(&mut self) {
         self.off = false;
     }

@@ -18,14 +18,12 @@ const BIG_WRITES: u32 = 1 << 5;
 /// The flag `FATTR_SIZE`: the request changes the length of a file.
 const SET_SIZE: u32 = 1 << 3;
 
-/// A request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Request<'a> {
     /// The id of the request, which the reply must contain.
     pub(super) unique: u64,
     /// The file or directory.
     pub(super) node: u64,
-    /// The operation.
     pub(super) operation: FuseOp<'a>,
 }
 

@@ -125,7 +125,6 @@ pub(super) fn boosted(params: &Hyperparameters) -> Result<Objective> {
     })
 }
 
-/// The calibration method, if any.
 pub(super) fn calibration(params: &Hyperparameters) -> Option<Method> {
     match params.string("calibration") {
         "sigmoid" => Some(Method::Sigmoid),

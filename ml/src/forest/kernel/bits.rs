@@ -29,7 +29,6 @@ type Rows<const W: usize> = [u64; W];
 /// A split node.
 #[derive(Debug, Clone, Copy)]
 struct Step {
-    /// Its condition.
     condition: u32,
     /// The last leaf of its left subtree.
     after: u8,
@@ -63,7 +62,6 @@ pub(super) struct Block<'batch> {
     pub columns: &'batch [&'batch [f64]],
     /// The first row.
     pub first: usize,
-    /// The number of rows.
     pub rows: usize,
 }
 

@@ -24,7 +24,6 @@ pub(super) struct Cuts {
     round: bool,
     /// The largest absolute value that counts as missing. Negative if zero is not missing.
     zero: f64,
-    /// The number of cuts.
     pub count: u16,
     /// The cuts in ascending order, padded with NaN to keep searches in bounds.
     cuts: Vec<f64>,

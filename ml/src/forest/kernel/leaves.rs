@@ -10,7 +10,6 @@ pub(super) const BYTE_LEAVES: usize = 256;
 /// The values of all leaves. The leaves of a tree are numbered from left to right.
 #[derive(Debug)]
 pub(super) struct Leaves<N> {
-    /// One for each tree.
     pub trees: Vec<LeafLayout>,
     /// Whether the forest has a single output.
     single_output: bool,
@@ -20,7 +19,6 @@ pub(super) struct Leaves<N> {
 /// The location of a tree's leaf values, and the outputs that they add to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeafLayout {
-    /// The number of its leaves.
     pub leaves: usize,
     /// The first output to which they add.
     pub output: usize,

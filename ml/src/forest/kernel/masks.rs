@@ -72,7 +72,6 @@ struct NodeMask {
 }
 
 impl Column {
-    /// The number of lines.
     fn lines(&self) -> usize {
         self.missing.div_ceil(1 << self.shift) + 1
     }

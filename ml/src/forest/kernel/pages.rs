@@ -33,7 +33,6 @@ pub(super) struct PageKernel {
     trees_per_page: usize,
     /// For each page, the slots of its roots.
     roots: Vec<[u8; TREES]>,
-    /// The number of trees.
     trees: usize,
     traversal: PageTraversal,
     /// The lower subtrees, if the trees are larger than a page.

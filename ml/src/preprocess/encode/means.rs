@@ -11,7 +11,6 @@ use super::{CategoricalSlot, Encoder, NumericSlot, Slot};
 pub struct ColumnMean {
     /// The position of its feature.
     pub feature: usize,
-    /// Its mean.
     pub mean: f64,
 }
 

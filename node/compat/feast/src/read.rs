@@ -20,7 +20,6 @@ use covey_state::{DataType, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-/// A request for features.
 #[derive(Debug, Deserialize)]
 pub(super) struct OnlineFeaturesRequest {
     /// Join keys and request features. Other columns are ignored, as in Feast.

@@ -15,14 +15,12 @@ const ROUTE: &str = "/api/2.0/mlflow-artifacts/artifacts/";
 pub(super) enum ArtifactPath {
     /// In a run or logged model.
     Run {
-        /// Its id.
         id: String,
         /// The path; empty for the root.
         path: String,
     },
     /// In a registered version, by Covey's name for the model.
     Version {
-        /// The model.
         model: String,
         /// The version.
         number: u64,

@@ -30,7 +30,6 @@ fn to_json(experiment: &Experiment) -> Json {
     })
 }
 
-/// Parses an experiment id.
 pub(super) fn parse_experiment_id(id: &str) -> Result<u64, MlflowError> {
     id.parse()
         .map_err(|_| MlflowError::not_found(format!("No Experiment with id={id} exists")))

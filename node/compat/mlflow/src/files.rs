@@ -31,10 +31,12 @@ use super::runs::load_run;
 
 /// A file that clients can download.
 pub(super) enum File {
-    /// In the artifact store.
     Stored(Artifact),
     /// Generated from a version's record. It requires the same permissions as the version's model file.
-    Generated { text: String, model: Artifact },
+    Generated {
+        text: String,
+        model: Artifact,
+    },
 }
 
 impl File {

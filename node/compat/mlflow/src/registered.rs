@@ -170,7 +170,6 @@ impl RegisteredModel {
         self.note(0, &format!("{}{alias}", note::ALIAS)).unwrap_or(alias)
     }
 
-    /// One of its versions.
     pub(super) fn version(&self, number: u64) -> Result<Version<'_>, MlflowError> {
         let found = self.versions.iter().find(|version| version.number == number);
         let version = found.ok_or_else(|| {
@@ -249,7 +248,6 @@ impl<'r> Version<'r> {
         self.note(note::CREATED_BY).unwrap_or(&self.version.created_by)
     }
 
-    /// The version's artifact URI.
     pub(super) fn artifact_uri(&self) -> String {
         let default_uri = || artifact_path::version_uri(&self.parent.model.name, self.version.number);
         self.note(note::EXTERNAL_URI)

@@ -166,7 +166,6 @@ impl Fields {
         self.optional_string(name)?.ok_or_else(|| self.missing(name))
     }
 
-    /// An optional string.
     pub(super) fn optional_string(&self, name: &str) -> Result<Option<&str>, MlflowError> {
         match self.get(name) {
             None => Ok(None),
@@ -311,7 +310,6 @@ impl Fields {
         (!value.is_null() && value.as_str() != Some("")).then_some(value)
     }
 
-    /// The error for a missing field.
     pub(super) fn missing(&self, name: &str) -> MlflowError {
         MlflowError::invalid(format!(
             "Missing value for required parameter '{}{name}'.",
@@ -325,7 +323,6 @@ impl Fields {
         self.invalid_value(name, list, error.reason())
     }
 
-    /// The error for an invalid field value.
     fn invalid_value(&self, name: &str, value: &Json, reason: &str) -> MlflowError {
         let value: String = value.to_string().chars().take(QUOTED_MAX).collect();
         MlflowError::invalid(format!(

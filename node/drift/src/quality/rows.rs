@@ -93,7 +93,6 @@ pub(super) struct SegmentColumn {
     pub(super) is_logged: bool,
 }
 
-/// Reads a span.
 pub(super) async fn read(
     context: &Context,
     caller: &Caller,

@@ -52,7 +52,6 @@ pub enum BulkReply {
 pub struct FeatureRead {
     /// The features and rows.
     pub read: ViewRead,
-    /// The type of each feature.
     pub data_types: Vec<DataType>,
 }
 

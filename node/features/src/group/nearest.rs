@@ -34,7 +34,6 @@ pub struct NearestQuery {
 /// An entity with the similarity of its vector.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Neighbour {
-    /// The entity's key.
     pub entity: EntityKey,
     /// The exact similarity, or the Euclidean distance.
     pub similarity: f64,

@@ -12,7 +12,6 @@ use covey_state::{
 
 /// A group with a single view.
 pub(super) struct TestGroup {
-    /// The state of the group.
     pub group: MemoryState,
     view: InstalledView,
     index: u64,

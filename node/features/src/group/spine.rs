@@ -22,7 +22,6 @@ pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
 /// A request for a page of a view's history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SpinePage {
-    /// The view.
     pub view: ViewId,
     /// The position of the column with an example's time; `None` for the event time.
     pub timestamp: Option<usize>,
@@ -67,9 +66,7 @@ impl SpinePage {
 pub struct SpineRow {
     /// The time as of which its features are read.
     pub at: Timestamp,
-    /// The entity of the row.
     pub entity: EntityKey,
-    /// The event time of the row.
     pub event_time: Timestamp,
     /// The values of the requested columns.
     pub values: Vec<Value>,

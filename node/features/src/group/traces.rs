@@ -33,15 +33,9 @@ pub(super) type KeyStrings = BTreeSet<Vec<String>>;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Search {
     /// The number of rows of an entity in a view, including replaced rows.
-    Rows {
-        /// The view.
-        view: ViewId,
-        /// The entity.
-        entity: EntityKey,
-    },
+    Rows { view: ViewId, entity: EntityKey },
     /// The rejected rows of these entities in a view.
     DeadLetters {
-        /// The view.
         view: ViewId,
         /// The entities.
         keys: KeyStrings,
@@ -57,14 +51,12 @@ pub enum Search {
     },
     /// The outcomes of predictions.
     Outcomes {
-        /// The deployment.
         deployment: String,
         /// The ids of the predictions.
         ids: BTreeSet<String>,
     },
     /// The dead letters of another entity's view whose raw event has the keys. Needs cluster version 3.
     RawEvents {
-        /// The view.
         view: ViewId,
         /// The names of the join keys.
         names: Vec<String>,
@@ -90,7 +82,6 @@ pub enum Search {
     /// The number of a view's dead letters whose key is unreadable, and that [`Self::DeadLetters`] does not find. Needs cluster
     /// version 3.
     UnmatchedLetters {
-        /// The view.
         view: ViewId,
         /// The entities.
         keys: KeyStrings,

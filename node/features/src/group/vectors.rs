@@ -41,7 +41,6 @@ pub enum FeatureStatus {
 pub struct ViewValues {
     /// The values.
     pub columns: Vec<Vec<Value>>,
-    /// The statuses of the values.
     pub statuses: Vec<Vec<FeatureStatus>>,
 }
 

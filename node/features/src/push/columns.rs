@@ -12,7 +12,6 @@ use super::{CREATED_TIME, EVENT_TIME};
 
 /// Columns of equal length.
 pub struct NamedColumns {
-    /// The unique column names.
     pub names: Vec<String>,
     /// The columns, in the order of `names`.
     pub columns: Vec<Vec<Value>>,

@@ -18,7 +18,6 @@ use super::{Push, Trace, fanout, packing, partial};
 /// Commands with fewer rows are not encoded by column, because that would save little.
 const COLUMNAR_ROWS_MIN: usize = 64;
 
-/// The rows for one view.
 #[derive(Clone, Copy)]
 pub struct ViewRows<'a> {
     /// The rows. For a view of a stream, they may have the columns of other views too.

@@ -109,7 +109,6 @@ impl ViewWrite {
         })
     }
 
-    /// The writes for all views of a stream.
     pub(super) fn for_stream(
         ctx: &Context,
         views: Vec<Arc<InstalledView>>,

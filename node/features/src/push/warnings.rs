@@ -23,7 +23,6 @@ pub(super) const SUPPRESSED: &str = "suppressed: the entity was erased after the
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AffectedRows {
-    /// The number of rows.
     pub count: u64,
     /// The position of the first one.
     pub first: u64,

@@ -32,14 +32,12 @@ struct Inner {
 #[derive(Debug, Default)]
 struct ConnectionCounts {
     total: usize,
-    /// The connections of each address that has any.
     by_address: HashMap<String, usize>,
     /// The connections rejected since the last warning.
     rejected: u64,
     warned_at: Option<Instant>,
 }
 
-/// A permit for one connection.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     limiter: ConnectionLimiter,

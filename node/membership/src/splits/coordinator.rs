@@ -18,7 +18,6 @@ use crate::admin::REPORT_TIMEOUT;
 use crate::calls::to_obstacle;
 use crate::report::Reports;
 
-/// The timeout for one step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one pass waits for a new group's first election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);

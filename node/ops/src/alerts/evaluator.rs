@@ -11,7 +11,6 @@ use tokio::time::Instant;
 pub(super) struct RuleViolation {
     /// The affected object, such as `deployment/fraud`.
     pub(super) subject: String,
-    /// A description of the violation.
     pub(super) description: String,
     /// What it refers to, for links.
     pub(super) details: BTreeMap<String, String>,

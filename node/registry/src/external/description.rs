@@ -119,7 +119,6 @@ impl Description {
         })
     }
 
-    /// Reads a description.
     pub fn read(bytes: &[u8]) -> Result<Self, Failure> {
         let invalid = |reason: String| Failure::invalid("file", reason);
         if bytes.len() > BYTES_MAX {

@@ -39,7 +39,6 @@ pub(super) const EXIT_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for requests without a deadline. It is shorter than the timeout for testing a version.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An external model.
 #[derive(Debug)]
 pub struct ExternalModel {
     description: Description,
@@ -72,7 +71,6 @@ impl ExternalModel {
         })
     }
 
-    /// The model's description.
     pub fn description(&self) -> &Description {
         &self.description
     }

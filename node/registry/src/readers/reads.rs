@@ -23,13 +23,11 @@ use crate::registry::masked_inputs;
 /// A PII column and what receives its values.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ColumnRead {
-    /// The column.
     pub column: PiiColumn,
     /// The version, with number 0 if it is not registered yet; `None` for the deployment's switch or retrieval.
     pub version: Option<VersionId>,
 }
 
-/// A set of reads.
 pub type Reads = BTreeSet<ColumnRead>;
 
 /// A model version as a reader of features.

@@ -33,7 +33,6 @@ pub struct Output {
     pub artifact: Artifact,
     /// The part files within it; empty if there is only one.
     pub parts: Vec<Part>,
-    /// The number of rows.
     pub rows: u64,
 }
 

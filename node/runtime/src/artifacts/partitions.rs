@@ -10,7 +10,6 @@ use tonic::{Code, Status};
 
 use crate::error::Failure;
 
-/// A finished partition.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct FinishedPartition {
     /// Its rows, as a Parquet file.

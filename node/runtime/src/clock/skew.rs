@@ -16,7 +16,6 @@ pub enum Skew {
         ahead_text(.judgement.ahead_micros), .judgement.differing, .judgement.peers, .limit.as_secs_f64()
     )]
     Suspect {
-        /// The id of this node.
         node: NodeId,
         /// The assessment of this node's clock.
         judgement: ClockAssessment,

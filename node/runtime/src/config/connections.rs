@@ -68,7 +68,6 @@ impl Connections {
         })
     }
 
-    /// The names of all connections.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

@@ -17,7 +17,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Where the keys come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeySource {
-    /// A file.
     File(PathBuf),
     /// The standard output of a shell command.
     Command(String),

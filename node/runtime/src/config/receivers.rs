@@ -218,7 +218,6 @@ impl Receivers {
         self.0.get(name)
     }
 
-    /// The names of all receivers.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

@@ -47,7 +47,6 @@ impl AccessState {
         found.filter(|token| owner.is_bearer_of(token))
     }
 
-    /// The token with this name.
     pub fn token_named(&self, name: &str) -> Option<&ApiToken> {
         self.tokens.values().find(|token| token.spec.name == name)
     }

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::ControlWatch;
 
-/// The timeout of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -50,7 +50,6 @@ pub struct ControlState {
     pub monitors: BTreeMap<String, Monitor>,
     /// Pipelines by name.
     pub pipelines: BTreeMap<String, Pipeline>,
-    /// The access control state.
     pub access: AccessState,
     /// Whether the cluster is fenced, so that it rejects writes.
     pub is_fenced: bool,

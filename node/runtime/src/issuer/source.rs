@@ -17,7 +17,6 @@ const FETCHED_BYTES_MAX: usize = 1 << 20;
 /// Where keys are loaded from.
 #[derive(Debug)]
 pub(super) enum Source {
-    /// A file.
     File(PathBuf),
     /// An HTTPS URL.
     Web(HttpsResource),

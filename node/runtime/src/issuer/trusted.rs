@@ -122,7 +122,6 @@ impl Issuer {
         })
     }
 
-    /// The settings of this issuer.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }

@@ -53,7 +53,6 @@ struct Shared {
     /// The purpose of the budget, for error messages.
     name: &'static str,
     total: u64,
-    /// The limit for each caller.
     caller_limit: u64,
     reservations: Mutex<Reservations>,
 }
@@ -87,7 +86,6 @@ impl Budget {
         }))
     }
 
-    /// The limit for each caller.
     pub fn caller_limit(&self) -> u64 {
         self.0.caller_limit
     }

@@ -15,7 +15,6 @@ const MIB: u64 = 1 << 20;
 /// The sizes of a node's memory pools, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolSizes {
-    /// The total.
     pub total: u64,
     /// The budget for client requests: received data, processing, and responses until they are sent.
     pub requests: u64,

@@ -27,9 +27,7 @@ pub const PROBES: [&str; 9] = [
 /// The client requests and predictions that this node has served.
 #[derive(Debug, Default, PartialEq)]
 pub struct ActivitySummary {
-    /// By call.
     pub calls: Vec<v1::CallActivity>,
-    /// By deployment.
     pub deployments: Vec<v1::DeploymentActivity>,
 }
 

@@ -168,13 +168,11 @@ pub struct InferenceGuard {
 /// A replica's work for one request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct InferenceStats {
-    /// The rows.
     pub rows: u64,
     /// The rows served from the cache.
     pub cached: u64,
     /// The model executions attributed to this request: 0 if another request in the batch counts the execution.
     pub executions: u64,
-    /// The time in the queue.
     pub queue_time: Duration,
     /// The time spent preparing inputs.
     pub input_time: Duration,

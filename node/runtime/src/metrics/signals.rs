@@ -63,7 +63,6 @@ pub struct Sample {
     pub gauge: SignalGauge,
     /// The label values, in the order that the family documents.
     pub labels: Vec<String>,
-    /// Its value.
     pub value: f64,
 }
 

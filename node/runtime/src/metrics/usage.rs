@@ -107,7 +107,6 @@ impl Accounts {
         }
     }
 
-    /// The totals of all accounts.
     pub fn totals(&self) -> BTreeMap<String, v1::Spent> {
         let spent = |account: &Account| v1::Spent {
             processor_seconds: Duration::from_nanos(account.nanos.load(Ordering::Relaxed)).as_secs_f64(),

@@ -58,7 +58,6 @@ struct SubsystemSupervisor;
 /// The message that restarts the actor at this position.
 struct Restart(usize);
 
-/// The state of the supervisor.
 struct SupervisorState {
     factories: Vec<ActorFactory>,
     running: BTreeMap<ActorId, usize>,

@@ -26,14 +26,12 @@ pub(super) struct PendingRows {
 struct CacheLookup {
     /// For each row its vector and its prediction, if cached.
     rows: Vec<(Vector, Option<f64>)>,
-    /// The duration of the lookup.
     lookup_time: Duration,
 }
 
 /// The result of a request.
 #[derive(Debug, Default)]
 pub(crate) struct ScoredRows {
-    /// The scores for each row.
     pub scores: ModelScores,
     /// If any row failed, one reason per row, which is empty for successful rows.
     pub reasons: Vec<String>,

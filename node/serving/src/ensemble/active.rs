@@ -41,7 +41,6 @@ pub(crate) struct LoadedEnsemble {
 pub(super) struct LoadedMember {
     /// Its entry in the replica table.
     pub(super) entry: String,
-    /// The loaded version.
     pub(super) loaded: Arc<LoadedVersion>,
     /// Its metrics.
     pub(super) meter: Arc<Meter>,

@@ -37,7 +37,6 @@ use crate::{failed_rows, validation};
 pub(crate) use steps::run_steps;
 use steps::{StepResults, with_failed_rows};
 
-/// A request to an ensemble.
 struct EnsembleRequest<'a> {
     context: &'a Context,
     replica_table: &'a ReplicaTable,

@@ -43,7 +43,6 @@ type IsAwaited<'a> = &'a (dyn Fn() -> bool + Sync);
 /// What a deployment served at one time. A job stores it, so that every node loads the same models.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ModelSelection {
-    /// The primary model.
     pub primary: VersionId,
     /// The default service of a single model, or the service revision that the models of an ensemble share.
     pub service: Option<DefaultService>,

@@ -10,7 +10,6 @@ use covey_state::{DataType, Value};
 /// One column per output. A row without a prediction has only nulls.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OutputValues {
-    /// The version of the outputs.
     pub version: String,
     /// Their names and types.
     pub columns: Vec<OutputColumn>,

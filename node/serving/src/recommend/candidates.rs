@@ -23,7 +23,6 @@ struct Candidates<'a> {
     plan: &'a RetrievalPlan,
     /// The excluded items and the candidates.
     known: HashSet<KeyPart>,
-    /// The number of candidates.
     count: usize,
     /// The candidates whose features have not been read yet.
     unread: Vec<Value>,

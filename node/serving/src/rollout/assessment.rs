@@ -24,7 +24,6 @@ use super::quality::{self, RolloutSubject};
 /// The minimum pause after a refresh, and the additional pause per row that it read.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_PER_ROW: Duration = Duration::from_micros(100);
-/// The timeout for a refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a caller waits for a refresh before it uses the previous result.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);

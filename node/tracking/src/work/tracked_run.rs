@@ -43,7 +43,6 @@ pub(super) struct TrackedRun {
     child: Option<String>,
 }
 
-/// The id of a job's run.
 fn job_run_id(job: &str) -> String {
     short_id(Digest::of(format!("job/{job}").as_bytes()), RunKind::Run)
 }

@@ -26,7 +26,6 @@ pub enum InputColumn<'a> {
 pub struct RemoteInferRequest<'a> {
     /// The remote model name.
     pub model: &'a str,
-    /// The number of rows.
     pub rows: usize,
     /// The inputs with their remote names, in order.
     pub inputs: Vec<(&'a str, InputColumn<'a>)>,

@@ -9,7 +9,6 @@ use crate::metadata;
 /// An input of a request, for error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Input {
-    /// The name of the input.
     pub name: String,
     /// The name of the model.
     pub model: String,
@@ -26,7 +25,6 @@ pub enum InferError {
     /// A parameter has the wrong type.
     #[error("invalid value type for '{name}' parameter, expected {expected}.")]
     Parameter {
-        /// The name of the parameter.
         name: String,
         /// The expected `InferParameter` field.
         expected: &'static str,
@@ -40,7 +38,6 @@ pub enum InferError {
         what: &'static str,
         /// The actual count.
         actual: usize,
-        /// The limit.
         limit: usize,
     },
     /// An output has a null that its element type cannot hold.
@@ -57,7 +54,6 @@ pub enum InferError {
     /// The protocol has no such element type.
     #[error("invalid datatype '{found}' for input '{}' for model '{}'", .input.name, .input.model)]
     Datatype {
-        /// The input.
         input: Input,
         /// Its element type.
         found: String,
@@ -68,12 +64,7 @@ pub enum InferError {
         .input.name,
         .input.model
     )]
-    Shape {
-        /// The input.
-        input: Input,
-        /// Its shape.
-        shape: String,
-    },
+    Shape { input: Input, shape: String },
     /// Both typed and raw contents are set.
     #[error(
         "contents field must not be specified when using raw_input_contents for '{}' for model '{}'",
@@ -94,7 +85,6 @@ pub enum InferError {
         .input.model
     )]
     Contents {
-        /// The input.
         input: Input,
         /// The type of the field.
         found: &'static str,
@@ -108,7 +98,6 @@ pub enum InferError {
         .input.model
     )]
     Size {
-        /// The input.
         input: Input,
         /// What was counted: `byte size` or `element count`.
         unit: &'static str,
@@ -125,7 +114,6 @@ pub enum InferError {
         .input.model
     )]
     TruncatedString {
-        /// The input.
         input: Input,
         /// The number of bytes expected.
         expected: usize,
@@ -135,7 +123,6 @@ pub enum InferError {
     /// An element has no equivalent in Covey.
     #[error("element {position} of input '{}' for model '{}' {reason}", .input.name, .input.model)]
     Element {
-        /// The input.
         input: Input,
         /// The position of the element, in row-major order.
         position: usize,
@@ -148,7 +135,6 @@ pub enum InferError {
     /// The model has no such output.
     #[error("unexpected inference output '{name}' for model '{model}'")]
     Output {
-        /// The name of the output.
         name: String,
         /// The name of the model.
         model: String,
@@ -175,7 +161,6 @@ pub enum InferError {
     /// The header says that the JSON object is longer than the body.
     #[error("inference header size should be in range (0, {body}), got: {header}")]
     HeaderLength {
-        /// The length of the body.
         body: usize,
         /// The header value.
         header: String,

@@ -42,7 +42,6 @@ pub struct ServedModel {
     pub computed: Vec<(String, Datatype)>,
     /// The model's typed columns.
     pub columns: Vec<OutputField>,
-    /// The number of replicas.
     pub replicas: u32,
     /// Maximum rows per request.
     pub rows_max: usize,

@@ -23,7 +23,6 @@ pub const LABEL: &str = "label";
 /// An output tensor.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Output {
-    /// Its name.
     pub name: String,
     /// The number of rows, and the number of columns unless there is only one.
     pub shape: Vec<usize>,

@@ -43,7 +43,6 @@ pub struct InferRequest {
 pub struct Columns {
     /// One name per column, or just the tensor name if one tensor holds all columns.
     pub names: Vec<String>,
-    /// The values.
     pub values: Vec<Vec<Value>>,
     /// Whether columns match the model's inputs by position instead of by name.
     pub in_order: bool,
@@ -54,7 +53,6 @@ pub struct Columns {
 /// An output requested by the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestedOutput {
-    /// Its name.
     pub name: String,
     /// If set, return this many top values per row as strings instead of all values as numbers.
     pub classes: Option<usize>,

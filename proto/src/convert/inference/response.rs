@@ -16,7 +16,6 @@ pub struct InferResponse {
     pub version: u64,
     /// The id of the request.
     pub id: String,
-    /// The outputs.
     pub outputs: Vec<Output>,
     /// Whether outputs are binary unless the request specifies otherwise.
     pub binary: bool,

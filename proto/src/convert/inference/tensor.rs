@@ -30,7 +30,6 @@ pub(super) enum Data {
     Raw(Bytes),
     /// In the typed contents field.
     Typed(InferTensorContents),
-    /// From JSON.
     Json(Vec<Value>),
 }
 

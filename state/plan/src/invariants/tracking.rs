@@ -35,7 +35,6 @@ fn runs(view: &MemoryState) -> impl Iterator<Item = &Run> {
     runs.filter(|run| run.deleted_at.is_none())
 }
 
-/// A run's counts match its parts.
 pub(super) fn run_counts_match_parts(view: &MemoryState) -> Result<(), String> {
     let mut counted: BTreeMap<&String, RunCounts> = BTreeMap::new();
     for (key, _) in view.entries() {

@@ -66,7 +66,6 @@ pub(crate) fn put_monitor(draft: &mut Draft<'_>, monitor: &Monitor) -> PlanResul
     Ok(CommandOutput::Done)
 }
 
-/// Removes a monitor.
 pub(crate) fn remove_monitor(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     let key = Key::Monitor(name.to_owned());
     draft.require::<Monitor>(&key, "monitor", name)?;

@@ -82,9 +82,7 @@ struct EventUpdate {
     event: Event,
     /// The version that history holds.
     previous_current: Option<RowVersion>,
-    /// Its stored rows.
     stored: Vec<Row>,
-    /// Its new rows.
     new: Vec<Row>,
     /// Its stored rows whose kept values the new ones have changed.
     refilled: BTreeMap<RowVersion, Row>,

@@ -15,7 +15,6 @@ use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
 
-/// A flush of one prediction.
 fn flush_prediction(sequence: u64, prediction: LoggedPrediction) -> Command {
     Command::FlushDrift {
         deployment: "fraud-live".to_owned(),

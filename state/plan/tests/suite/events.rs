@@ -63,7 +63,6 @@ fn view() -> FeatureView {
     }
 }
 
-/// A report of an event.
 #[derive(Debug, Clone)]
 struct EventReport {
     payment: i64,

@@ -88,7 +88,6 @@ impl TestGroup {
         decision.outcome.expect_err("command is invalid").to_string()
     }
 
-    /// All rows of history with their entities.
     pub(crate) fn history(&self) -> Vec<(&EntityKey, Row)> {
         let mut all = Vec::new();
         for (key, record) in self.map.entries() {

@@ -14,7 +14,6 @@ pub(super) enum Token {
     Name(Option<String>, String),
     /// A string in single or double quotes.
     Text(String),
-    /// A number.
     Number(f64),
     /// A comparison operator.
     Comparison(Comparison),

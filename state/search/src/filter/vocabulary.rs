@@ -18,7 +18,6 @@ pub enum Entity {
 /// An attribute's value type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Numbers.
     Number,
     /// Strings.
     Text,
@@ -33,7 +32,6 @@ pub struct Vocabulary {
     pub attributes: &'static [(&'static str, &'static str, Kind)],
 }
 
-/// The fields of a dataset.
 const DATASET_FIELDS: [&str; 3] = ["name", "digest", "context"];
 
 /// Runs, and the models that they have logged.
@@ -67,7 +65,6 @@ pub const RUNS: Vocabulary = Vocabulary {
     ],
 };
 
-/// Experiments.
 pub const EXPERIMENTS: Vocabulary = Vocabulary {
     entities: &[Entity::Attribute, Entity::Tag],
     attributes: &[

@@ -31,7 +31,6 @@ enum PathKind {
     Unordered,
     /// Likewise, and its runs are the candidates for one condition.
     Condition,
-    /// In result order.
     ResultOrder,
     /// Ordered by the primary sort metric. Omits runs without that metric or with NaN.
     Metric {

@@ -14,7 +14,6 @@ pub(super) type IndexEntry = (MetricValue, String);
 
 /// An index scan in progress.
 pub(super) enum Source {
-    /// An ascending range scan.
     Ascending(RangeScan),
     /// A descending scan of a metric.
     Descending(DescendingScan),

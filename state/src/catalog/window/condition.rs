@@ -64,10 +64,8 @@ impl Comparison {
 /// A comparison of a column with a constant. Null never matches.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Condition {
-    /// The column.
     #[n(0)]
     pub column: String,
-    /// The comparison.
     #[n(1)]
     pub comparison: Comparison,
     /// The constant operand.

@@ -19,25 +19,19 @@ use crate::topology::namespace::Namespace;
 /// An object without its status and owner.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub enum Definition {
-    /// A namespace.
     #[n(0)]
     Namespace(#[n(0)] Box<Namespace>),
-    /// A project.
     #[n(1)]
     Project(#[n(0)] Box<Project>),
     /// The share of a view.
     #[n(2)]
     Share(#[n(0)] Box<Share>),
-    /// An entity.
     #[n(3)]
     Entity(#[n(0)] Box<Entity>),
-    /// A feature view.
     #[n(4)]
     View(#[n(0)] Box<FeatureView>),
-    /// A feature service.
     #[n(5)]
     Service(#[n(0)] Box<FeatureService>),
-    /// A source.
     #[n(6)]
     Source(#[n(0)] Box<Source>),
     /// A training set.
@@ -46,28 +40,23 @@ pub enum Definition {
     /// A training, batch prediction or custom job.
     #[n(8)]
     Job(#[n(0)] Box<JobSpec>),
-    /// A pipeline.
     #[n(9)]
     Pipeline(#[n(0)] Box<Pipeline>),
-    /// A deployment.
     #[n(10)]
     Deployment(#[n(0)] Box<Deployment>),
     /// A drift monitor.
     #[n(11)]
     Monitor(#[n(0)] Box<Monitor>),
-    /// An alert rule.
     #[n(12)]
     AlertRule(#[n(0)] Box<AlertRule>),
     /// A custom role.
     #[n(13)]
     Role(#[n(0)] Box<Role>),
-    /// A role binding.
     #[n(14)]
     RoleBinding(#[n(0)] Box<RoleBinding>),
     /// The authentication and audit settings.
     #[n(15)]
     AccessSettings(#[n(0)] AccessSettings),
-    /// A backup schedule.
     #[n(16)]
     BackupSchedule(#[n(0)] Box<BackupSchedule>),
     /// A model alias and its version.

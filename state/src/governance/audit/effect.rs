@@ -9,7 +9,6 @@ use crate::access::{Action, Object, ObjectKind};
 /// The audited effect of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Effect {
-    /// The operation.
     pub operation: Operation,
     /// The action that it amounts to.
     pub action: Action,

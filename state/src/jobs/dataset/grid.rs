@@ -142,7 +142,6 @@ impl GridSpine {
         Ok(())
     }
 
-    /// The number of origins.
     pub fn origin_count(&self) -> u64 {
         self.origins_before(self.until)
     }

@@ -72,7 +72,6 @@ pub struct DatasetPart {
 /// A position in the order of a spine's examples.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum SpinePosition {
-    /// In a view.
     #[n(0)]
     View(#[n(0)] ViewPosition),
     /// In a file: the row number, from 0.

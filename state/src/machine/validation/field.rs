@@ -4,7 +4,6 @@ use crate::access::project::{DEFAULT_PROJECT, SEPARATOR};
 use crate::machine::rejection::Rejection;
 use crate::machine::version::{ClusterFeature, ClusterVersion};
 
-/// Maximum name length.
 pub const NAME_LENGTH_MAX: usize = 63;
 /// Maximum length of an external name, such as a user name, in bytes.
 const LABEL_BYTES_MAX: usize = 255;

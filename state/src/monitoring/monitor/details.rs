@@ -18,7 +18,6 @@ pub const WINDOW_SEGMENTS_MAX: usize = 512;
 /// The number of smallest hashes kept per feature, from which the number of distinct unseen categories is estimated.
 pub const UNSEEN_HASHES_MAX: usize = 64;
 
-/// The column of a segment.
 pub fn segment_column(segment: &str) -> &str {
     segment.split_once('=').map_or(segment, |(column, _)| column)
 }
@@ -175,7 +174,6 @@ pub struct ReportDetails {
     /// Whether it could be evaluated.
     #[n(1)]
     pub status: DriftStatus,
-    /// The number of reference rows.
     #[n(2)]
     pub reference_rows: u64,
     /// The start and end of the reference period; `None` for the training data.

@@ -44,7 +44,6 @@ pub enum LogCommand {
 /// One group's part of a flush.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct LogBatch {
-    /// The deployment.
     #[n(0)]
     pub deployment: String,
     /// Retention, in microseconds.

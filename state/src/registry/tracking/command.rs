@@ -15,7 +15,6 @@ pub enum TrackingCommand {
     /// Control: creates an experiment and returns its id.
     #[n(0)]
     CreateExperiment {
-        /// Unique name.
         #[n(0)]
         name: String,
         /// Tags by name.
@@ -40,7 +39,6 @@ pub enum TrackingCommand {
 /// A change to an experiment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum ExperimentChange {
-    /// Renames it.
     #[n(0)]
     Rename(#[n(0)] String),
     /// Sets or removes a tag.
@@ -49,7 +47,6 @@ pub enum ExperimentChange {
     /// Deletes it. It can be restored for [`crate::registry::tracking::SOFT_DELETE_RETENTION_MICROS`].
     #[n(2)]
     Delete,
-    /// Restores it.
     #[n(3)]
     Restore,
 }
@@ -57,7 +54,6 @@ pub enum ExperimentChange {
 /// A new run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct RunSpec {
-    /// Unique id.
     #[n(0)]
     pub id: String,
     /// Run or logged model.
@@ -66,7 +62,6 @@ pub struct RunSpec {
     /// The number of its experiment, which the caller has looked up.
     #[n(2)]
     pub experiment: u64,
-    /// Human-readable name.
     #[n(3)]
     pub name: String,
     /// The owning user.
@@ -125,7 +120,6 @@ pub struct Batch {
 /// A run's inputs and outputs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Links {
-    /// Input datasets.
     #[n(0)]
     pub datasets: Vec<DatasetInput>,
     /// Input model ids.
@@ -139,13 +133,10 @@ pub struct Links {
 /// An update to a run's metadata; `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct RunUpdate {
-    /// Its status.
     #[n(0)]
     pub status: Option<RunStatus>,
-    /// When it ended.
     #[n(1)]
     pub ended_at: Option<Timestamp>,
-    /// Its name.
     #[n(2)]
     pub name: Option<String>,
 }
@@ -159,7 +150,6 @@ pub enum RunChange {
     /// Updates its metadata.
     #[n(1)]
     Update(#[n(0)] RunUpdate),
-    /// Removes a tag.
     #[n(2)]
     RemoveTag(#[n(0)] String),
     /// Adds datasets and models.
@@ -174,7 +164,6 @@ pub enum RunChange {
     /// Deletes it. It can be restored for [`crate::registry::tracking::SOFT_DELETE_RETENTION_MICROS`].
     #[n(6)]
     Delete,
-    /// Restores it.
     #[n(7)]
     Restore,
 }

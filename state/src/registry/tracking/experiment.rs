@@ -19,7 +19,6 @@ pub struct Experiment {
     /// Tags by name.
     #[n(2)]
     pub tags: BTreeMap<String, String>,
-    /// When it was created.
     #[n(3)]
     pub created_at: Timestamp,
     /// When it was last updated.
@@ -37,7 +36,6 @@ pub struct Experiment {
 impl Experiment {
     /// The id of the default experiment.
     pub const DEFAULT: u64 = 0;
-    /// Its name.
     pub const DEFAULT_NAME: &str = "Default";
 
     /// The default experiment in its initial state; `created_at` is the cluster's creation time.

@@ -27,7 +27,6 @@ pub enum IndexValue {
 pub enum TextField {
     /// A parameter.
     Param,
-    /// A tag.
     Tag,
     /// `name`, `status` or `user`.
     Attribute,

@@ -45,7 +45,6 @@ impl MetricValue {
         self.0
     }
 
-    /// The value with these bits.
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits)
     }

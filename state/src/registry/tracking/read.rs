@@ -17,13 +17,10 @@ use crate::registry::tracking::{
 pub struct RunContent {
     /// Its metadata.
     pub run: Run,
-    /// Its parameters.
     pub params: BTreeMap<String, String>,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
     /// The newest point of each metric, by name.
     pub metrics: Vec<Point>,
-    /// Input datasets.
     pub datasets: Vec<DatasetInput>,
     /// Input model ids.
     pub input_models: Vec<String>,

@@ -87,10 +87,8 @@ impl fmt::Display for RunStatus {
 /// How many parts a run has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct RunCounts {
-    /// Parameters.
     #[n(0)]
     pub params: u64,
-    /// Tags.
     #[n(1)]
     pub tags: u64,
     /// Metrics, by name.
@@ -102,7 +100,6 @@ pub struct RunCounts {
     /// Datasets, and models that it has read or written.
     #[n(4)]
     pub links: u64,
-    /// Files.
     #[n(5)]
     pub files: u64,
 }
@@ -110,7 +107,6 @@ pub struct RunCounts {
 /// A run's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Run {
-    /// Unique id.
     #[n(0)]
     pub id: String,
     /// Run or logged model.
@@ -125,7 +121,6 @@ pub struct Run {
     /// The owning user, as reported by the client.
     #[n(4)]
     pub user: String,
-    /// Its status.
     #[n(5)]
     pub status: RunStatus,
     /// When it began, by the client's clock.
@@ -161,7 +156,6 @@ pub struct Run {
 /// A client's reference to a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetRef {
-    /// Its name.
     #[n(0)]
     pub name: String,
     /// Identifies its version.
@@ -175,7 +169,6 @@ pub struct Point {
     /// The name of the metric.
     #[n(0)]
     pub metric: String,
-    /// Its value.
     #[n(1)]
     pub value: MetricValue,
     /// When it was measured, by the client's clock.
@@ -210,16 +203,13 @@ impl Point {
 /// A run's input dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetInput {
-    /// Its name.
     #[n(0)]
     pub name: String,
     /// Identifies its version.
     #[n(1)]
     pub digest: String,
-    /// The source type.
     #[n(2)]
     pub source_type: String,
-    /// Its source.
     #[n(3)]
     pub source: String,
     /// Its columns, as the client describes them.
@@ -238,7 +228,6 @@ impl DatasetInput {
     pub const CONTEXT: &str = "mlflow.data.context";
 }
 
-/// A file of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct RunFile {
     /// Its content. The name is the last part of its path.

@@ -32,7 +32,6 @@ pub struct Segment {
 }
 
 impl Cover {
-    /// The read time.
     pub const fn read_time(&self) -> ReadTime {
         self.read_time
     }

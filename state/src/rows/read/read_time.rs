@@ -103,7 +103,6 @@ impl ReadTime {
 /// The point in time, and in the log, that a read refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AsOf {
-    /// The read time.
     pub read_time: ReadTime,
     /// Only rows up to this log index are used; `None` for all rows.
     pub through: Option<u64>,

@@ -74,7 +74,6 @@ pub struct Lag {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
 pub enum LagUnit {
-    /// Files.
     #[default]
     #[n(0)]
     Files,

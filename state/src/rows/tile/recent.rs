@@ -40,7 +40,6 @@ impl Recent {
         self.values.truncate(usize::from(self.most));
     }
 
-    /// The newest value with its row version.
     pub(super) fn newest(&self) -> Option<&(RowVersion, Value)> {
         self.values.first()
     }

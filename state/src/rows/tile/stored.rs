@@ -17,7 +17,6 @@ const VARINT_BITS: u32 = 7;
 /// A tile that has been read.
 #[derive(Debug, Clone, Copy)]
 pub enum StoredTile<'a> {
-    /// A decoded tile.
     Decoded(&'a Tile),
     /// An encoded tile without details.
     Packed(PackedTile<'a>),

@@ -28,7 +28,6 @@ pub struct Scope {
 /// The name and type of an output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputColumn {
-    /// Its name.
     pub name: String,
     /// The type of its values.
     pub data_type: DataType,

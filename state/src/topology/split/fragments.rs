@@ -17,7 +17,6 @@ use crate::value::Value;
 /// The rows of a part that one group owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fragment {
-    /// The group.
     pub group: GroupId,
     /// The positions of the rows in the part, in ascending order.
     pub rows: Vec<usize>,

@@ -73,7 +73,6 @@ impl List {
         Element(self.0.first().copied().unwrap_or(DataType::Bytes.tag()))
     }
 
-    /// Its values.
     pub fn values(&self) -> impl Iterator<Item = Value> + '_ {
         let (tag, mut rest) = (self.element().0, self.0.get(1..).unwrap_or_default());
         std::iter::from_fn(move || read_value(tag, &mut rest))

@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// A value of each type.
 fn values() -> Vec<(Value, DataType)> {
     let of_bytes = |data_type: DataType| Value::from_bytes(data_type.tag(), b"a").unwrap();
     let value = |data_type| Value::from_bits(data_type, 1).unwrap_or_else(|| of_bytes(data_type));

@@ -54,7 +54,6 @@ pub enum Similarity {
     /// The cosine of the angle between them; 0 if one of them is all zeros.
     #[n(0)]
     Cosine,
-    /// The dot product.
     #[n(1)]
     DotProduct,
     /// Euclidean distance: smaller is closer.

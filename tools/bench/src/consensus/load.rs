@@ -32,7 +32,6 @@ pub(super) enum Operation {
     Get,
 }
 
-/// The duration of a run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RunDuration {
     /// The warm-up, which is not measured.

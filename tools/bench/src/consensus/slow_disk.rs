@@ -21,12 +21,10 @@ const CLIENTS: usize = 4_096;
 const VALUE_BYTES: usize = 256 << 10;
 /// The connections that the clients share.
 const CONNECTIONS: usize = 96;
-/// The duration of the load.
 const LOAD_DURATION: Duration = Duration::from_secs(30);
 /// Bounds of the backoff after a rejection. It doubles each time, as in gRPC clients.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// The timeout of one write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the benchmark and returns the results by name.

@@ -20,7 +20,6 @@ use crate::process;
 
 /// The read timestamp in microseconds: 2024-02-01 10:07, which is not a tile boundary.
 const READ_AT: i64 = 1_706_782_020_000_000;
-/// The longest window.
 const LONGEST_WINDOW: i64 = 7 * DAY;
 /// An entity's rows are spread evenly over this period before the reads. An hour later, the longest window still covers them.
 const SPREAD: i64 = LONGEST_WINDOW - HOUR;

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 use super::values::{COLUMNS, ENTITIES, entity_values, name};
 use crate::serving::baselines::BaselineServer;
 
-/// Timeout for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Read buffer size.
 const READ_BYTES: usize = 64 << 10;

@@ -69,7 +69,6 @@ impl Store {
         Ok(())
     }
 
-    /// A feature store client.
     pub(super) fn features(&self) -> Result<FeaturesClient<Transport>> {
         Ok(self.nodes.connection()?.features())
     }

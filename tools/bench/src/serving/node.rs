@@ -9,7 +9,6 @@ use covey_proto::v1;
 use super::rows;
 use super::target::{BY_INPUTS, BY_KEY, Call, Target};
 
-/// The node.
 pub(super) struct Node {
     cluster: DemoCluster,
     endpoint: String,
@@ -97,7 +96,6 @@ impl Node {
         }
     }
 
-    /// Stops the node.
     pub(super) async fn stop(self) -> Result<()> {
         self.cluster.stop().await
     }

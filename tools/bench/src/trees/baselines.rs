@@ -14,7 +14,6 @@ use super::Cell;
 /// Handles one request per line.
 const SCRIPT: &str = include_str!("peers.py");
 
-/// The process.
 pub(super) struct BaselineProcess {
     directory: PathBuf,
     child: Child,

@@ -15,7 +15,6 @@ use crate::sim_time::SimTime;
 /// A frame of a stream.
 #[derive(Debug, Clone)]
 pub(super) enum Item {
-    /// A message.
     Message(Bytes),
     /// The trailers after the last message.
     Trailers(tonic::codegen::http::HeaderMap),

@@ -85,7 +85,6 @@ impl SplitClients {
         }
     }
 
-    /// Whether all clients are idle.
     pub(crate) fn is_idle(&self) -> bool {
         self.pending.iter().all(Option::is_none)
     }

@@ -63,7 +63,6 @@ impl Source {
     }
 }
 
-/// A batch of a file.
 pub(super) struct FileBatch {
     pub(super) file: Arc<Source>,
     pub(super) filtered: FilteredBatch,

@@ -46,7 +46,6 @@ impl InFlightBatch {
         }
     }
 
-    /// The number of rows.
     pub(super) fn rows(&self) -> u64 {
         self.positions.len() as u64
     }

@@ -31,7 +31,6 @@ pub(super) struct Grouping {
 struct GroupedEntity {
     group: GroupId,
     key: EntityKey,
-    /// Its grouped rows.
     rows: Range<usize>,
 }
 

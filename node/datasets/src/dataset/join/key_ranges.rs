@@ -32,7 +32,6 @@ impl KeyRanges {
         Self(starts)
     }
 
-    /// The number of ranges.
     pub(super) fn count(&self) -> usize {
         self.0.len() + 1
     }

@@ -69,7 +69,6 @@ pub struct ScanCursor {
 /// A page of examples, by entity and then newest first.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ExamplePage {
-    /// The number of examples.
     pub count: u64,
     /// The number of rows that were skipped in favor of a later one with the same entity and event time.
     pub skipped_ties: u64,

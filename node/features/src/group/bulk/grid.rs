@@ -21,9 +21,7 @@ const PAGE_CELLS_MAX: usize = 1 << 17;
 /// A request for a page of entities.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GridQuery {
-    /// The view.
     pub view: ViewId,
-    /// The grid.
     pub grid: GridSpine,
     /// The numbers of the requested origins; at least one.
     pub origins: Range<u64>,
@@ -36,7 +34,6 @@ pub struct GridQuery {
 /// The examples of one entity.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GridSeries {
-    /// The entity.
     pub entity: EntityKey,
     /// The label for each origin, and within it for each horizon; `None` if that is not an example, and 0 in a set without labels.
     pub cells: Vec<Option<f64>>,

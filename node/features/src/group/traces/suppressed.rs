@@ -29,7 +29,6 @@ pub struct KeyLayout {
     pub names: Vec<String>,
     /// Their names in predictions and files, in the same order.
     pub aliases: BTreeSet<Vec<String>>,
-    /// The ids of its views.
     pub views: BTreeSet<ViewId>,
 }
 

@@ -34,7 +34,6 @@ struct Position {
     version: TableVersion,
     /// See [`settings`].
     settings: String,
-    /// The number of its files.
     files: usize,
     /// Whether all of them were read.
     is_complete: bool,
@@ -42,7 +41,6 @@ struct Position {
 
 /// What reading a snapshot has left to record.
 struct Progress {
-    /// The number of its files.
     files: usize,
     is_complete: bool,
     /// The paths whose checkpoints are no longer needed.

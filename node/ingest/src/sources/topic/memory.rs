@@ -60,7 +60,6 @@ pub(super) struct SourceMemory {
     batches: Arc<Semaphore>,
 }
 
-/// The memory of one batch.
 pub(super) struct BatchMemory {
     lease: Lease,
     permits: [OwnedSemaphorePermit; 2],
@@ -121,7 +120,6 @@ impl SourceMemory {
         share < bytes || share >= GROWTH_MIN * bytes.max(1)
     }
 
-    /// Reserves memory for prefetching.
     pub(super) fn reserve_prefetch(&self, bytes: u64) -> Result<Lease, Failure> {
         self.node
             .budget

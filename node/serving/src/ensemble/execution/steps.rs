@@ -18,11 +18,9 @@ use crate::failed_rows;
 use crate::query::PredictQuery;
 use crate::queue_slot::replica_of;
 
-/// The results of all steps.
 pub(super) struct StepResults {
     /// The features, with one column per step.
     pub(super) features: TableRows,
-    /// The result of each step.
     pub(super) steps: Vec<MemberResult>,
     /// If a vector step failed for any row, one reason per row, which is empty for the others.
     pub(super) failed: Vec<String>,
