@@ -90,7 +90,7 @@ fix: prerequisites ## format the code and apply Clippy's automatic fixes
 	@cargo fmt --all
 
 .PHONY: reference
-reference: build ## regenerate the CLI, configuration and metrics references
+reference: build ## regenerate the CLI, configuration and metrics references, and the JSON Schema
 	@python3 python/tools/reference.py $(COVEY)
 
 .PHONY: bench

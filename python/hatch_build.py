@@ -63,7 +63,9 @@ def write_wire_code(protos: Path, target: Path) -> None:
     with tempfile.TemporaryDirectory() as directory:
         descriptors = Path(directory) / "api.pb"
         write_descriptors(protos, sources, descriptors)
-        run_protoc(f"--descriptor_set_in={descriptors}", f"--python_out={target}", f"--pyi_out={target}", *sources)
+        run_protoc(
+            f"--descriptor_set_in={descriptors}", f"--python_out={target}", f"--pyi_out={target}", *sources
+        )
     public = target / "covey" / "v1"
     (public / "__init__.py").write_text(PUBLIC_INIT)
     isolated = target / "covey" / "_isolated"

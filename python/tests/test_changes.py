@@ -14,8 +14,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
-from launcher import cli, enable_auth, run
-from launcher import wait_until as wait_until  # `markers` imports it from here
+from launcher import cli, enable_auth, run, wait_until
 from test_releases import RELEASES
 
 import covey

@@ -1,7 +1,8 @@
-"""Generates the CLI, configuration and metrics references. Usage: reference.py COVEY_BINARY."""
+"""Generates the reference pages and the JSON Schema. Usage: reference.py COVEY_BINARY."""
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
@@ -122,10 +123,11 @@ def pages(binary: str) -> dict[Path, str]:
         ],
     }
     directory = ROOT / "docs" / "reference"
+    schema = json.loads(subprocess.check_output([Path(binary).absolute(), "schema"]))  # noqa: S603
     return {
         directory / f"{title.lower()}.md": "\n\n".join([f"# {title} reference", _NOTICE, *body]) + "\n"
         for title, body in contents.items()
-    }
+    } | {directory / "yaml" / "schema.json": json.dumps(schema, indent=1) + "\n"}
 
 
 if __name__ == "__main__":

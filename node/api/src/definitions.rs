@@ -54,9 +54,12 @@ impl DefinitionsApi {
         let bindings = std::mem::take(&mut request.bindings);
         let mut commands = commands(request, catalog.version());
         commands.extend(self.binding_commands(&caller, &visibility, bindings).await?);
-        for command in commands.iter_mut().flatten() {
-            if let Command::PutPipeline(pipeline) = command {
+        for command in &mut commands {
+            if let Ok(Command::PutPipeline(pipeline)) = command {
                 self.context.assign_pipeline_owner(&caller, &catalog, pipeline);
+                if let Err(failure) = covey_training::pipelines::prepare(&self.context, pipeline) {
+                    *command = Err(InvalidField::new("pipeline", failure.to_string()));
+                }
             }
         }
         let valid: Vec<Command> = commands.iter().flatten().cloned().collect();

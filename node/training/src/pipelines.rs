@@ -40,6 +40,13 @@ pub type PredictStep =
 
 /// Creates or changes a pipeline.
 pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -> Result<Pipeline, Failure> {
+    prepare(context, &mut pipeline)?;
+    catalog_sync::commit(context, caller, Command::PutPipeline(pipeline.clone())).await?;
+    Ok(pipeline)
+}
+
+/// Validates what the state machine cannot, and sets the time from which the schedule counts.
+pub fn prepare(context: &Context, pipeline: &mut Pipeline) -> Result<(), Failure> {
     if pipeline.predict.is_none()
         && let Err(error) = pipeline.gate_metric.parse::<Metric>()
     {
@@ -59,9 +66,7 @@ pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -
         let since = existing.filter(is_same).map(|existing| existing.since);
         schedule.since = since.unwrap_or_else(|| context.clock.now());
     }
-    let command = Command::PutPipeline(pipeline.clone());
-    catalog_sync::commit(context, caller, command).await?;
-    Ok(pipeline)
+    Ok(())
 }
 
 /// Removes a pipeline. Its runs are retained.

@@ -158,77 +158,30 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Applies an object that is neither delegated nor in the catalog, and returns its version.
+    /// Applies an object that is neither delegated nor in the catalog, and returns its version. Formatted manually.
+    #[rustfmt::skip]
     async fn apply(&mut self, object: &Object) -> Result<u64, Status> {
         // The client's project may not exist yet.
         let (client, cluster) = (&self.client, self.client.in_project(ALL_PROJECTS));
         match object.clone() {
-            Object::Namespace(it) => self
-                .reply
-                .warnings
-                .extend(topology::declare_namespace(&cluster, &it, self.deadline).await?),
-            Object::Project(it) => {
-                let request = v1::ApplyProjectRequest {
-                    project: Some(it),
-                    origins: Vec::new(),
-                };
-                cluster.projects().apply_project(request).await?;
-            }
-            Object::Share(it) => drop(
-                client
-                    .projects()
-                    .share_view(v1::ShareViewRequest {
-                        share: Some(it),
-                        force: false,
-                    })
-                    .await?,
-            ),
+            Object::Namespace(it) => self.reply.warnings.extend(topology::declare_namespace(&cluster, &it, self.deadline).await?),
+            Object::Project(it) => drop(cluster.projects().apply_project(v1::ApplyProjectRequest { project: Some(it), origins: Vec::new() }).await?),
+            Object::Share(it) => drop(client.projects().share_view(v1::ShareViewRequest { share: Some(it), force: false }).await?),
             Object::Source(it) => apply_source(client, it).await?,
-            Object::Pipeline(it) => drop(
-                client
-                    .monitoring()
-                    .apply_pipeline(v1::ApplyPipelineRequest { pipeline: Some(it) })
-                    .await?,
-            ),
+            Object::Pipeline(it) => drop(client.monitoring().apply_pipeline(v1::ApplyPipelineRequest { pipeline: Some(it) }).await?),
             Object::Deployment(it) => {
-                let reply = client
-                    .serving()
-                    .apply_deployment(v1::ApplyDeploymentRequest { spec: Some(it) })
-                    .await?;
+                let reply = client.serving().apply_deployment(v1::ApplyDeploymentRequest { spec: Some(it) }).await?;
                 return Ok(reply.into_inner().revision);
             }
-            Object::Monitor(it) => drop(
-                client
-                    .monitoring()
-                    .apply_monitor(v1::ApplyMonitorRequest { monitor: Some(it) })
-                    .await?,
-            ),
-            Object::AlertRule(it) => drop(
-                client
-                    .alerting()
-                    .apply_alert_rule(v1::ApplyAlertRuleRequest { rule: Some(it) })
-                    .await?,
-            ),
-            Object::Role(it) => drop(
-                client
-                    .access()
-                    .apply_role(v1::ApplyRoleRequest { role: Some(it) })
-                    .await?,
-            ),
+            Object::Monitor(it) => drop(client.monitoring().apply_monitor(v1::ApplyMonitorRequest { monitor: Some(it) }).await?),
+            Object::AlertRule(it) => drop(client.alerting().apply_alert_rule(v1::ApplyAlertRuleRequest { rule: Some(it) }).await?),
+            Object::Role(it) => drop(client.access().apply_role(v1::ApplyRoleRequest { role: Some(it) }).await?),
             Object::RoleBinding(it) => {
                 project::require_support(client, &it.project).await?;
-                client
-                    .access()
-                    .apply_role_binding(v1::ApplyRoleBindingRequest { binding: Some(it) })
-                    .await?;
+                client.access().apply_role_binding(v1::ApplyRoleBindingRequest { binding: Some(it) }).await?;
             }
-            Object::Entity(_)
-            | Object::FeatureView(_)
-            | Object::FeatureService(_)
-            | Object::Model(_)
-            | Object::Dataset(_)
-            | Object::Training(_)
-            | Object::BatchPrediction(_) => {}
+            Object::Entity(_) | Object::FeatureView(_) | Object::FeatureService(_)
+            | Object::Model(_) | Object::Dataset(_) | Object::Training(_) | Object::BatchPrediction(_) => {}
         }
         Ok(0)
     }

@@ -198,22 +198,7 @@ async fn list(client: &Client, kind: Kind) -> Result<Vec<Object>, Status> {
                 })
             })
             .collect(),
-        Kind::Entity | Kind::FeatureView | Kind::FeatureService => {
-            let catalog = client
-                .features()
-                .get_catalog(v1::GetCatalogRequest::default())
-                .await?
-                .into_inner();
-            let views = catalog
-                .views
-                .into_iter()
-                .filter_map(|it| it.definition.map(Object::FeatureView));
-            let entities = catalog.entities.into_iter().map(Object::Entity);
-            entities
-                .chain(views)
-                .chain(catalog.services.into_iter().map(Object::FeatureService))
-                .collect()
-        }
+        Kind::Entity | Kind::FeatureView | Kind::FeatureService => catalog(client).await?,
         Kind::Share => listed!(projects.list_shares().shares)
             .map(Object::Share)
             .collect(),
@@ -265,4 +250,19 @@ fn namespace(known: v1::Namespace) -> Object {
         groups,
         regions: Some(v1::Regions { names: regions }),
     })
+}
+
+async fn catalog(client: &Client) -> Result<Vec<Object>, Status> {
+    let catalog = client
+        .features()
+        .get_catalog(v1::GetCatalogRequest::default())
+        .await?
+        .into_inner();
+    let entities = catalog.entities.into_iter().map(Object::Entity);
+    let views = catalog
+        .views
+        .into_iter()
+        .filter_map(|it| it.definition.map(Object::FeatureView));
+    let services = catalog.services.into_iter().map(Object::FeatureService);
+    Ok(entities.chain(views).chain(services).collect())
 }

@@ -8,7 +8,7 @@ use covey_proto::v1;
 use futures::future::BoxFuture;
 use tonic::{Code, Status};
 
-use crate::compare::{self, NOT_COMPARED, UPDATE};
+use crate::compare::{self, NOT_COMPARED, UNCHANGED, UPDATE};
 use crate::{Defined as _, Object, is_unsupported, ordered, project, prune, settings};
 
 /// The results of a dry run, by index of the object.
@@ -30,16 +30,18 @@ pub fn plan<'a>(
             undefined = prune::find_undefined(client, request, &objects).await?;
             planned = dry_run(client, &objects, request.atomic, &mut reply).await?;
         }
-        let decided = |index: &usize| match planned.get(index)? {
+        let decided = |index: usize| match planned.get(&index)? {
             it if !it.rejection.is_empty() => Some("rejected"),
             it => Some(it.action.as_str()).filter(|action| !action.is_empty()),
         };
-        let others: Vec<&Object> = (0..objects.len())
-            .filter(|it| decided(it).is_none())
-            .map(|it| objects[it])
-            .collect();
-        let mut compared = match compare::changes(client, &others, &objects).await {
-            Err(status) if status.code() == Code::PermissionDenied && others.len() < objects.len() => {
+        // A dry run lacks some values that applying fills in, such as a job's role. It is right about a view or a service, which an
+        // upgrade may resolve differently.
+        let is_open = |index: &usize| {
+            decided(*index).is_none_or(|it| it == UPDATE && !objects[*index].kind().is_in_catalog())
+        };
+        let open: Vec<&Object> = (0..objects.len()).filter(is_open).map(|it| objects[it]).collect();
+        let mut compared = match compare::changes(client, &open, &objects).await {
+            Err(status) if status.code() == Code::PermissionDenied && !request.compare_only => {
                 reply.notices.push(format!(
                     "some definitions were not compared: {}",
                     status.message()
@@ -49,10 +51,11 @@ pub fn plan<'a>(
             compared => compared?.into_iter(),
         };
         for (index, (position, object)) in positions.into_iter().zip(&objects).enumerate() {
-            let (change, version) = decided(&index)
-                .map(|it| (it, 0))
-                .or_else(|| compared.next())
-                .unwrap_or((NOT_COMPARED, 0));
+            let compared = if is_open(&index) { compared.next() } else { None };
+            let (change, version) = match (decided(index), compared) {
+                (None, Some(compared)) | (_, Some(compared @ (UNCHANGED, _))) => compared,
+                (decided, _) => (decided.unwrap_or(NOT_COMPARED), 0),
+            };
             let is_stale = version > 0
                 && planned.values().any(|it| {
                     it.stale_datasets
@@ -64,7 +67,7 @@ pub fn plan<'a>(
                 name: object.name().to_owned(),
                 change: if is_stale { UPDATE } else { change }.to_owned(),
                 version,
-                details: planned.get(&index).cloned(),
+                details: planned.get(&index).filter(|_| change != UNCHANGED).cloned(),
             });
         }
         reply.steps.extend(undefined.iter().map(prune::step));

@@ -46,78 +46,31 @@ use self::files::LocalFiles;
 use crate::status::rejected;
 use crate::{Defined as _, Kind, Object};
 
+/// Parses one document. Formatted manually.
+#[rustfmt::skip]
 fn object(document: &Document, local: &mut LocalFiles<'_>) -> Result<Object, DocumentError> {
     match document.kind()? {
-        Kind::Namespace => document
-            .read::<namespace::NamespaceDefinition>()?
-            .try_into()
-            .map(Object::Namespace),
-        Kind::Project => Ok(Object::Project(
-            document.read::<project::ProjectDefinition>()?.into(),
-        )),
+        Kind::Namespace => document.read::<namespace::NamespaceDefinition>()?.try_into().map(Object::Namespace),
+        Kind::Project => Ok(Object::Project(document.read::<project::ProjectDefinition>()?.into())),
         Kind::Share => Ok(Object::Share(document.read::<project::ShareDefinition>()?.into())),
-        Kind::Entity => document
-            .read::<catalog::EntityDefinition>()?
-            .try_into()
-            .map(Object::Entity),
-        Kind::FeatureView => document
-            .read::<catalog::ViewDefinition>()?
-            .try_into()
-            .map(Object::FeatureView),
-        Kind::FeatureService => document
-            .read::<service::ServiceDefinition>()?
-            .try_into()
-            .map(Object::FeatureService),
-        Kind::Model => document
-            .read::<local::ModelDefinition>()?
-            .resolve(local)
-            .map(Object::Model),
-        Kind::Dataset => document
-            .read::<operation::DatasetDefinition>()?
-            .try_into()
-            .map(Object::Dataset),
+        Kind::Entity => document.read::<catalog::EntityDefinition>()?.try_into().map(Object::Entity),
+        Kind::FeatureView => document.read::<catalog::ViewDefinition>()?.try_into().map(Object::FeatureView),
+        Kind::FeatureService => document.read::<service::ServiceDefinition>()?.try_into().map(Object::FeatureService),
+        Kind::Model => document.read::<local::ModelDefinition>()?.resolve(local).map(Object::Model),
+        Kind::Dataset => document.read::<operation::DatasetDefinition>()?.try_into().map(Object::Dataset),
         Kind::Training => {
             let training = document.read::<operation::TrainingDefinition>()?;
-            Ok(Object::Training(v1::SubmitJobRequest {
-                id: training.id.clone(),
-                spec: Some(training.into()),
-            }))
+            Ok(Object::Training(v1::SubmitJobRequest { id: training.id.clone(), spec: Some(training.into()) }))
         }
-        Kind::Pipeline => document
-            .read::<operation::PipelineDefinition>()?
-            .resolve(local)
-            .map(Object::Pipeline),
-        Kind::Deployment => document
-            .read::<operation::DeploymentDefinition>()?
-            .try_into()
-            .map(Object::Deployment),
-        Kind::Monitor => Ok(Object::Monitor(
-            document.read::<monitor::MonitorDefinition>()?.into(),
-        )),
-        Kind::Source => document
-            .read::<source::SourceDefinition>()?
-            .try_into()
-            .map(Object::Source),
-        Kind::AlertRule => document
-            .read::<alert::AlertDefinition>()?
-            .try_into()
-            .map(Object::AlertRule),
-        Kind::Role => document
-            .read::<access::RoleDefinition>()?
-            .try_into()
-            .map(Object::Role),
-        Kind::RoleBinding => document
-            .read::<access::BindingDefinition>()?
-            .try_into()
-            .map(Object::RoleBinding),
-        Kind::BatchPrediction => document
-            .read::<local::BatchDefinition>()?
-            .resolve(local)
-            .map(Object::BatchPrediction),
-        Kind::Job => document
-            .read::<program::JobDefinition>()?
-            .resolve(local)
-            .map(Object::Training),
+        Kind::Pipeline => document.read::<operation::PipelineDefinition>()?.resolve(local).map(Object::Pipeline),
+        Kind::Deployment => document.read::<operation::DeploymentDefinition>()?.try_into().map(Object::Deployment),
+        Kind::Monitor => Ok(Object::Monitor(document.read::<monitor::MonitorDefinition>()?.into())),
+        Kind::Source => document.read::<source::SourceDefinition>()?.try_into().map(Object::Source),
+        Kind::AlertRule => document.read::<alert::AlertDefinition>()?.try_into().map(Object::AlertRule),
+        Kind::Role => document.read::<access::RoleDefinition>()?.try_into().map(Object::Role),
+        Kind::RoleBinding => document.read::<access::BindingDefinition>()?.try_into().map(Object::RoleBinding),
+        Kind::BatchPrediction => document.read::<local::BatchDefinition>()?.resolve(local).map(Object::BatchPrediction),
+        Kind::Job => document.read::<program::JobDefinition>()?.resolve(local).map(Object::Training),
     }
     .map_err(|reason: String| document.error(reason))
 }

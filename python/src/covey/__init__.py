@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from . import _moved
 from . import node as _node
 from .backtesting import Backtest
+from .catalog.applying import Applied, Removed
 from .catalog.view_inference import infer_view
 from .client import AsyncClient, Client
 from .client import check_connection as _check_connection
@@ -231,6 +232,7 @@ def _stop_nodes() -> None:
 __all__ = [
     "Aggregate",
     "AlreadyExistsError",
+    "Applied",
     "AsyncClient",
     "AuditRecord",
     "Average",
@@ -272,6 +274,7 @@ __all__ = [
     "Project",
     "Quality",
     "Quota",
+    "Removed",
     "Retrieval",
     "Role",
     "RoleBinding",

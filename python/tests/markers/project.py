@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
+from launcher import wait_until
 from sklearn.linear_model import LinearRegression
-from test_changes import wait_until
 from test_dead_letters import write
 
 import covey

@@ -35,7 +35,10 @@ class Removed(Applied):
 
 
 def apply(
-    *definitions: Declared, atomic: bool = False, prune: Names = None, progress: bool | ProgressCallback = True
+    *definitions: Declared,
+    atomic: bool = False,
+    prune: Names = None,
+    progress: bool | ProgressCallback = True,
 ) -> Plan[list[Applied]]:
     """Applies definitions idempotently, like `covey apply`.
 
@@ -74,7 +77,9 @@ def apply(
             version = yield from _apply_delegated(request.definitions[reply.delegated], on_progress)
             request.applied.add(position=reply.delegated, version=version)
     yield from invalidate_schemas()
-    return [Applied(*identify(request.definitions[it.position]), it.version) for it in request.applied] + removed
+    return [
+        Applied(*identify(request.definitions[it.position]), it.version) for it in request.applied
+    ] + removed
 
 
 def error_of(failure: wire.ApplyFailure) -> Error:

@@ -35,7 +35,9 @@ def request(declared: Sequence[Declared], atomic: bool, prune: Names) -> Plan[wi
             raise InvalidError(f"{kind} `{name}` is defined twice", "keep one of the two definitions")
         messages += parsed
     project = (yield from effects.access()).project
-    return wire.ApplyRequest(definitions=messages, project=project, atomic=atomic, prune=names("prune", prune))
+    return wire.ApplyRequest(
+        definitions=messages, project=project, atomic=atomic, prune=names("prune", prune)
+    )
 
 
 def content(definition: wire.Definition) -> Any:
@@ -61,7 +63,8 @@ def sort_definitions(definitions: Sequence[Definition]) -> list[Definition]:
     for definition in definitions:
         if type(definition) not in _ORDER:
             raise InvalidError(
-                f"`{definition!r}` is not a definition", "pass objects such as covey.Entity(...), or YAML files"
+                f"`{definition!r}` is not a definition",
+                "pass objects such as covey.Entity(...), or YAML files",
             )
     return sorted(definitions, key=lambda definition: _ORDER.index(type(definition)))
 
@@ -110,7 +113,9 @@ def _parse(files: list[Path]) -> Plan[list[wire.Definition]]:
         parse.files.update({path: _read(_named_file(path, documents)) for path in reply.missing_files})
         reply = yield from effects.call(api.PARSE_DOCUMENTS, parse)
     if not reply.definitions:
-        raise InvalidError(f"`{files[0]}` contains no definitions", "pass a YAML file, or a directory of them")
+        raise InvalidError(
+            f"`{files[0]}` contains no definitions", "pass a YAML file, or a directory of them"
+        )
     for model in (it.model for it in reply.definitions):
         for path in filter(None, (model.file, model.reference, *model.files)):
             _named_file(path, documents)

@@ -59,7 +59,13 @@ def apply(request: wire.ApplyRequest) -> Plan[wire.ApplyReply]:
     pending = sorted(set(range(len(kinds))) - {it.position for it in request.applied})
     if not pending:
         applied = [(*identify(request.definitions[it.position]), it.version) for it in request.applied]
-        yield from check_settings([wire.AppliedObject(kind=kind, name=name, version=version) for kind, name, version in applied if kind not in _CATALOG])
+        yield from check_settings(
+            [
+                wire.AppliedObject(kind=kind, name=name, version=version)
+                for kind, name, version in applied
+                if kind not in _CATALOG
+            ]
+        )
         return wire.ApplyReply(done=True)
     if request.atomic and kinds[pending[0]] == "Share":
         pending.sort(key=lambda it: kinds[it] not in _CATALOG)
@@ -81,7 +87,9 @@ def plan(request: wire.ApplyRequest) -> Plan[wire.PlanApplyReply]:
     if request.project in {it.project.name for it in request.definitions if it.HasField("project")}:
         listed = yield from effects.call(api.LIST_PROJECTS, projects_pb2.ListProjectsRequest())
         is_new_project = all(each.name != request.project for each in listed.projects)
-    planned = [it for it, kind in enumerate(kinds) if kind in (_CLUSTER_KINDS if is_new_project else _PLANNED)]
+    planned = [
+        it for it, kind in enumerate(kinds) if kind in (_CLUSTER_KINDS if is_new_project else _PLANNED)
+    ]
     method = replace(api.PLAN_DEFINITIONS, is_cluster_wide=is_new_project)
     dry_run = yield from effects.call(method, _dry_run(request, planned))
     changes = dict(zip(planned, dry_run.changes, strict=True))
@@ -90,10 +98,14 @@ def plan(request: wire.ApplyRequest) -> Plan[wire.PlanApplyReply]:
     # The server does not see the datasets that these definitions would build.
     defined = {it.dataset.name for it in request.definitions if it.HasField("dataset")}
     awaited = {(it.pipeline.name, "dataset") for it in request.definitions if it.pipeline.dataset in defined}
-    reply.settings.warnings.extend(it for it in dry_run.settings.warnings if (it.name, it.field) not in awaited)
+    reply.settings.warnings.extend(
+        it for it in dry_run.settings.warnings if (it.name, it.field) not in awaited
+    )
     for position, definition in enumerate(request.definitions):
         kind, name = identify(definition)
-        step = reply.steps.add(position=position, kind=kind, name=name, change="not compared", details=changes.get(position))
+        step = reply.steps.add(
+            position=position, kind=kind, name=name, change="not compared", details=changes.get(position)
+        )
         if position in changes:
             step.change = step.details.action or "rejected"
         elif is_new_project:
@@ -146,14 +158,20 @@ def _apply_namespace(namespace: cluster.PutNamespaceRequest) -> Plan[None]:
         reason = f"the node ignored the regions of namespace `{namespace.name}`"
         raise UnsupportedError(reason, "upgrade the cluster to release 0.3 or later")
 
-    def is_listed(condition: Callable[[cluster.Namespace], bool], *, check_residency: bool = False) -> Plan[bool]:
-        reply = yield from effects.call(api.LIST_NAMESPACES, cluster.ListNamespacesRequest(check_residency=check_residency))
+    def is_listed(
+        condition: Callable[[cluster.Namespace], bool], *, check_residency: bool = False
+    ) -> Plan[bool]:
+        reply = yield from effects.call(
+            api.LIST_NAMESPACES, cluster.ListNamespacesRequest(check_residency=check_residency)
+        )
         return any(it.name == namespace.name and condition(it) for it in reply.namespaces)
 
     yield from _wait_until(lambda: is_listed(lambda it: it.made), "the namespace's groups to be created")
     if stored.regions:
         try:
-            yield from _wait_until(lambda: is_listed(lambda it: not it.residency_pending, check_residency=True), "")
+            yield from _wait_until(
+                lambda: is_listed(lambda it: not it.residency_pending, check_residency=True), ""
+            )
         except DeadlineError:
             warn(f"data of `{namespace.name}` may still be outside its regions; see `covey namespace show`")
 
@@ -165,7 +183,9 @@ def _apply_catalog(request: wire.ApplyRequest, pending: list[int]) -> Plan[wire.
     if is_first and any(column.pii for view in whole.views for column in view.columns):
         with contextlib.suppress(Error):
             report = (yield from effects.call(api.PLAN_DEFINITIONS, whole)).settings
-            warn_about_settings([it for it in report.warnings if it.field == "columns.model_readers"], report.incomplete)
+            warn_about_settings(
+                [it for it in report.warnings if it.field == "columns.model_readers"], report.incomplete
+            )
     if request.atomic:
         # An older server would ignore the flag, so first call an RPC that came with it.
         with contextlib.suppress(PermissionDeniedError):
@@ -173,7 +193,9 @@ def _apply_catalog(request: wire.ApplyRequest, pending: list[int]) -> Plan[wire.
     else:
         pending = [it for it in pending[:_OBJECTS_MAX] if kinds[it] == kinds[pending[0]]]
     batch = _dry_run(request, pending)
-    declare = features.ApplyCatalogRequest(entities=batch.entities, views=batch.views, services=batch.services, atomic=request.atomic)
+    declare = features.ApplyCatalogRequest(
+        entities=batch.entities, views=batch.views, services=batch.services, atomic=request.atomic
+    )
     reply = yield from effects.call(api.APPLY_CATALOG, declare)
 
     def are_active() -> Plan[bool]:
@@ -183,7 +205,9 @@ def _apply_catalog(request: wire.ApplyRequest, pending: list[int]) -> Plan[wire.
     if batch.views and not request.atomic:
         yield from _wait_until(are_active, "the views to reach every group")
     pairs = zip(pending, reply.applied, strict=True)
-    return wire.ApplyReply(applied=[wire.AppliedDefinition(position=at, version=it.version) for at, it in pairs])
+    return wire.ApplyReply(
+        applied=[wire.AppliedDefinition(position=at, version=it.version) for at, it in pairs]
+    )
 
 
 def _wait_until(condition: Callable[[], Plan[bool]], awaited: str) -> Plan[None]:
@@ -191,7 +215,7 @@ def _wait_until(condition: Callable[[], Plan[bool]], awaited: str) -> Plan[None]
     deadline = time.monotonic() + (yield from effects.timeout())
     while not (yield from condition()):
         if time.monotonic() > deadline:
-            raise DeadlineError(f"timed out waiting for {awaited}", "apply the same definitions again shortly")
+            raise DeadlineError(
+                f"timed out waiting for {awaited}", "apply the same definitions again shortly"
+            )
         yield from effects.sleep(_POLL_SECONDS)
-
-

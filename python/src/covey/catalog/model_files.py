@@ -29,7 +29,11 @@ def action(model: wire.ModelDefinition) -> Plan[str]:
     found = yield from _registration(model, _files(model))
     if found is None:
         return "create"
-    return "unchanged" if found.version and (not model.alias or found.alias_version == found.version) else "update"
+    return (
+        "unchanged"
+        if found.version and (not model.alias or found.alias_version == found.version)
+        else "update"
+    )
 
 
 def apply(model: wire.ModelDefinition) -> Plan[int]:
@@ -38,7 +42,9 @@ def apply(model: wire.ModelDefinition) -> Plan[int]:
     found = yield from _registration(model, files)
     if found and found.version:
         if model.alias and found.version != found.alias_version:
-            yield from aliases.set_alias(model.name, model.alias, found.version, expected=found.alias_version, reason="applied")
+            yield from aliases.set_alias(
+                model.name, model.alias, found.version, expected=found.alias_version, reason="applied"
+            )
         yield from _check_reference(model, found.version)
         return found.version
     uploaded = []
@@ -46,7 +52,9 @@ def apply(model: wire.ModelDefinition) -> Plan[int]:
         uploaded.append((yield from artifacts.upload(name, data)))
     reference = (yield from artifacts.upload(*_read(model.reference))) if model.reference else None
     inputs = model.inputs if model.file else []
-    logged = yield from models.register(model.name, uploaded[0], (model.service, None), inputs, reference, model.alias, files=uploaded[1:])
+    logged = yield from models.register(
+        model.name, uploaded[0], (model.service, None), inputs, reference, model.alias, files=uploaded[1:]
+    )
     yield from aliases.wait_until_served(model.name, model.alias, logged.version)
     return logged.version
 
@@ -56,9 +64,13 @@ def _files(model: wire.ModelDefinition) -> list[tuple[str, bytes]]:
     if model.file:
         return [_read(path) for path in (model.file, *model.files)]
     # These are the bytes that the CLI writes, so that each reuses the other's versions.
-    inputs = [{"name": it[:-5], "kind": "text"} if it.endswith(":text") else {"name": it} for it in model.inputs]
+    inputs = [
+        {"name": it[:-5], "kind": "text"} if it.endswith(":text") else {"name": it} for it in model.inputs
+    ]
     image = {"image": model.image} if model.HasField("image") else {}
-    description = json.dumps({**image, "command": list(model.command), "inputs": inputs}, separators=(",", ":"), ensure_ascii=False)
+    description = json.dumps(
+        {**image, "command": list(model.command), "inputs": inputs}, separators=(",", ":"), ensure_ascii=False
+    )
     return [("external.json", description.encode()), *map(_read, model.files)]
 
 
@@ -83,9 +95,15 @@ def _registration(model: wire.ModelDefinition, files: list[tuple[str, bytes]]) -
 def _is_same(model: wire.ModelDefinition, digests: list[tuple[str, str]], spec: registry.VersionSpec) -> bool:
     derived = (spec.profile_sha256, spec.verification.rows_sha256)
     others = {(it.name, it.sha256) for it in spec.artifacts[1:] if it.sha256 not in derived}
-    has_files = bool(spec.artifacts) and spec.artifacts[0].sha256 == digests[0][1] and others == set(digests[1:])
+    has_files = (
+        bool(spec.artifacts) and spec.artifacts[0].sha256 == digests[0][1] and others == set(digests[1:])
+    )
     names = [field.name for field in spec.signature]
-    return has_files and spec.service == model.service and (not model.file or list(model.inputs or names) == names)
+    return (
+        has_files
+        and spec.service == model.service
+        and (not model.file or list(model.inputs or names) == names)
+    )
 
 
 def _check_reference(model: wire.ModelDefinition, version: int) -> Plan[None]:
@@ -97,4 +115,6 @@ def _check_reference(model: wire.ModelDefinition, version: int) -> Plan[None]:
     except Error as error:
         warn(f"Model `{model.name}`: reference: not compared with that of version {version}: {error.reason}")
         return
-    yield from check_settings([wire.AppliedObject(kind="Model", name=model.name, version=version, reference=reference)])
+    yield from check_settings(
+        [wire.AppliedObject(kind="Model", name=model.name, version=version, reference=reference)]
+    )

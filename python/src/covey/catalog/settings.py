@@ -32,5 +32,3 @@ def warn_about_settings(found: Iterable[definitions_pb2.SettingWarning], is_inco
         warn(f"{each.kind} `{each.name}`: {each.field}: {each.problem}; {each.fix}")
     if is_incomplete:
         warn(_UNCHECKED)
-
-

@@ -37,6 +37,15 @@ def _narrowed_view(t: Target) -> Fields:
     return {"views": [{"name": t["profiles"], "entity": t["entity"], "columns": columns}]}
 
 
+def _apply_request(t: Target, **definition: Fields) -> Fields:
+    """A request that selects the project in its body, unless names are qualified."""
+    return {"definitions": [definition], "project": "*" if t.qualifier else t.project_name()}
+
+
+def _apply_narrowed_view(t: Target) -> Fields:
+    return _apply_request(t, feature_view=_narrowed_view(t)["views"][0])
+
+
 def _online(t: Target) -> Fields:
     return {"service": t["service"], "entities": table(**payment(t))}
 
@@ -54,6 +63,15 @@ def _suppression_list(t: Target) -> str:
 
 
 READS = [
+    Request("Definitions/ParseDocuments", {"documents": [{"text": "{kind: Project, name: parsed}"}]}),
+    # These report a denial in their reply.
+    Request("Definitions/PlanApply", _apply_narrowed_view, filters=True),
+    Request(
+        "Definitions/PlanApply",
+        lambda t: {"project": t.project_name(), "prune": ["Deployment", "Source"]},
+        filters=True,
+    ),
+    Request("Definitions/Apply", _apply_narrowed_view, filters=True),
     Request("Definitions/CheckDefinitions", _narrowed_view),
     Request("Definitions/PlanDefinitions", _narrowed_view),
     Request("Definitions/PlanDefinitions", lambda t: _service(t, t.home.name("planned"))),
@@ -92,6 +110,11 @@ READS = [
 ]
 
 WRITES = [
+    Request(
+        "Definitions/Apply",
+        lambda t: _apply_request(t, feature_service=_service(t, t.home.name("delegated"))["services"][0]),
+        filters=True,
+    ),
     Request("Features/BuildDataset", lambda t: {"spec": {"name": t.home.name("joined"), **_view_spine(t)}}),
     Request("Features/BuildDataset", lambda t: {"spec": {"name": t.home.name("logged"), **_log_spine(t)}}),
     Request("Features/ApplyCatalog", lambda t: _service(t, t.home.name("applied"))),

@@ -8,6 +8,7 @@ from . import administration, features, indirect_reads, models, protocols, servi
 
 SCENARIOS: Scenarios = [
     features.define,
+    features.apply_documents,
     features.ingest,
     features.read,
     features.build_datasets,

@@ -40,6 +40,16 @@ def define(a: Actor) -> None:
     a.call("Projects/ShareView", ENGINEERS, share={"view": a["events"]})
 
 
+def apply_documents(a: Actor) -> None:
+    name = a.new("declared", ENGINEERS)
+    text = f"{{kind: FeatureService, name: {name}, views: [{{view: risk.cards}}]}}"
+    parsed = a.call("Definitions/ParseDocuments", ENGINEERS, documents=[{"text": text}]) or {}
+    request = {"definitions": parsed.get("definitions", []), "project": a.member.project}
+    a.call("Definitions/PlanApply", ENGINEERS, **request)
+    reply = a.call("Definitions/Apply", ENGINEERS, **request) or {}
+    a.require(ENGINEERS, succeeded=bool(reply.get("applied")), outcome=reply)
+
+
 def ingest(a: Actor) -> None:
     zones = table([{"zone": zone, "number": float(zone), "event_time": day(0)} for zone in ZONES])
     load = (a.call("Features/BeginLoad", ENGINEERS, view=a["zones"]) or {}).get("load", 1)
