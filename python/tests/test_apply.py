@@ -107,8 +107,19 @@ def test_an_invalid_file_or_option_changes_nothing(client: covey.Client, files: 
         client.apply(files, CARD)
     with pytest.raises(covey.InvalidError, match="`prune` has `Entity`"):
         client.apply(files, prune="Entity")
+    with pytest.raises(covey.InvalidError, match="`prune` without definitions"):
+        client.apply(prune="Project")
+    with pytest.raises(covey.InvalidError, match="path of a YAML file is empty"):
+        client.apply("")
+    (files.parent / "comments.yaml").write_text("# nothing\n---\n")
+    with pytest.raises(covey.InvalidError, match=r"comments\.yaml` contains no definitions"):
+        client.apply(files, files.parent / "comments.yaml")
+    (files / "rows.csv").write_text("cards__amount\n1\n")
+    (files / "serving.yml").write_text(SERVING + "reference: rows.csv\n")
+    with pytest.raises(covey.UnsupportedError, match=r"rows\.csv` is not a Parquet file"):
+        client.apply(files)
     (files / "model.txt").unlink()
-    with pytest.raises(covey.InvalidError, match=r"file not found: .*model\.txt"):
+    with pytest.raises(covey.InvalidError, match=r"serving\.yml: file not found: .*model\.txt"):
         client.apply(files)
     (files / "serving.yml").write_text(SERVING.replace("window:", "windw:"))
     with pytest.raises(covey.InvalidError, match=r"serving\.yml:4:1 \(document 1\): unknown field `windw`"):
@@ -125,8 +136,13 @@ def test_an_unchanged_scheduled_pipeline_is_planned_as_unchanged(client: covey.C
     nightly = covey.Pipeline(name="nightly", schedule=covey.Schedule("0 2 * * *"), predict=predict)
     client.apply(CARD, scores, nightly)
     request = covey.wire.definitions_pb2.CheckDefinitionsRequest(pipelines=[nightly.wire()])
-    assert client._connection.run(effects.call(api.PLAN_DEFINITIONS, request)).changes[0].action == "unchanged"  # noqa: SLF001
-    for cron, zone, action in [("0 2 * * *", "UTC", "unchanged"), ("0 3 * * *", "UTC", "update"), ("0 2 * * *", "Mars", "reject")]:
+    reply = client._connection.run(effects.call(api.PLAN_DEFINITIONS, request))  # noqa: SLF001
+    assert reply.changes[0].action == "unchanged"
+    for cron, zone, action in [
+        ("0 2 * * *", "UTC", "unchanged"),
+        ("0 3 * * *", "UTC", "update"),
+        ("0 2 * * *", "Mars", "reject"),
+    ]:
         assert client.plan(replace(nightly, schedule=covey.Schedule(cron, zone)))[0].action == action
 
 
@@ -152,8 +168,15 @@ def test_a_node_applies_with_the_callers_permissions_limits_and_name(tmp_path: P
         tokens = enable_auth(node.endpoint, ada="cards")
         with covey.connect(node.endpoint, token=tokens["ada"]) as ada:
             assert [it.name for it in ada.apply(CARD, CARDS)] == ["card", "cards"]
-            with pytest.raises(covey.PermissionDeniedError, match="service/fraud"):
+            with pytest.raises(
+                covey.PermissionDeniedError, match=r"(?s)service/fraud.*earlier definitions were applied"
+            ):
                 ada.apply(files / "features.yaml")
+            (files / "role.yaml").write_text("{kind: Role, name: more, grants: []}")
+            with pytest.raises(covey.PermissionDeniedError, match="may not describe access"):
+                ada.plan(files / "role.yaml")
+        denied = run("plan", "-f", files / "role.yaml", "--token", tokens["ada"], on=node.endpoint, code=None)
+        assert (denied.returncode, "describe access" in denied.stderr) == (1, True)
         records = output("audit", "list", "--by", "ada", "--token", tokens["root"], on=node.endpoint)
         assert "view/cards" in json.dumps(records)
 

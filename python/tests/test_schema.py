@@ -130,7 +130,9 @@ def test_the_reference_describes_every_field_and_no_other(kind: str) -> None:
 
     on_page = [other for other in KINDS if other == kind or PAGES.get(other, other.lower()) == name]
     known = {field for other in on_page for field in yaml_fields(KINDS[other], other)}
-    tables = re.findall(r"^\| Field \|.*\n((?:\|.*\n)+)", texts[0].partition("## External model")[0], re.MULTILINE)
+    tables = re.findall(
+        r"^\| Field \|.*\n((?:\|.*\n)+)", texts[0].partition("## External model")[0], re.MULTILINE
+    )
     listed = [
         it
         for table in tables

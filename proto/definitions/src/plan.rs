@@ -41,11 +41,8 @@ pub fn plan<'a>(
         };
         let open: Vec<&Object> = (0..objects.len()).filter(is_open).map(|it| objects[it]).collect();
         let mut compared = match compare::changes(client, &open, &objects).await {
-            Err(status) if status.code() == Code::PermissionDenied && !request.compare_only => {
-                reply.notices.push(format!(
-                    "some definitions were not compared: {}",
-                    status.message()
-                ));
+            Err(status) if status.code() == Code::PermissionDenied => {
+                reply.comparison_failure = Some(crate::status::failure(&status));
                 Vec::new().into_iter()
             }
             compared => compared?.into_iter(),

@@ -32,6 +32,12 @@ pub(crate) fn kinds(request: &v1::ApplyRequest) -> Result<BTreeSet<Kind>, Status
             "select one project",
         ));
     }
+    if !request.prune.is_empty() && request.definitions.is_empty() {
+        return Err(rejected(
+            "`prune` without definitions would remove every object of its kinds".to_owned(),
+            "nothing has changed; pass the definitions to keep, or delete the objects",
+        ));
+    }
     let names = PRUNABLE.map(|it| it.to_string());
     let find = |name: &String| {
         let position = names.iter().position(|it| it == name);

@@ -2,6 +2,7 @@
 
 use covey_client::Client;
 use covey_proto::v1;
+use covey_state::access::project::local_name;
 
 use crate::{Defined as _, Kind, Object, is_unsupported};
 
@@ -52,11 +53,12 @@ pub(crate) async fn plan_readers(
 
 /// Removes the warnings of a dry run about datasets that the same definitions would build.
 pub(crate) fn remove_awaited(report: &mut v1::SettingsReport, objects: &[&Object]) {
+    // A dry run in a new project reports stored names.
     let is_defined = |name: &str| objects.iter().any(|it| it.id() == (Kind::Dataset, name));
     let awaits_dataset = |name: &str| {
-        objects
-            .iter()
-            .any(|it| matches!(it, Object::Pipeline(it) if it.name == name && is_defined(&it.dataset)))
+        objects.iter().any(
+            |it| matches!(it, Object::Pipeline(it) if it.name == local_name(name) && is_defined(&it.dataset)),
+        )
     };
     report
         .warnings

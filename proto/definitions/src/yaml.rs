@@ -27,10 +27,7 @@ mod source;
 mod values;
 mod vector_index;
 
-use std::collections::BTreeSet;
-
 use covey_proto::v1;
-use tonic::Status;
 
 pub use self::files::{load, parse_documents};
 pub use self::local::{parse_as_of, parse_versioned_name};
@@ -43,8 +40,7 @@ pub use self::values::{ParameterValue, parse_timestamp, split_parameters};
 
 use self::document::{Document, DocumentError};
 use self::files::LocalFiles;
-use crate::status::rejected;
-use crate::{Defined as _, Kind, Object};
+use crate::{Kind, Object};
 
 /// Parses one document. Formatted manually.
 #[rustfmt::skip]
@@ -75,19 +71,6 @@ fn object(document: &Document, local: &mut LocalFiles<'_>) -> Result<Object, Doc
     .map_err(|reason: String| document.error(reason))
 }
 
-/// Sorts definitions by kind, and rejects two with the same kind and name.
-fn sorted(mut objects: Vec<Object>) -> Result<Vec<Object>, Status> {
-    objects.sort_by_key(Object::kind);
-    let mut seen = BTreeSet::new();
-    match objects.iter().find(|it| !seen.insert(it.id())) {
-        Some(second) => Err(rejected(
-            format!("{} is defined twice", second.title()),
-            "keep one of the two definitions; nothing has changed",
-        )),
-        None => Ok(objects),
-    }
-}
-
 #[cfg(test)]
 fn parse_text(text: &str) -> Result<Vec<Object>, String> {
     let document = v1::Document {
@@ -105,6 +88,7 @@ fn parse_text(text: &str) -> Result<Vec<Object>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Defined as _;
 
     fn parse_error(text: &str) -> String {
         parse_text(text).unwrap_err()
@@ -135,6 +119,28 @@ mod tests {
             error.contains("the field is empty") && !error.contains("Option"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn byte_order_mark_is_ignored_and_a_repeated_key_is_named() {
+        assert_eq!(
+            parse_text("\u{feff}# note\n---\nkind: Project\nname: a\n")
+                .unwrap()
+                .len(),
+            1
+        );
+        let error = parse_error("kind: Project\nname: a\nname: b\n");
+        assert!(
+            error.contains("flights.yaml:3:") && error.ends_with("name"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn a_document_can_begin_on_its_separator_line() {
+        let text = "--- # first\nkind: Project\nname: a\n--- {kind: Project, name: b}\n";
+        let objects = parse_text(text).unwrap();
+        assert_eq!(objects.iter().map(Object::name).collect::<Vec<_>>(), ["a", "b"]);
     }
 
     #[test]
@@ -185,7 +191,10 @@ mod tests {
     fn duplicate_definition_is_rejected() {
         let text = "kind: Entity\nname: a\njoin_keys: [{name: a, type: string}]\n";
         let error = parse_error(&format!("{text}---\n{text}"));
-        assert!(error.contains("Entity `a` is defined twice"), "{error}");
+        assert!(
+            error.contains("Entity `a` is defined twice, in `flights.yaml` and `flights.yaml`"),
+            "{error}"
+        );
     }
 
     #[test]

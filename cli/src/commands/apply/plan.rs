@@ -3,7 +3,7 @@
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, print_json, print_notice};
 use covey_client::Client;
-use covey_definitions::{Defined as _, is_unsupported};
+use covey_definitions::{Defined as _, failure_status, is_unsupported};
 use covey_proto::{diff, v1};
 use serde_json::{Value as Json, json};
 
@@ -89,6 +89,9 @@ pub(super) async fn plan(
         }
         reply => reply?.into_inner(),
     };
+    if let Some(denial) = reply.comparison_failure.take() {
+        return Err(failure_status(denial).into());
+    }
     for (step, object) in reply.steps.iter_mut().zip(objects(request)) {
         if step.change == NOT_COMPARED {
             local::change(client, object)

@@ -41,7 +41,9 @@ struct LimitsDefinition {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct GrantDefinition {
+    #[schemars(schema_with = "super::schema::actions")]
     actions: Vec<String>,
+    #[schemars(schema_with = "super::schema::kinds")]
     kinds: Vec<String>,
     #[serde(default = "all_names")]
     names: Vec<String>,

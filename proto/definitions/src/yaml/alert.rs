@@ -22,6 +22,7 @@ pub(super) struct AlertDefinition {
     #[serde(rename = "kind")]
     _kind: Kind,
     name: String,
+    #[schemars(schema_with = "super::schema::signal")]
     watch: String,
     #[serde(default, deserialize_with = "empty_is_default")]
     of: String,

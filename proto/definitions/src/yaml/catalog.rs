@@ -25,7 +25,7 @@ const FUTURE_TOLERANCE_DEFAULT: i64 = HOUR;
 struct TypedName {
     name: String,
     #[serde(rename = "type", deserialize_with = "data_type")]
-    #[schemars(with = "String")]
+    #[schemars(schema_with = "super::schema::data_type")]
     data_type: DataType,
 }
 
@@ -95,7 +95,7 @@ pub(super) fn wire(data_type: DataType) -> i32 {
 struct ColumnDefinition {
     name: String,
     #[serde(rename = "type", deserialize_with = "data_type")]
-    #[schemars(with = "String")]
+    #[schemars(schema_with = "super::schema::data_type")]
     data_type: DataType,
     #[serde(default, deserialize_with = "empty_is_default")]
     nullable: bool,
@@ -177,9 +177,10 @@ struct AggregateDefinition {
     name: String,
 }
 
-/// A duration or `lifetime`, in microseconds.
+/// A duration or `lifetime`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
+#[schemars(extend("pattern" = "^([0-9]+(ms|s|m|h|d)|lifetime)$"))]
 struct WindowLength(i64);
 
 impl TryFrom<String> for WindowLength {

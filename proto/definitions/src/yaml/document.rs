@@ -49,10 +49,13 @@ pub(super) fn documents(text: &str) -> Vec<Document> {
             documents.push((first_line, text));
         }
     };
-    for (line, number) in text.lines().zip(1_u64..) {
+    for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1_u64..) {
         if line == "---" || line.starts_with("--- ") {
             finish(&mut body, first_line);
             first_line = number + 1;
+            if line[3..].trim_start().starts_with('{') {
+                (body, first_line) = (format!("   {}\n", &line[3..]), number);
+            }
         } else {
             body.push_str(line);
             body.push('\n');
@@ -125,6 +128,7 @@ fn reason(error: &serde_saphyr::Error) -> String {
     if first.contains("use Option<") {
         return "the field is empty, but a string is required; use \"\" for an empty string".to_owned();
     }
+    let first = first.split(", set DuplicateKeyPolicy").next().unwrap_or(first);
     first.to_owned()
 }
 

@@ -9,9 +9,9 @@ use covey_state::jobs::custom_job::PROGRAM_BYTES_MAX;
 use prost::Message as _;
 use tonic::Status;
 
-use super::{document, object, sorted};
-use crate::Object;
+use super::{document, object};
 use crate::status::rejected;
+use crate::{Defined as _, Kind, Object};
 
 /// The maximum size of a request's documents, and of the definitions that their YAML aliases expand to.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
@@ -51,19 +51,31 @@ impl LocalFiles<'_> {
     }
 }
 
+/// The definitions of the files that have been parsed.
+#[derive(Default)]
+struct Parsed {
+    objects: Vec<Object>,
+    files: BTreeMap<(Kind, String), PathBuf>,
+    missing_files: Vec<String>,
+    bytes: usize,
+}
+
 /// The definitions in files, or in the `.yaml` and `.yml` files of directories, sorted by kind.
 pub fn load(paths: &[PathBuf]) -> Result<Vec<Object>, Status> {
-    let mut objects = Vec::new();
+    let mut parsed = Parsed::default();
     for path in paths {
-        let before = objects.len();
+        let before = parsed.objects.len();
         for file in yaml_files(path).map_err(|error| unreadable(path, &error))? {
-            let text = fs::read_to_string(&file).map_err(|error| unreadable(&file, &error))?;
-            parse(&file, &text, None, |object| {
-                objects.push(object);
-                Ok(())
+            let bytes = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
+            let text = String::from_utf8(bytes).map_err(|_| {
+                rejected(
+                    format!("file `{}` is not valid UTF-8", file.display()),
+                    "save it as UTF-8",
+                )
             })?;
+            parsed.add(&file, &text, None)?;
         }
-        if objects.len() == before {
+        if parsed.objects.len() == before {
             let message = format!("`{}` contains no definitions", path.display());
             return Err(rejected(
                 message,
@@ -71,57 +83,81 @@ pub fn load(paths: &[PathBuf]) -> Result<Vec<Object>, Status> {
             ));
         }
     }
-    sorted(objects)
+    parsed.objects.sort_by_key(Object::kind);
+    Ok(parsed.objects)
 }
 
 /// Serves `ParseDocuments`.
 pub fn parse_documents(request: &v1::ParseDocumentsRequest) -> Result<v1::ParseDocumentsReply, Status> {
-    let check_size = |bytes: usize| match bytes {
-        0..=DOCUMENT_BYTES_MAX => Ok(()),
-        _ => Err(rejected(
-            format!("`documents` exceed the limit of {DOCUMENT_BYTES_MAX} bytes"),
-            "apply fewer files at a time",
-        )),
-    };
     check_size(request.encoded_len())?;
-    let (mut objects, mut missing_files, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut parsed = Parsed::default();
     for v1::Document { path, text } in &request.documents {
-        missing_files.extend(parse(Path::new(path), text, Some(&request.files), |object| {
-            bytes += object.encoded_len();
-            objects.push(object);
-            check_size(bytes)
-        })?);
+        parsed.add(Path::new(path), text, Some(&request.files))?;
     }
-    let complete = sorted(objects)?.into_iter().filter(|_| missing_files.is_empty());
+    parsed.objects.sort_by_key(Object::kind);
+    let complete = parsed
+        .objects
+        .into_iter()
+        .filter(|_| parsed.missing_files.is_empty());
     Ok(v1::ParseDocumentsReply {
         definitions: complete.map(crate::definition).collect(),
-        missing_files,
+        missing_files: parsed.missing_files,
     })
 }
 
-/// Passes the definitions of one file to `add`, and returns the paths of the files that were not sent.
-fn parse(
-    file: &Path,
-    text: &str,
-    sent: Option<&BTreeMap<String, String>>,
-    mut add: impl FnMut(Object) -> Result<(), Status>,
-) -> Result<Vec<String>, Status> {
-    let mut local = LocalFiles {
-        directory: file.parent().unwrap_or(Path::new("")),
-        sent,
-        missing: Vec::new(),
-    };
-    for document in document::documents(text) {
-        let parsed =
-            object(&document, &mut local).map_err(|error| error.in_file(&file.display().to_string()));
-        add(parsed.map_err(|message| {
-            rejected(
-                message,
-                "correct the file and apply it again; nothing has changed",
-            )
-        })?)?;
+impl Parsed {
+    fn add(
+        &mut self,
+        file: &Path,
+        text: &str,
+        sent: Option<&BTreeMap<String, String>>,
+    ) -> Result<(), Status> {
+        let mut local = LocalFiles {
+            directory: file.parent().unwrap_or(Path::new("")),
+            sent,
+            missing: Vec::new(),
+        };
+        let name = file.display().to_string();
+        for document in document::documents(text) {
+            let object = object(&document, &mut local).map_err(|error| {
+                rejected(
+                    error.in_file(&name),
+                    "correct the file and apply it again; nothing has changed",
+                )
+            })?;
+            if let Some(first) = self
+                .files
+                .insert((object.kind(), object.name().to_owned()), file.to_owned())
+            {
+                let message = format!(
+                    "{} is defined twice, in `{}` and `{name}`",
+                    object.title(),
+                    first.display()
+                );
+                return Err(rejected(
+                    message,
+                    "keep one of the two definitions; nothing has changed",
+                ));
+            }
+            self.bytes += object.encoded_len();
+            self.objects.push(object);
+            if sent.is_some() {
+                check_size(self.bytes)?;
+            }
+        }
+        self.missing_files.extend(local.missing);
+        Ok(())
     }
-    Ok(local.missing)
+}
+
+fn check_size(bytes: usize) -> Result<(), Status> {
+    if bytes > DOCUMENT_BYTES_MAX {
+        return Err(rejected(
+            format!("`documents` exceed the limit of {DOCUMENT_BYTES_MAX} bytes"),
+            "apply fewer files at a time",
+        ));
+    }
+    Ok(())
 }
 
 /// The file itself, or the YAML files in the directory, sorted by name.

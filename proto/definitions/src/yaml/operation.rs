@@ -215,7 +215,7 @@ impl TryFrom<ScheduleDefinition> for v1::pipeline::Schedule {
     type Error = String;
 
     fn try_from(schedule: ScheduleDefinition) -> Result<Self, String> {
-        Cron::parse(&schedule.cron)?;
+        Cron::parse(&schedule.cron).map_err(|reason| format!("schedule.cron: {reason}"))?;
         Ok(Self {
             cron: schedule.cron,
             time_zone: schedule.time_zone,

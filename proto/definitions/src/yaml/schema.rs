@@ -1,8 +1,11 @@
 //! The JSON Schema of a YAML document, derived from the parser's types.
 
+use covey_state::DataType;
+use covey_state::access::{Action, ObjectKind};
+use covey_state::monitoring::alerting::AlertSignal;
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
-use schemars::{Schema, SchemaGenerator};
+use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -14,7 +17,7 @@ use crate::Kind;
 pub fn json_schema() -> Json {
     let settings = SchemaSettings::draft07().with(|it| (it.inline_subschemas, it.meta_schema) = (true, None));
     let generator = settings
-        .with_transform(RecursiveTransform(allow_empty_fields))
+        .with_transform(RecursiveTransform(as_parsed))
         .into_generator();
     let case = |kind: Kind| {
         let mut fields = of_kind(kind, generator.clone()).to_value();
@@ -55,9 +58,18 @@ fn of_kind(kind: Kind, generator: SchemaGenerator) -> Schema {
     }
 }
 
-/// Accepts `field:` without a value for every optional field, and removes the formats that only describe Rust types.
-fn allow_empty_fields(schema: &mut Schema) {
+/// Accepts what the parser does: `field:` without a value for an optional field, and an unquoted number in a list or map of strings.
+fn as_parsed(schema: &mut Schema) {
+    // These only describe Rust types.
     schema.remove("format");
+    for pointer in ["/items", "/additionalProperties", "/properties/id"] {
+        if let Some(text) = schema
+            .pointer_mut(pointer)
+            .filter(|it| **it == json!({"type": "string"}))
+        {
+            text["type"] = json!(["string", "number", "boolean"]);
+        }
+    }
     let required = schema
         .get("required")
         .and_then(Json::as_array)
@@ -86,4 +98,25 @@ pub(super) fn aliases(field: &'static str, others: &'static [&'static str]) -> i
             }
         }
     }
+}
+
+pub(super) fn data_type(_: &mut SchemaGenerator) -> Schema {
+    let scalar = DataType::SCALARS.map(|it| it.to_string()).join("|");
+    json_schema!({"type": "string", "pattern": format!(r"^({scalar}|vector\( *[0-9]+ *\)|list\( *({scalar}) *\))$")})
+}
+
+pub(super) fn signal(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"enum": AlertSignal::ALL.map(AlertSignal::name)})
+}
+
+pub(super) fn actions(_: &mut SchemaGenerator) -> Schema {
+    list_of(Action::ALL.iter().map(|it| it.name()).collect())
+}
+
+pub(super) fn kinds(_: &mut SchemaGenerator) -> Schema {
+    list_of(ObjectKind::ALL.iter().map(|it| it.name()).collect())
+}
+
+fn list_of(names: Vec<&str>) -> Schema {
+    json_schema!({"type": "array", "items": {"enum": names}})
 }

@@ -31,7 +31,7 @@ struct SelectionDefinition {
 struct RequestDefinition {
     name: String,
     #[serde(rename = "type", deserialize_with = "data_type")]
-    #[schemars(with = "String")]
+    #[schemars(schema_with = "super::schema::data_type")]
     data_type: DataType,
     #[serde(default, deserialize_with = "empty_is_default")]
     pii: bool,

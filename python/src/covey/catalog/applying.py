@@ -69,10 +69,10 @@ def apply(
         for warning in reply.warnings:
             warn(warning)
         warn_about_settings(reply.settings.warnings, reply.settings.incomplete)
-        if reply.HasField("failure"):
-            raise error_of(reply.failure)
         request.applied.extend(reply.applied)
         removed += [Removed(each.kind, each.name) for each in reply.removed]
+        if reply.HasField("failure"):
+            raise _after(error_of(reply.failure), len(request.applied), removed)
         if reply.HasField("delegated"):
             version = yield from _apply_delegated(request.definitions[reply.delegated], on_progress)
             request.applied.add(position=reply.delegated, version=version)
@@ -87,6 +87,16 @@ def error_of(failure: wire.ApplyFailure) -> Error:
     status = next(it for it in grpc.StatusCode if it.value[0] == failure.status)
     error = from_status(status, failure.message, failure.code)
     return type(error)(error.reason, failure.next_step or error.next_step, error.code)
+
+
+def _after(error: Error, applied: int, removed: list[Applied]) -> Error:
+    """The error of one step, with what the earlier steps have changed."""
+    done = ["earlier definitions were applied"] if applied else []
+    done += [f"{each.kind} `{each.name}` was removed" for each in removed]
+    if not done:
+        return error
+    steps = [it for it in (error.next_step or "").split("; ") if it and it != "nothing has changed"]
+    return type(error)(error.reason, "; ".join(steps + done), error.code)
 
 
 def _apply_delegated(definition: wire.Definition, on_progress: ProgressCallback) -> Plan[int]:

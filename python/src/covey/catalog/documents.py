@@ -29,7 +29,7 @@ def request(declared: Sequence[Declared], atomic: bool, prune: Names) -> Plan[wi
     objects = sort_definitions([it for it in declared if not isinstance(it, (str, os.PathLike))])
     yield from projects.reject_qualified_names(objects)
     messages = [_message(each) for each in objects]
-    if paths := [Path(it) for it in declared if isinstance(it, (str, os.PathLike))]:
+    if paths := [os.fspath(it) for it in declared if isinstance(it, (str, os.PathLike))]:
         parsed = yield from _parse([file for path in paths for file in _yaml_files(path)])
         for kind, name in {identify(it) for it in messages} & {identify(it) for it in parsed}:
             raise InvalidError(f"{kind} `{name}` is defined twice", "keep one of the two definitions")
@@ -94,9 +94,13 @@ def _message(definition: Definition) -> wire.Definition:
     return wire.Definition(**{_FIELDS[kind]: message})
 
 
-def _yaml_files(path: Path) -> list[Path]:
+def _yaml_files(text: str) -> list[Path]:
+    if not text:
+        raise InvalidError("the path of a YAML file is empty", 'pass "." for the current directory')
+    path = Path(text)
     files = sorted(it for it in path.iterdir() if it.suffix in (".yaml", ".yml")) if path.is_dir() else [path]
-    if not files:
+    lines = (line.strip("\ufeff \t-") for file in files for line in _read(file).splitlines())
+    if all(not line or line.startswith("#") for line in lines):
         raise InvalidError(f"`{path}` contains no definitions", "pass a YAML file, or a directory of them")
     return files
 
@@ -112,23 +116,28 @@ def _parse(files: list[Path]) -> Plan[list[wire.Definition]]:
     if reply.missing_files:
         parse.files.update({path: _read(_named_file(path, documents)) for path in reply.missing_files})
         reply = yield from effects.call(api.PARSE_DOCUMENTS, parse)
-    if not reply.definitions:
-        raise InvalidError(
-            f"`{files[0]}` contains no definitions", "pass a YAML file, or a directory of them"
-        )
     for model in (it.model for it in reply.definitions):
         for path in filter(None, (model.file, model.reference, *model.files)):
             _named_file(path, documents)
+        if model.reference and not _is_parquet(model.reference):
+            reason = f"Model `{model.name}`: reference `{model.reference}` is not a Parquet file"
+            raise UnsupportedError(reason, "nothing has changed; convert it, or use `covey apply`")
     return list(reply.definitions)
 
 
 def _named_file(path: str, documents: list[wire.Document]) -> Path:
     """An existing file that a document names. A node cannot make the client send any other."""
-    if not any(path.removeprefix(f"{Path(it.path).parent}/") in it.text for it in documents):
+    named_in = [it.path for it in documents if path.removeprefix(f"{Path(it.path).parent}/") in it.text]
+    if not named_in:
         raise InvalidError(f"`{path}` is not written in the YAML files", "write the path without escapes")
     if not Path(path).is_file():
-        raise InvalidError(f"file not found: `{path}`", "paths are relative to the YAML file")
+        raise InvalidError(f"{named_in[0]}: file not found: `{path}`", "paths are relative to the YAML file")
     return Path(path)
+
+
+def _is_parquet(path: str) -> bool:
+    with Path(path).open("rb") as file:
+        return file.read(4) == b"PAR1"
 
 
 def _read(path: Path) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import dataclass, field
 
 from ..errors import PermissionDeniedError, UnsupportedError, warn
@@ -58,13 +57,17 @@ def plan(*definitions: Declared, atomic: bool = False, prune: Names = None) -> P
         reply = yield from legacy.plan(request)
     if reply.HasField("dry_run_failure"):
         raise error_of(reply.dry_run_failure)
+    if reply.HasField("comparison_failure"):
+        warn(f"some definitions were not compared: {reply.comparison_failure.message}")
     for notice in reply.notices:
         warn(notice)
     warn_about_settings(reply.settings.warnings, reply.settings.incomplete)
     for step in reply.steps:
         if (step.kind, step.change) == ("Model", "not compared"):
-            with contextlib.suppress(PermissionDeniedError):
+            try:
                 step.change = yield from model_files.action(request.definitions[step.position].model)
+            except PermissionDeniedError as error:
+                warn(f"Model `{step.name}` was not compared: {error.reason}")
     return [_change(step) for step in reply.steps]
 
 

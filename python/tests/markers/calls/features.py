@@ -46,6 +46,15 @@ def _apply_narrowed_view(t: Target) -> Fields:
     return _apply_request(t, feature_view=_narrowed_view(t)["views"][0])
 
 
+def _prune(t: Target) -> Fields:
+    entity = {"name": "kept", "join_keys": [{"name": "id", "data_type": "DATA_TYPE_STRING"}]}
+    return {
+        "definitions": [{"entity": entity}],
+        "project": t.project_name(),
+        "prune": ["Deployment", "Source"],
+    }
+
+
 def _online(t: Target) -> Fields:
     return {"service": t["service"], "entities": table(**payment(t))}
 
@@ -66,11 +75,7 @@ READS = [
     Request("Definitions/ParseDocuments", {"documents": [{"text": "{kind: Project, name: parsed}"}]}),
     # These report a denial in their reply.
     Request("Definitions/PlanApply", _apply_narrowed_view, filters=True),
-    Request(
-        "Definitions/PlanApply",
-        lambda t: {"project": t.project_name(), "prune": ["Deployment", "Source"]},
-        filters=True,
-    ),
+    Request("Definitions/PlanApply", _prune, filters=True),
     Request("Definitions/Apply", _apply_narrowed_view, filters=True),
     Request("Definitions/CheckDefinitions", _narrowed_view),
     Request("Definitions/PlanDefinitions", _narrowed_view),
