@@ -130,6 +130,15 @@ def test_an_invalid_file_or_option_changes_nothing(client: covey.Client, files: 
     assert [it.action for it in client.plan(files / "new.yaml")] == ["create"]
 
 
+def test_a_rejected_model_reports_that_earlier_definitions_were_applied(
+    client: covey.Client, files: Path
+) -> None:
+    with pytest.raises(covey.InvalidError, match="earlier definitions were applied") as caught:
+        client.apply(CARD, covey.Model(name="junk", file=files / "features.yaml"))
+    assert "nothing has changed" not in str(caught.value)
+    assert [it.action for it in client.plan(CARD)] == ["unchanged"]
+
+
 def test_an_unchanged_scheduled_pipeline_is_planned_as_unchanged(client: covey.Client) -> None:
     scores = replace(CARDS, name="scores", columns=[covey.Column("prediction", "float64")])
     predict = covey.Predict("missing", entities="scores", into="scores")

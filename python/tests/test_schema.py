@@ -90,6 +90,7 @@ def test_the_yaml_of_the_manual_and_the_examples_is_valid() -> None:
     [
         ("colums: []", "colums"),
         ("ttl: 3 hours", "3 hours"),
+        ("description: 2024, owner: 12, tags: [1, true]", None),
         ("aggregates: [{column: x, function: median, window: 1h}]", "median"),
         ("aggregates: [{column: x, function: top_k, k: 3, window: lifetime}], description: ", None),
     ],

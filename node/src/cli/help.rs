@@ -5,7 +5,7 @@ use clap::Command;
 /// Each heading with its subcommands, in display order.
 const GROUPS: &[(&str, &str)] = &[
     ("Getting started", "demo init start status"),
-    ("Definitions", "plan apply lineage delete"),
+    ("Definitions", "plan apply schema lineage delete"),
     ("Feature store", "feature source dataset sql namespace feast"),
     ("Training and registry", "train job pipeline experiment run model"),
     (

@@ -94,7 +94,7 @@ async fn another_team_gets_no_training_set_model_or_batch_output_but_a_backup_do
     let scientist = Account::new(&nodes, &admin.client, "sam", "scientist").await;
     for (line, owner) in [
         ("dataset download risk --to ~/set.parquet", "dataset/risk"),
-        ("sql select*from\tdatasets.risk", "dataset/risk"),
+        ("sql select*from/**/datasets.risk", "dataset/risk"),
         ("model download risk --to ~/files", "model/risk"),
         (
             "model export risk@1 --format lightgbm --to ~/model.txt",

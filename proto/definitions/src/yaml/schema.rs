@@ -58,16 +58,18 @@ fn of_kind(kind: Kind, generator: SchemaGenerator) -> Schema {
     }
 }
 
-/// Accepts what the parser does: `field:` without a value for an optional field, and an unquoted number in a list or map of strings.
+/// Accepts what the parser does: `field:` without a value for an optional field, and an unquoted number or boolean for a string.
 fn as_parsed(schema: &mut Schema) {
     // These only describe Rust types.
     schema.remove("format");
-    for pointer in ["/items", "/additionalProperties", "/properties/id"] {
-        if let Some(text) = schema
-            .pointer_mut(pointer)
-            .filter(|it| **it == json!({"type": "string"}))
-        {
-            text["type"] = json!(["string", "number", "boolean"]);
+    let is_free = ["pattern", "enum", "const"]
+        .iter()
+        .all(|it| schema.get(*it).is_none());
+    if let Some(kinds) = schema.get_mut("type").filter(|_| is_free) {
+        if *kinds == "string" {
+            *kinds = json!(["string", "number", "boolean"]);
+        } else if *kinds == json!(["string", "null"]) {
+            *kinds = json!(["string", "number", "boolean", "null"]);
         }
     }
     let required = schema

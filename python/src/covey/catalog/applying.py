@@ -74,7 +74,10 @@ def apply(
         if reply.HasField("failure"):
             raise _after(error_of(reply.failure), len(request.applied), removed)
         if reply.HasField("delegated"):
-            version = yield from _apply_delegated(request.definitions[reply.delegated], on_progress)
+            try:
+                version = yield from _apply_delegated(request.definitions[reply.delegated], on_progress)
+            except Error as error:
+                raise _after(error, len(request.applied), removed) from None
             request.applied.add(position=reply.delegated, version=version)
     yield from invalidate_schemas()
     return [
