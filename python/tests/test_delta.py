@@ -151,6 +151,18 @@ def test_follow_mode_writes_only_changes_and_keeps_the_past(node: Shell, worker:
     assert [total(view, at) for at in times] == [200, 1190, 190, 200]
 
 
+def test_follow_mode_identifies_rows_by_the_join_key(node: Shell, worker: Worker) -> None:
+    path, view = node.directory / "cards", View(node, "cards", event_key="card_id")
+    table = create(worker, path, payments(range(4)))
+    view.add_source(str(path))
+    assert_equal(view, table.rows())
+    table.update(payments([0], amount=1000.0))
+    table.delete([1, 2])
+    table.append(payments([6]))
+    assert_equal(view, table.rows())
+    assert [row["payment_id"] for row in view.rows()] == [0, 3, 6]
+
+
 def test_follow_mode_reports_duplicates_and_invalid_rows(node: Shell, worker: Worker) -> None:
     path, view = node.directory / "flawed", View(node, "flawed")
     table = create(worker, path, payments(range(4)))

@@ -171,7 +171,7 @@ pub struct FeatureView {
     #[n(8)]
     #[serde(skip)]
     pub retention_micros: Option<i64>,
-    /// The columns whose values identify an event: a later row with the same values replaces the earlier one. Empty if every row
+    /// The columns and join keys whose values identify an event: a later row with the same values replaces the earlier one. Empty if every row
     /// is a separate event. Immutable.
     #[n(9)]
     #[cbor(skip_if = "Vec::is_empty")]
@@ -424,10 +424,21 @@ impl FeatureView {
         self.ttl_micros.map(|ttl| windows.fold(ttl, i64::max))
     }
 
-    /// The positions of the [`Self::event_key`] columns in a row.
-    pub fn event_positions(&self) -> Vec<usize> {
-        let names = self.event_key.iter();
-        names.filter_map(|name| self.column_position(name)).collect()
+    /// The positions of the [`Self::event_key`] columns in a row; `None` without an event key. Join keys have no position, so
+    /// there are none if an entity has only one event.
+    pub fn event_positions(&self) -> Option<Vec<usize>> {
+        let positions = self
+            .event_key
+            .iter()
+            .filter_map(|name| self.column_position(name));
+        (!self.event_key.is_empty()).then(|| positions.collect())
+    }
+
+    /// The part of the [`Self::event_key`] that distinguishes the events of one entity.
+    pub fn event_columns(&self) -> impl Iterator<Item = &String> {
+        self.event_key
+            .iter()
+            .filter(|name| self.column_position(name).is_some())
     }
 
     /// The distinct hop sizes of its windows, in ascending order.

@@ -14,6 +14,7 @@ use crate::jobs::{dataset, job};
 use crate::monitoring::monitor::{Alert, DriftReport, FlushSource, LoggedPrediction, Monitor, WindowCounts};
 use crate::monitoring::prediction_log;
 use crate::registry::{Artifact, VersionId, VersionSpec};
+use crate::rows::marks::RowMarks;
 use crate::serving::deployment;
 use crate::topology::{NodeSpec, NodeState, Placement, namespace};
 use crate::{GroupId, NodeId, Timestamp, ViewId, row};
@@ -135,6 +136,7 @@ pub enum Command {
         #[cbor(n(6), skip_if = "BTreeSet::is_empty")] #[serde(skip)] omitted: BTreeSet<usize>,
         /// Whether the omitted columns [keep their values](crate::partial).
         #[cbor(n(7), skip_if = "crate::machine::request::is_false")] #[serde(skip)] partial: bool,
+        #[cbor(n(8), skip_if = "RowMarks::is_empty")] #[serde(skip)] marks: RowMarks,
     },
     /// Data: registers a model.
     #[n(18)]

@@ -12,6 +12,7 @@ pub mod dead_letter;
 pub mod dropped;
 pub mod event;
 pub mod history;
+pub mod marks;
 mod partial_push;
 pub mod read;
 pub mod source;

@@ -108,7 +108,6 @@ impl IngestFilter {
             }
         }
         batch.retain(|row| keep[row]);
-        fill_created_time(&mut batch);
         FilteredBatch { batch, rejected }
     }
 
@@ -141,16 +140,22 @@ impl IngestFilter {
     }
 }
 
-/// Fills missing creation times with the event time.
-fn fill_created_time(batch: &mut Batch) {
-    let (Some(created), Some(event)) = (batch.take(CREATED_TIME), batch.column(EVENT_TIME)) else {
-        return;
-    };
-    let filled = created
-        .into_iter()
-        .zip(event)
-        .map(|(created, event)| if created.is_null() { event.clone() } else { created });
-    let filled = filled.collect();
-    batch.names.push(CREATED_TIME.to_owned());
-    batch.columns.push(filled);
+impl Batch {
+    /// Whether the batch has created times, but not in every row.
+    pub fn lacks_created_times(&self) -> bool {
+        self.column(CREATED_TIME)
+            .is_some_and(|times| times.iter().any(Value::is_null))
+    }
+
+    /// Fills missing created times with the event time.
+    pub fn fill_created_times(&mut self) {
+        let (Some(created), Some(event)) = (self.take(CREATED_TIME), self.column(EVENT_TIME)) else {
+            return;
+        };
+        let fill =
+            |(created, event): (Value, &Value)| if created.is_null() { event.clone() } else { created };
+        let filled = created.into_iter().zip(event).map(fill).collect();
+        self.names.push(CREATED_TIME.to_owned());
+        self.columns.push(filled);
+    }
 }

@@ -41,6 +41,8 @@ pub enum Times {
     One(Timestamp),
     /// A separate event time for each row.
     Each(Vec<Timestamp>),
+    /// The event time and the arrival time of each row. Since cluster version 4.
+    Arrivals(Vec<(Timestamp, Timestamp)>),
 }
 
 impl ReadTimes {
@@ -49,6 +51,7 @@ impl ReadTimes {
             Times::Now(at) => self.cutoff.now(*at),
             Times::One(at) => self.cutoff.as_of(*at),
             Times::Each(each) => self.cutoff.as_of(each[row]),
+            Times::Arrivals(each) => self.cutoff.as_of(each[row].0).arriving_at(each[row].1),
         }
     }
 

@@ -32,6 +32,8 @@ pub struct OnlineRead<'a> {
     pub rows: &'a TableRows,
     /// One event time for each row, or one for all rows; empty to read the current values.
     pub as_of: Vec<Timestamp>,
+    /// The arrival time of each row, which then has its own `as_of`; empty if only rows that were known at `as_of` are read.
+    pub arrivals: Vec<Timestamp>,
     pub consistency: Freshness,
     /// The inputs of the model that the features are for. Features that the model does not use are read only if `rows` has the
     /// columns that they need.
@@ -89,25 +91,25 @@ pub async fn read_vectors(
         service,
         rows,
         as_of,
+        arrivals,
         consistency,
         model,
     } = request;
     check_size(rows)?;
     let plan = plan(ctx, caller, service, (model, rows)).await?;
-    if model.is_some() && plan.views.iter().any(|read| read.view.kept_since.is_some()) {
-        // A model cannot tell incomplete history from a null.
-        retention::check(
-            &plan,
-            &resolve_read_times(ctx, as_of.clone(), rows.len())?,
-            0..rows.len(),
-            ctx.clock.now(),
-        )?;
+    let mut read_times = resolve_read_times(ctx, as_of, rows.len())?;
+    if !arrivals.is_empty() {
+        let times = (0..rows.len()).map(|row| read_times.at(row));
+        read_times.times = Times::Arrivals(times.zip(arrivals).collect());
     }
-    if let Some(model) = model.filter(|_| !as_of.is_empty()) {
-        let read_times = resolve_read_times(ctx, as_of.clone(), rows.len())?;
+    if let Some(model) = model {
+        if plan.views.iter().any(|read| read.view.kept_since.is_some()) {
+            // A model cannot tell incomplete history from a null.
+            retention::check(&plan, &read_times, 0..rows.len(), ctx.clock.now())?;
+        }
         future::check(&plan, model, &read_times, 0..rows.len(), ctx.clock.now())?;
     }
-    execute(ctx, caller, plan, rows, as_of, consistency).await
+    execute(ctx, caller, plan, rows, read_times, consistency).await
 }
 
 /// Reads feature vectors with a given plan, which need not belong to a declared service.
@@ -117,7 +119,9 @@ pub async fn read_planned(
     plan: Arc<ServicePlan>,
     (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
 ) -> Result<OnlineRows, Failure> {
-    execute(ctx, caller, plan, rows, as_of, consistency)
+    check_size(rows)?;
+    let read_times = resolve_read_times(ctx, as_of, rows.len())?;
+    execute(ctx, caller, plan, rows, read_times, consistency)
         .await?
         .into_rows()
 }
@@ -127,12 +131,10 @@ async fn execute(
     caller: &Caller,
     plan: Arc<ServicePlan>,
     rows: &TableRows,
-    as_of: Vec<Timestamp>,
+    read_times: ReadTimes,
     consistency: Freshness,
 ) -> Result<OnlineVectors, Failure> {
     let _trace_guard = caller.span("read features", rows.len());
-    check_size(rows)?;
-    let read_times = resolve_read_times(ctx, as_of, rows.len())?;
     let now = ctx.clock.now();
     retention::check_online(&plan, &read_times, rows.len(), now)?;
     let is_chained = plan.stages() > 1;

@@ -33,7 +33,7 @@ use futures::stream::{Stream, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 pub use columns::with_created_times;
-pub use columns::{NamedColumns, cell_errors};
+pub use columns::{NamedColumns, cell_errors, timed_rows};
 pub use commands::ViewRows;
 pub use completion::run_to_completion;
 pub use fanout::skipped_rows;
@@ -123,6 +123,10 @@ pub struct Push {
     pub bulk: bool,
     /// Whether omitted columns [keep their values](covey_state::partial).
     pub partial: bool,
+    /// See [`timed_rows`]. Empty if no row is marked.
+    pub timed: Vec<bool>,
+    /// Whether a prediction records the rows.
+    pub is_recorded: bool,
     /// The values that could not be converted. Their placeholders in `rows` are rejected, and the response has these reasons.
     pub bad_cells: Vec<BadCell>,
     /// The choices that the conversion made, which become warnings.
@@ -141,6 +145,8 @@ impl Push {
             id,
             bulk: false,
             partial: false,
+            timed: Vec::new(),
+            is_recorded: false,
             bad_cells: Vec::new(),
             notes: Vec::new(),
         }
@@ -192,6 +198,10 @@ pub struct PushSummary {
     pub supports_bulk: bool,
     /// Whether every node of the cluster honors [`Push::partial`].
     pub supports_partial: bool,
+    /// Whether every node of the cluster honors [`Push::timed`].
+    pub supports_created_times: bool,
+    /// For a view of a stream, the rows whose event it already had, each with whether it corrects or deletes the event.
+    pub known: BTreeMap<u64, bool>,
     /// The rows that became dead letters, each with the reason, in the order of the request.
     pub rejected: Vec<(u64, String)>,
     /// Likely mistakes in the rows that were not rejected.
@@ -327,6 +337,7 @@ pub async fn commit_each(
     writes: Vec<ViewWrite>,
 ) -> (Vec<PushSummary>, Option<Failure>) {
     let mut commits = Vec::with_capacity(writes.len());
+    let concerned: Vec<bool> = writes.iter().map(|write| write.is_concerned).collect();
     for write in writes {
         commits.push(write.commit(ctx, caller, id));
     }
@@ -334,6 +345,9 @@ pub async fn commit_each(
     for (summary, failure) in join_all(commits).await {
         summaries.push(summary);
         first_error = first_error.or(failure);
+    }
+    if first_error.is_none() {
+        fanout::warn_about_missed_corrections(&mut summaries, &concerned);
     }
     (summaries, first_error)
 }
@@ -426,6 +440,13 @@ impl PushSummary {
         self.compared |= other.compared;
         self.supports_bulk |= other.supports_bulk;
         self.supports_partial |= other.supports_partial;
+        self.supports_created_times |= other.supports_created_times;
+        self.known.extend(
+            other
+                .known
+                .into_iter()
+                .map(|(row, corrects)| (start + row, corrects)),
+        );
         self.rejected.extend(
             other
                 .rejected

@@ -73,6 +73,7 @@ pub(super) async fn fetch_features<'a>(
                 service,
                 rows: &query.rows,
                 as_of: query.as_of.clone(),
+                arrivals: query.arrivals(context),
                 consistency: query.consistency.clone(),
                 model: Some(&version.spec.signature),
             };

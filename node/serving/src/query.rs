@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 
 use covey_features::consistency::{Freshness, ReadPoints};
 use covey_features::online::READ_ROWS_MAX;
+use covey_features::push::CREATED_TIME;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::{AnsweredBy, Origin};
 use covey_registry::scorer::ModelScores;
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::catalog::revision::ServiceRef;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::typed::OutputField;
 use covey_state::registry::{ModelVersion, VersionId};
-use covey_state::{NodeId, Timestamp};
+use covey_state::{ClusterFeature, NodeId, Timestamp, Value};
 
 use super::explanations::{self, RowExplanations};
 use super::loaded::LoadedVersion;
@@ -305,6 +307,23 @@ impl PredictQuery {
             ids,
             ..self.with_rows(self.rows.select(rows))
         }
+    }
+
+    /// The created time of each recorded event. Empty if they have none, or if a node may be unable to read with two cutoffs.
+    pub(super) fn arrivals(&self, context: &Context) -> Vec<Timestamp> {
+        let created = self.record().and_then(|_| self.rows.column(CREATED_TIME));
+        let created = created.filter(|_| {
+            context
+                .control
+                .current()
+                .version()
+                .supports(ClusterFeature::EventIdentity)
+        });
+        let time = |value: &Value| match value {
+            Value::Timestamp(at) => *at,
+            _ => Timestamp::MIN,
+        };
+        created.unwrap_or_default().iter().map(time).collect()
     }
 
     /// The event time of each row, or a single one for all.

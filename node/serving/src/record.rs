@@ -1,6 +1,7 @@
 //! Scores events and records them, in one idempotent call (ADR 0058).
 //!
-//! Features are read as of each event's time, which excludes the event itself. The result is committed as a receipt, concurrently with
+//! Features are read as of each event's time, which excludes the event itself, and include the earlier events that had arrived by its
+//! created time. The result is committed as a receipt, concurrently with
 //! the events, and the first receipt under a request ID is the result of all attempts.
 //!
 //! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. Only
@@ -81,7 +82,10 @@ pub(super) async fn predict(
     };
     let (mut query, is_simultaneous) = scoring_query(query, &request_id)?;
     let id = digest(&(destination, &request_id));
-    let events = Push::new(destination.to_owned(), query.rows.clone(), PushId::Unique(id));
+    let events = Push {
+        is_recorded: true,
+        ..Push::new(destination.to_owned(), query.rows.clone(), PushId::Unique(id))
+    };
     let prepared = push::prepare(context, caller, &events).await?;
     prepared.reject_invalid_rows(context.clock.now())?;
     let columns: BTreeMap<&String, &Vec<Value>> =

@@ -23,7 +23,7 @@ join_keys: [{name: card_id, type: string}]
 kind: FeatureView
 name: NAME
 entity: card
-event_key: payment_id
+event_key: EVENT_KEY
 columns:
   - {name: payment_id, type: int64}
   - {name: amount, type: float64}
@@ -58,9 +58,9 @@ def as_stored(rows: Iterable[Row]) -> list[Row]:
 
 
 class View:
-    def __init__(self, shell: Shell, name: str) -> None:
+    def __init__(self, shell: Shell, name: str, event_key: str = "payment_id") -> None:
         self.shell, self.name = shell, name
-        self._apply(_DECLARATION.replace("NAME", name))
+        self._apply(_DECLARATION.replace("NAME", name).replace("EVENT_KEY", event_key))
 
     def add_source(self, address: str, *, code: int = 0, **options: object) -> str:
         """Declares a source in follow mode, and returns the command's output."""

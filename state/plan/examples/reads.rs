@@ -25,6 +25,7 @@ use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
 use covey_state::entity::{EntityKey, JoinKey};
 use covey_state::row::{Columns, IncomingRow};
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{ReadTime, WindowPlan, Windows};
 use covey_state::slot::Span;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
@@ -164,6 +165,7 @@ impl Writer {
             deleted: BTreeSet::new(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         });
     }
 

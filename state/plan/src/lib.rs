@@ -150,8 +150,8 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::PutPipeline(pipeline) => pipeline::put(draft, pipeline),
         Command::Remove(kind, name) => remove(draft, *kind, name),
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
-        Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted, partial } =>
-            rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted, is_partial: *partial }),
+        Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted, partial, marks } =>
+            rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted, is_partial: *partial, marks }),
         Command::PushColumns(push) => rows::push_columns(draft, &request.id, push),
         Command::PushTraced(push) => rows::push_traced(draft, &request.id, push),
         Command::UpdateLetters(update) => rows::update_letters(draft, update),

@@ -39,11 +39,13 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::RequestId;
 use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure, invalid};
 use covey_state::machine::version::ClusterFeature;
+use covey_state::producer::ProducerId;
 use covey_state::row::{IncomingRow, Row, RowVersion};
 use covey_state::rows::checks::RowChecker;
 use covey_state::rows::columnar_push::ColumnarPush;
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
 use covey_state::rows::event::Replacement;
+use covey_state::rows::marks::RowMarks;
 
 use self::events::EventChanges;
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -69,6 +71,7 @@ pub(crate) struct PushInput<'a> {
     pub(crate) omitted: &'a BTreeSet<usize>,
     /// Whether the omitted columns keep their values.
     pub(crate) is_partial: bool,
+    pub(crate) marks: &'a RowMarks,
 }
 
 /// A row that has passed every check.
@@ -114,6 +117,7 @@ pub(crate) fn push_columns(draft: &mut Draft<'_>, request: &RequestId, push: &Co
         deleted: &push.deleted,
         omitted: &push.omitted,
         is_partial: push.partial,
+        marks: &push.marks,
     };
     store(draft, (push.view, push.schema_version), &incoming, None)
 }
@@ -135,6 +139,7 @@ pub(crate) fn push_traced(draft: &mut Draft<'_>, request: &RequestId, traced: &T
         deleted: &traced.deleted,
         omitted: &traced.omitted,
         is_partial: traced.partial,
+        marks: &traced.marks,
     };
     let schema = (traced.view, traced.schema_version);
     store(draft, schema, &incoming, Some(&traced.provenance))
@@ -179,8 +184,10 @@ fn store(
     if let Some(Provenance::Source(_)) = provenance {
         letters::put_read_receipts(draft, receipts, &event_changes.confirmed);
     }
-    let stored = (current.as_slice(), incoming.copies);
-    dedup::remove_duplicates(draft, schemas, &mut batch, &mut event_changes, stored)?;
+    if !incoming.copies.is_empty() || incoming.marks.is_recorded {
+        let stored = (current.as_slice(), incoming.copies);
+        dedup::remove_duplicates(draft, schemas, &mut batch, &mut event_changes, stored)?;
+    }
     if draft.version.lacks(ClusterFeature::DeadLetterDetails) {
         event_changes.warnings.clear();
     }
@@ -200,6 +207,7 @@ fn store(
         refused: rejected,
         present: event_changes.duplicates,
         warnings: event_changes.warnings,
+        known: event_changes.known,
     };
     Ok(output.within(shard))
 }
@@ -278,6 +286,11 @@ fn partition_rows(
         .request
         .producer()
         .filter(|_| draft.version.supports(ClusterFeature::ProducerRows));
+    let producer = incoming
+        .marks
+        .is_recorded
+        .then_some(ProducerId::RECORDED)
+        .or(producer);
     let mut batch = Batch {
         entities: Vec::new(),
         rows: Vec::with_capacity(incoming.rows.len()),

@@ -24,6 +24,7 @@ use crate::machine::version::{ClusterVersion, needs};
 use crate::registry::Artifact;
 use crate::rows::columnar_push::ColumnarPush;
 use crate::rows::dead_letter::TracedPush;
+use crate::rows::marks::RowMarks;
 use crate::topology::NodeSpec;
 use crate::topology::regions::Regions;
 
@@ -116,8 +117,8 @@ impl Command {
             Self::PutService(service) => definitions::service(service),
             Self::Remove(kind, name) => facts(ALWAYS, removal(*kind, name), Nothing),
             Self::Lifecycle(command) => nested::lifecycle(command),
-            Self::PushRows { view: _, schema_version: _, rows: _, faults, copies, deleted, omitted, partial } =>
-                push(needs([(Events, !(faults.is_empty() && copies.is_empty() && deleted.is_empty())), (Revisions, !omitted.is_empty())]), *partial),
+            Self::PushRows { view: _, schema_version: _, rows: _, faults, copies, deleted, omitted, partial, marks } =>
+                push(needs([(Events, !(faults.is_empty() && copies.is_empty() && deleted.is_empty())), (Revisions, !omitted.is_empty())]), *partial, marks),
             Self::PushColumns(rows) => columnar_push(rows),
             Self::PushTraced(rows) => traced_push(rows),
             Self::UpdateLetters(_) => facts(DeadLetterDetails.since(), alter("update dead letters"), Nothing),
@@ -207,9 +208,12 @@ fn removal(kind: Removable, name: &str) -> Effect {
     }
 }
 
-fn push(version: ClusterVersion, is_partial: bool) -> Facts<'static> {
+fn push(version: ClusterVersion, is_partial: bool, marks: &RowMarks) -> Facts<'static> {
     facts(
-        version.max(needs([(PartialUpdates, is_partial)])),
+        version.max(needs([
+            (PartialUpdates, is_partial),
+            (EventIdentity, !marks.is_empty()),
+        ])),
         write("push"),
         Nothing,
     )
@@ -217,14 +221,14 @@ fn push(version: ClusterVersion, is_partial: bool) -> Facts<'static> {
 
 #[rustfmt::skip]
 fn columnar_push(rows: &ColumnarPush) -> Facts<'_> {
-    let ColumnarPush { view: _, schema_version: _, rows: _, faults: _, deleted: _, omitted: _, partial } = rows;
-    push(ColumnarHistory.since(), *partial)
+    let ColumnarPush { view: _, schema_version: _, rows: _, faults: _, deleted: _, omitted: _, partial, marks } = rows;
+    push(ColumnarHistory.since(), *partial, marks)
 }
 
 #[rustfmt::skip]
 fn traced_push(rows: &TracedPush) -> Facts<'_> {
-    let TracedPush { view: _, schema_version: _, rows: _, faults: _, copies: _, deleted: _, omitted: _, provenance: _, partial } = rows;
-    push(DeadLetterDetails.since(), *partial)
+    let TracedPush { view: _, schema_version: _, rows: _, faults: _, copies: _, deleted: _, omitted: _, provenance: _, partial, marks } = rows;
+    push(DeadLetterDetails.since(), *partial, marks)
 }
 
 #[rustfmt::skip]

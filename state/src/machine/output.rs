@@ -36,6 +36,23 @@ pub enum RowWarning {
     Suppressed,
 }
 
+/// The rows of a push whose event the view already had, by position.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct KnownEvents {
+    /// Those that add a version or delete the event.
+    #[n(0)]
+    pub corrected: Vec<u32>,
+    /// Those that repeat a version.
+    #[n(1)]
+    pub repeated: Vec<u32>,
+}
+
+impl KnownEvents {
+    pub const fn is_empty(&self) -> bool {
+        self.corrected.is_empty() && self.repeated.is_empty()
+    }
+}
+
 /// The response to a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum CommandOutput {
@@ -68,6 +85,10 @@ pub enum CommandOutput {
         #[cbor(n(3), skip_if = "BTreeMap::is_empty")]
         #[serde(skip)]
         warnings: BTreeMap<RowWarning, (u32, u32)>,
+        /// For a view of a stream with an event key, since cluster version 4.
+        #[cbor(n(4), skip_if = "KnownEvents::is_empty")]
+        #[serde(skip)]
+        known: KnownEvents,
     },
     /// Labels joined, and labels without a prediction.
     #[n(5)]

@@ -20,6 +20,7 @@ use crate::row::IncomingRow;
 use crate::rows::block::MalformedBlock;
 use crate::rows::block::column::{self, Column};
 use crate::rows::block::packing::{self, Integers};
+use crate::rows::marks::RowMarks;
 use crate::value::Value;
 
 /// The maximum number of decoded values, including keys.
@@ -53,6 +54,9 @@ pub struct ColumnarPush {
     #[cbor(n(6), skip_if = "crate::machine::request::is_false")]
     #[serde(skip)]
     pub partial: bool,
+    #[cbor(n(7), skip_if = "RowMarks::is_empty")]
+    #[serde(skip)]
+    pub marks: RowMarks,
 }
 
 /// Encoded rows and their copy numbers.

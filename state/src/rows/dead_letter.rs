@@ -15,6 +15,7 @@ use crate::partial::ColumnSet;
 use crate::producer::ProducerId;
 use crate::record::DeadLetter;
 use crate::row::IncomingRow;
+use crate::rows::marks::RowMarks;
 use crate::value::{Content, Value};
 
 /// Maximum number of dead letters per view and group. The oldest ones are evicted.
@@ -191,6 +192,9 @@ pub struct TracedPush {
     #[cbor(n(8), skip_if = "crate::machine::request::is_false")]
     #[serde(skip)]
     pub partial: bool,
+    #[cbor(n(9), skip_if = "RowMarks::is_empty")]
+    #[serde(skip)]
+    pub marks: RowMarks,
 }
 
 /// Where the rows of a command come from.

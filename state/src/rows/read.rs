@@ -70,7 +70,7 @@ pub fn latest_row(
     // For a historical read, the newest stored row is rarely the result.
     let is_recent = match as_of.read_time {
         ReadTime::Now(_) => true,
-        ReadTime::Before(_) => as_of.through.is_none(),
+        ReadTime::Before(_) | ReadTime::Late(..) => as_of.through.is_none(),
         ReadTime::AsOf(_) => false,
     };
     if is_recent {
@@ -103,7 +103,7 @@ pub fn is_current(
 fn earlier_row(view: &dyn StateReader, scope: RowScope<'_>, as_of: AsOf) -> Result<Option<Row>, Fault> {
     let newest = match as_of.read_time {
         ReadTime::Now(_) => Timestamp::MAX,
-        ReadTime::AsOf(_) | ReadTime::Before(_) => as_of.read_time.newest(),
+        ReadTime::AsOf(_) | ReadTime::Before(_) | ReadTime::Late(..) => as_of.read_time.newest(),
     };
     let mut found = None;
     let history = History::new(view, scope, as_of.through, Columns::All);

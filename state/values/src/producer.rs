@@ -18,6 +18,19 @@ pub const UPLOAD_DIGITS: usize = 16;
 pub struct ProducerId(pub [u8; 8]);
 
 impl ProducerId {
+    /// The producer of the events that predictions record, since cluster version 4.
+    pub const RECORDED: Self = Self([0; 8]);
+
+    /// Whether equal rows of these producers are separate events. A request records an event once, but any other producer may
+    /// deliver it too.
+    pub fn is_distinct_from(self, other: Self) -> bool {
+        if self == Self::RECORDED || other == Self::RECORDED {
+            self == other
+        } else {
+            self != other
+        }
+    }
+
     /// The id of the producer with this name; `None` for one of the cluster's sources.
     pub fn of(name: &str) -> Option<Self> {
         if name.starts_with(SOURCE_PREFIX) {

@@ -176,18 +176,19 @@ impl Push {
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
         // The slots of each in-flight request, and the page that waits for them.
         let (mut lanes, mut waiting) = (Vec::<Option<SlotClass>>::new(), None::<Page>);
-        let (mut supports_bulk, mut is_read, mut number) = (None, false, 0_u64);
+        let (mut support, mut is_read, mut number) = (None, false, 0_u64);
         loop {
             let is_ready = |page: &mut Page| {
                 lanes.len() < IN_FLIGHT_MAX && !lanes.iter().any(|earlier| page.follows(*earlier))
             };
             if let Some(page) = waiting.take_if(is_ready) {
-                if (page.sent.lane.is_some() || self.partial) && supports_bulk.is_none() {
-                    supports_bulk = Some(self.probe(client, &page, load).await?);
+                if support.is_none()
+                    && (page.sent.lane.is_some() || self.partial || page.batch.lacks_created_times())
+                {
+                    support = Some(self.probe(client, &page, load).await?);
                 }
                 lanes.push(page.sent.lane);
-                let bulk = page.sent.lane.is_some() && supports_bulk == Some(true);
-                let (request, sent) = self.request(page, load, bulk);
+                let (request, sent) = self.request(page, load, support.as_ref());
                 number += 1;
                 in_flight.push(send(client, request, sent).map(move |result| (number, result)));
             }
@@ -274,9 +275,9 @@ impl Push {
         if tally.is_clean() { Ok(()) } else { tally.print(&self.view, output) }
     }
 
-    /// Sends a push without rows. Returns whether all nodes split a bulk request in the same way, so that it is safe to retry.
+    /// Sends a push without rows. Its response says what all nodes support.
     /// Fails if a node would ignore `--partial`, and store nulls.
-    async fn probe(&self, client: &Client, page: &Page, load: u32) -> Result<bool, CliError> {
+    async fn probe(&self, client: &Client, page: &Page, load: u32) -> Result<v1::PushReply, CliError> {
         let names = page.batch.names.clone();
         let columns = vec![Vec::new(); names.len()];
         let request = v1::PushRequest {
@@ -291,10 +292,21 @@ impl Push {
             let message = "the cluster does not support --partial, which needs cluster version 4";
             return Err(CliError::rejected(message, "upgrade it, or push complete rows"));
         }
-        Ok(reply.supports_bulk)
+        Ok(reply)
     }
 
-    fn request(&self, page: Page, load: u32, bulk: bool) -> (v1::PushRequest, InFlightBatch) {
+    fn request(
+        &self,
+        mut page: Page,
+        load: u32,
+        support: Option<&v1::PushReply>,
+    ) -> (v1::PushRequest, InFlightBatch) {
+        // A bulk request is safe to retry only if all nodes split it in the same way.
+        let bulk = page.sent.lane.is_some() && support.is_some_and(|it| it.supports_bulk);
+        let explicit_created_times = support.is_none_or(|it| it.supports_created_times);
+        if !explicit_created_times {
+            page.batch.fill_created_times();
+        }
         let (producer, sequence) = page.producer.unwrap_or_default();
         let request = v1::PushRequest {
             view: self.view.clone(),
@@ -311,6 +323,7 @@ impl Push {
             load,
             bulk,
             partial: self.partial,
+            explicit_created_times,
         };
         (request, page.sent)
     }

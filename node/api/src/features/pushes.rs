@@ -1,6 +1,6 @@
 //! Wire conversions for push requests and responses.
 
-use covey_features::push::{Push, PushId, PushSummary, with_created_times};
+use covey_features::push::{Push, PushId, PushSummary, timed_rows, with_created_times};
 use covey_http::admission::ErrorFilter;
 use covey_http::arrow_table::Unpacked;
 use covey_proto::v1;
@@ -54,15 +54,19 @@ pub(crate) fn parse_push(
         view_copies,
         bulk,
         partial,
+        explicit_created_times,
     } = request;
+    let may_have_nulls = explicit_created_times || converted.is_some();
     let (rows, bad_cells, notes) = match converted {
-        Some(it) => (with_created_times(it.rows)?, it.bad_cells, it.notes),
+        Some(it) => (it.rows, it.bad_cells, it.notes),
         None => (
             TableRows::from_wire_lenient("rows", rows.unwrap_or_default())?,
             Vec::new(),
             Vec::new(),
         ),
     };
+    let timed = timed_rows(|name| rows.column(name).filter(|_| explicit_created_times));
+    let rows = if may_have_nulls { with_created_times(rows)? } else { rows };
     let id = match (producer.is_empty(), request_id.is_empty()) {
         (false, _) if producer.starts_with(SOURCE_PREFIX) || producer.starts_with(PROJECT_PREFIX) => {
             let reason =
@@ -99,6 +103,8 @@ pub(crate) fn parse_push(
         id,
         bulk,
         partial,
+        timed,
+        is_recorded: false,
         bad_cells,
         notes,
     })
@@ -134,6 +140,7 @@ pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &E
         compared: outcome.compared,
         supports_bulk: outcome.supports_bulk,
         supports_partial: outcome.supports_partial,
+        supports_created_times: outcome.supports_created_times,
         refused: rejected.collect(),
         warnings: warnings.collect(),
         views: views.collect(),

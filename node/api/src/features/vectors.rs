@@ -65,6 +65,7 @@ async fn read_encoded(
             .into_iter()
             .map(Timestamp::from_micros)
             .collect(),
+        arrivals: Vec::new(),
         consistency: Freshness::from_wire(request.consistency, ctx.groups.cluster_tag()),
         model: None,
     };

@@ -112,6 +112,8 @@ async fn push_rows(run: &Run<'_>, rows: TableRows, first: u64) -> Result<u64, Fa
         partial: false,
         bad_cells: Vec::new(),
         notes: Vec::new(),
+        timed: Vec::new(),
+        is_recorded: false,
     };
     let summary = push::push(run.context, &caller, push).await?;
     Ok(summary.accepted + summary.present)

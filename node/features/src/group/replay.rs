@@ -6,6 +6,7 @@ use covey_plan::plan;
 use covey_state::catalog::InstalledView;
 use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::{
     ClusterVersion, Command, GroupId, MemoryState, Position, Request, RequestId, Timestamp, Value,
 };
@@ -48,6 +49,7 @@ impl TestGroup {
             deleted: BTreeSet::new(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         });
         assert!(matches!(response, CommandOutput::Rows { .. }), "{response:?}");
         self.index

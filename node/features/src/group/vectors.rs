@@ -120,7 +120,8 @@ impl<'a> Reader<'a> {
 
     /// Whether a bulk read of each entity's newest row is likely to suffice. Window reads find that row anyway.
     fn reads_current(&self) -> bool {
-        let is_now = |(_, read_time): &(usize, ReadTime)| !matches!(read_time, ReadTime::AsOf(_));
+        let is_now =
+            |(_, read_time): &(usize, ReadTime)| matches!(read_time, ReadTime::Now(_) | ReadTime::Before(_));
         self.aggregates.is_empty() && self.through.is_none() && self.request.rows.iter().all(is_now)
     }
 

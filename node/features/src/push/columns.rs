@@ -44,6 +44,11 @@ impl NamedColumns {
         }
     }
 
+    /// See [`timed_rows`].
+    pub fn timed_rows(&self) -> Vec<bool> {
+        timed_rows(|name| Some(&self.columns[self.position(name)?]))
+    }
+
     /// The table to push, in which a missing created time is the row's event time.
     pub fn into_table(mut self) -> Result<TableRows, Failure> {
         if let Some((created, event)) = self.position(CREATED_TIME).zip(self.position(EVENT_TIME)) {
@@ -61,6 +66,16 @@ impl NamedColumns {
     fn position(&self, name: &str) -> Option<usize> {
         self.names.iter().position(|known| known == name)
     }
+}
+
+/// Whether each row has a created time that equals its event time. That shows only before missing created times are filled.
+pub fn timed_rows<'a>(column: impl Fn(&str) -> Option<&'a [Value]>) -> Vec<bool> {
+    let [created, event] = [CREATED_TIME, EVENT_TIME].map(|name| column(name).unwrap_or_default());
+    created
+        .iter()
+        .zip(event)
+        .map(|(created, event)| !created.is_null() && created == event)
+        .collect()
 }
 
 /// The rows, in which a missing created time is the row's event time.

@@ -8,6 +8,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::row::IncomingRow;
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
+use covey_state::rows::marks::RowMarks;
 use covey_state::slot::slot_of;
 use covey_state::{ClusterFeature, ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
 
@@ -26,6 +27,10 @@ pub struct ViewRows<'a> {
     pub copies: &'a [u32],
     /// See [`Push::bulk`].
     pub bulk: bool,
+    /// See [`Push::timed`].
+    pub timed: &'a [bool],
+    /// See [`Push::is_recorded`].
+    pub is_recorded: bool,
     /// For a view of a stream, whether it skips each row.
     pub skipped: Option<&'a [bool]>,
 }
@@ -37,6 +42,8 @@ impl<'a> ViewRows<'a> {
             rows: &push.rows,
             copies: &push.copies,
             bulk: push.bulk,
+            timed: &push.timed,
+            is_recorded: push.is_recorded,
             skipped: None,
         }
     }
@@ -51,6 +58,10 @@ pub(super) struct RowMetadata {
     pub(super) omitted: BTreeSet<usize>,
     /// See [`Push::partial`].
     pub(super) partial: bool,
+    /// See [`Push::timed`]. Empty unless it matters to the view.
+    timed: Vec<bool>,
+    /// Likewise, see [`Push::is_recorded`].
+    is_recorded: bool,
     /// The group that stores the rows without a valid join key.
     pub(super) keyless: Option<GroupId>,
     pub(super) version: ClusterVersion,
@@ -65,6 +76,8 @@ impl RowMetadata {
             copies: Vec::new(),
             omitted: BTreeSet::new(),
             partial: false,
+            timed: Vec::new(),
+            is_recorded: false,
             keyless: None,
             version,
         }
@@ -112,6 +125,13 @@ fn split(
         keyless: Some(keyless),
         ..RowMetadata::new(version)
     };
+    if version.supports(ClusterFeature::EventIdentity) {
+        if view.definition.event_key.is_empty() {
+            metadata.is_recorded = push.is_recorded;
+        } else {
+            metadata.timed = push.timed.to_vec();
+        }
+    }
     if push.bulk
         && trace.is_none()
         && skipped.is_none()
@@ -184,6 +204,11 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
     let faults = (0..).zip(&part.origins).filter_map(fault).collect();
     let deleted = (0..).zip(&part.origins).filter_map(is_deleted).collect();
     let copies: Vec<u32> = part.origins.iter().filter_map(copy).collect();
+    let is_timed = |(ordinal, origin): (u32, &usize)| metadata.timed.get(*origin)?.then_some(ordinal);
+    let marks = RowMarks {
+        timed: (0..).zip(&part.origins).filter_map(is_timed).collect(),
+        is_recorded: metadata.is_recorded,
+    };
     let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
     let (view, schema_version) = (view.id, view.schema_version);
     let is_columnar =
@@ -198,6 +223,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
             deleted,
             omitted,
             partial: metadata.partial,
+            marks,
         }));
     }
     match part.provenance.take() {
@@ -210,6 +236,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
             deleted,
             omitted,
             partial: metadata.partial,
+            marks,
         },
         Some(provenance) => Command::PushTraced(Box::new(TracedPush {
             view,
@@ -220,6 +247,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
             deleted,
             omitted,
             partial: metadata.partial,
+            marks,
             provenance,
         })),
     }

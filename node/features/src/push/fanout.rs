@@ -2,6 +2,7 @@
 //!
 //! Invariant: the number of a part depends on its view and on the request, but never on the stream's other views.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use covey_runtime::error::Failure;
@@ -9,8 +10,8 @@ use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::InstalledView;
 use covey_state::{Value, ViewId};
 
-use super::Push;
 use super::warnings::{AffectedRows, Warnings};
+use super::{Push, PushSummary};
 
 /// A part number has a leading one, then the view's id, then this many bits for the part's position. It must never change.
 const PART_BITS: u32 = 12;
@@ -97,6 +98,35 @@ pub(super) fn ignored_columns(stream: &InstalledView, table: &TableRows) -> Warn
     Warnings::from([(message, AffectedRows { count, first: 0 })])
 }
 
+/// Warns about the rows that correct or delete an event in one view, and do not find it in another one that they concern. A view
+/// stores an event under its entity, so such a row has changed or omitted a join key.
+pub(super) fn warn_about_missed_corrections(summaries: &mut [PushSummary], concerned: &[bool]) {
+    let known = summaries.iter().flat_map(|summary| &summary.known);
+    let corrections: BTreeSet<u64> = known
+        .filter_map(|(row, corrects)| corrects.then_some(*row))
+        .collect();
+    for (summary, is_concerned) in summaries.iter_mut().zip(concerned) {
+        let known = std::mem::take(&mut summary.known);
+        let is_rejected = |row: &u64| {
+            summary
+                .rejected
+                .binary_search_by_key(row, |(row, _)| *row)
+                .is_ok()
+        };
+        let mut missed = corrections
+            .iter()
+            .filter(|row| !known.contains_key(row) && !is_rejected(row));
+        if let (true, Some(view), Some(&first)) = (is_concerned, summary.views.keys().next(), missed.next()) {
+            let message = format!(
+                "corrects or deletes an event that view `{view}` does not have under the row's join key, so an earlier version may \
+                 remain there; to remove it, push a deletion with its earlier join key to that view"
+            );
+            let count = 1 + missed.count() as u64;
+            summary.warnings.insert(message, AffectedRows { count, first });
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use covey_state::{ClusterVersion, Timestamp};
@@ -135,6 +165,8 @@ mod tests {
             copies: &[],
             bulk: false,
             skipped: Some(skipped),
+            timed: &[],
+            is_recorded: false,
         };
         let now = (ClusterVersion::V3, Timestamp::from_micros(0));
         let (parts, _) = split_into_parts(now, view, input, None).unwrap();

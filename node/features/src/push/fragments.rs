@@ -210,6 +210,7 @@ fn summarize(
         refused,
         present,
         warnings,
+        known,
     } = output
     else {
         let source = format!("unexpected response to a push: {output:?}");
@@ -225,6 +226,12 @@ fn summarize(
         present: u64::from(*present),
         ..PushSummary::default()
     };
+    summary
+        .known
+        .extend(known.corrected.iter().map(|row| (origin(*row), true)));
+    summary
+        .known
+        .extend(known.repeated.iter().map(|row| (origin(*row), false)));
     for row in refused {
         summary.rejected.push((origin(row.ordinal), row.reason.clone()));
     }

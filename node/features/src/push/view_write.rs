@@ -27,6 +27,8 @@ pub struct ViewWrite {
     pub(super) view: Arc<InstalledView>,
     pub(super) parts: Vec<Part>,
     pub(super) metadata: RowMetadata,
+    /// False if the view takes nothing from a partial push.
+    pub(super) is_concerned: bool,
     /// Whether the parts of a group must be written one at a time.
     is_ordered: bool,
     /// Whether the cluster has a suppression list.
@@ -104,6 +106,7 @@ impl ViewWrite {
             view,
             parts,
             metadata,
+            is_concerned: true,
             is_ordered,
             may_be_suppressed: catalog.has_suppressions,
         })
@@ -119,15 +122,15 @@ impl ViewWrite {
         let skipped = fanout::skipped_rows(&views, rows.len(), |name| rows.column(name));
         let mut writes = Vec::with_capacity(views.len());
         for (view, skipped) in views.into_iter().zip(skipped) {
-            if has_keys && !fanout::has_keys(&view, rows) || push.partial && !partial::concerns(&view, rows) {
-                writes.push(Self::skipping(ctx, view, rows.len()));
+            let is_concerned = !push.partial || partial::concerns(&view, rows);
+            if has_keys && !fanout::has_keys(&view, rows) || !is_concerned {
+                writes.push(Self::skipping(ctx, view, rows.len(), is_concerned));
                 continue;
             }
             let input = ViewRows {
-                rows,
                 copies: fanout::copies(push, &view)?,
-                bulk: push.bulk,
                 skipped: Some(&skipped),
+                ..ViewRows::of(push)
             };
             writes.push(Self::for_push(ctx, view, push, input, None)?);
         }
@@ -135,11 +138,12 @@ impl ViewWrite {
     }
 
     /// A write that skips all its rows.
-    fn skipping(ctx: &Context, view: Arc<InstalledView>, rows: usize) -> Self {
+    fn skipping(ctx: &Context, view: Arc<InstalledView>, rows: usize, is_concerned: bool) -> Self {
         Self {
             view,
             parts: Vec::new(),
             metadata: RowMetadata::new(ctx.control.current().version()),
+            is_concerned,
             is_ordered: false,
             may_be_suppressed: false,
             reasons: BTreeMap::new(),
@@ -210,6 +214,7 @@ impl ViewWrite {
             compared: !metadata.copies.is_empty(),
             supports_bulk: metadata.version.supports(ClusterFeature::ColumnarHistory),
             supports_partial: metadata.version.supports(ClusterFeature::PartialUpdates),
+            supports_created_times: metadata.version.supports(ClusterFeature::EventIdentity),
             ..PushSummary::default()
         };
         summary

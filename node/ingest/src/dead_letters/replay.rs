@@ -303,6 +303,8 @@ impl Replay<'_> {
             bad_cells: Vec::new(),
             notes: Vec::new(),
             id: PushId::Unique(Uuid::new_v4().as_u128()),
+            timed: Vec::new(),
+            is_recorded: false,
         };
         let summary = push::push_traced(self.ctx, self.caller, push, Trace::Replay(replayed)).await?;
         self.superseded += summary.superseded();

@@ -221,8 +221,8 @@ impl Pusher<'_> {
                 if view != id || row.event_time >= oldest {
                     continue;
                 }
-                let event =
-                    covey_state::rows::read::event_of(&row, &positions).context("a row has no event key")?;
+                let event = covey_state::rows::read::event_of(&row, positions.as_deref())
+                    .context("a row has no event key")?;
                 let stored = group
                     .get(&Key::Event(entity.clone(), id, event))?
                     .map(Event::try_from)
@@ -242,7 +242,14 @@ impl Pusher<'_> {
             created_time: version.created_time,
             ..Row::default()
         };
-        for (position, part) in self.view.stored().event_positions().into_iter().zip(&event.0) {
+        for (position, part) in self
+            .view
+            .stored()
+            .event_positions()
+            .into_iter()
+            .flatten()
+            .zip(&event.0)
+        {
             row.set_value(position, part.into());
         }
         row

@@ -141,18 +141,28 @@ def push(
         raise InvalidError("the rows have no column `event_time`", next_step)
     types = {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP} | types
     table = _with_counters_as_times(table.drop_columns(unknown))
-    table = with_created_times((yield from conversion.prepare(table, types)))
+    table = yield from conversion.prepare(table, types)
+    template = features.PushRequest(view=view, partial=partial)
+    table = yield from _mark_created_times(template, table)
     if replace:
-        return (yield from _replace(view, table, types))
+        return (yield from _replace(template, table, types))
     if partial:
         yield from require_support(view, table)
-    template = features.PushRequest(view=view, partial=partial)
     if members:
         totals = yield from _send_to_stream(template, table, types, {} if count_again else members)
     else:
         totals = yield from _send(template, table, types, deduplicate=not count_again)
     yield from record_writes(totals.positions)
     return totals.result(view, strict=strict)
+
+
+def _mark_created_times(template: features.PushRequest, table: pa.Table) -> Plan[pa.Table]:
+    """Marks the table's created times as explicit, or for older nodes fills the missing ones."""
+    if CREATED_TIME not in table.column_names:
+        return table
+    # Both came with the same cluster version.
+    template.explicit_created_times = yield from conversion.is_supported()
+    return table if template.explicit_created_times else with_created_times(table)
 
 
 def _with_counters_as_times(table: pa.Table) -> pa.Table:
@@ -178,14 +188,17 @@ def with_created_times(table: pa.Table) -> pa.Table:
     return table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, times)
 
 
-def _replace(view: str, table: pa.Table, types: Types) -> Plan[Pushed]:
+def _replace(template: features.PushRequest, table: pa.Table, types: Types) -> Plan[Pushed]:
     """Loads the rows and switches the view over if all are accepted."""
+    view = template.view
     unchanged_note = f"view `{view}` keeps its existing rows"
     if table.num_rows == 0:
         raise InvalidError(f"there are no rows; {unchanged_note}", "pass at least one")
 
     def send(load: int) -> Plan[_PushTotals]:
-        totals = yield from _send(features.PushRequest(view=view, load=load), table, types, deduplicate=False)
+        request = features.PushRequest(load=load)
+        request.MergeFrom(template)
+        totals = yield from _send(request, table, types, deduplicate=False)
         if rejection := totals.rejection():
             raise InvalidError(f"{rejection}; {unchanged_note}", "correct them and push again")
         return totals
@@ -322,6 +335,7 @@ class _PushTotals:
             load=template.load,
             bulk=template.bulk,
             partial=template.partial,
+            explicit_created_times=template.explicit_created_times,
             rows=columns.encode(page.table),
             request_id=uuid.uuid4().bytes,
             copies=[] if page.ordinals is None else page.ordinals.tolist(),

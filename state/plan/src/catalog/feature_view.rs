@@ -72,7 +72,8 @@ pub(super) fn check(
         check_window(&field, aggregate, version)?;
         check_unique(&mut names, &field, aggregate.name())?;
     }
-    check_event_key(view)?;
+    let identifying = if version.supports(ClusterFeature::EventIdentity) { join_keys } else { &[] };
+    check_event_key(view, identifying)?;
     if let Some(ttl) = view.ttl_micros {
         ensure((1..=LIFETIME_MICROS_MAX).contains(&ttl), "ttl_micros", || {
             format!("{ttl} is not a positive length of time of at most a hundred years")
@@ -89,14 +90,15 @@ pub(super) fn check(
     )
 }
 
-/// Checks that the event key's columns can identify an event.
-fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
+/// Checks that the event key's columns can identify an event. It may also have these join keys.
+fn check_event_key(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rejection> {
     for (position, name) in view.event_key.iter().enumerate() {
         let field = format!("event_key[{position}]");
-        let Some(column) = view.columns.iter().find(|column| column.name == *name) else {
-            return Err(invalid(field, format!("there is no column `{name}`")));
+        let can_identify = match view.columns.iter().find(|column| column.name == *name) {
+            Some(column) => column.data_type.can_be_key() && !column.nullable,
+            None if join_keys.iter().any(|key| key.name == *name) => true,
+            None => return Err(invalid(field, format!("there is no column `{name}`"))),
         };
-        let can_identify = column.data_type.can_be_key() && !column.nullable;
         ensure(can_identify, &field, || {
             format!(
                 "`{name}` must be an int64 or a string, and never null, to say which event a row is about"

@@ -134,11 +134,12 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
         .filter(|(_, id, row)| is_retained(*id, row.event_time))
     {
         let version = row.version();
-        let positions = heads.get(&id).map(|head| head.stored().event_positions());
-        let Some(event) = positions.filter(|positions| !positions.is_empty()) else {
+        let positions = heads.get(&id).and_then(|head| head.stored().event_positions());
+        let Some(event) = positions else {
             continue;
         };
-        let event = event_of(&row, &event).ok_or_else(|| format!("row {version:?} has no event key"))?;
+        let event =
+            event_of(&row, Some(&event)).ok_or_else(|| format!("row {version:?} has no event key"))?;
         let before = in_history.insert((entity, id, event), version);
         ensure(before.is_none(), || {
             format!("{version:?} and {before:?} are versions of the same event")

@@ -4,7 +4,7 @@
 //! are stored already. So an upload can be sent again after it was stored in whole or in part.
 //!
 //! Rows from two different named producers are never duplicates. A row without a producer may have come from any of them, so it
-//! is compared with all rows.
+//! is compared with all rows. A recorded event is compared with all rows but other recorded ones, and needs no copy number.
 //!
 //! A row that only adds values for new columns replaces the stored row. The old version moves to [`Key::Replaced`], so earlier
 //! training sets still rebuild.
@@ -19,6 +19,7 @@ use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::machine::output::RowWarning;
 use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::producer::ProducerId;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::rows::event::{Event, EventVersion, Replacement};
 use covey_state::rows::history;
@@ -53,7 +54,7 @@ pub(super) fn remove_duplicates(
     changes: &mut EventChanges,
     (current, copies): (&[Option<Row>], &[u32]),
 ) -> Result<(), Fault> {
-    if copies.is_empty() || !schema.definition.event_key.is_empty() {
+    if !schema.definition.event_key.is_empty() {
         return Ok(());
     }
     let oldest = events::oldest(draft, head);
@@ -125,13 +126,19 @@ impl Simultaneous {
         let copy =
             |row: &Row| (copies.get(row.ordinal as usize).copied().unwrap_or(0) as usize).checked_sub(1);
         let relation = |index: usize, row: &Row| match self.stored[index].producer.zip(row.producer) {
-            Some((left, right)) if left != right => Relation::Different,
+            Some((left, right)) if left.is_distinct_from(right) => Relation::Different,
             _ => identity.compare(&self.stored[index], row),
         };
+        let is_recorded = |row: &Row| row.producer == Some(ProducerId::RECORDED);
         let (mut matched, mut missing, mut duplicates) = (BTreeSet::new(), Vec::new(), Vec::new());
         for row in pushed {
             let mut same = (0..self.stored.len()).filter(|index| relation(*index, &row) == Relation::Same);
-            match copy(&row).and_then(|copy| same.nth(copy)) {
+            let found = if is_recorded(&row) {
+                same.find(|index| !matched.contains(index))
+            } else {
+                copy(&row).and_then(|copy| same.nth(copy))
+            };
+            match found {
                 Some(index) => {
                     matched.insert(index);
                     duplicates.push(row);
@@ -147,8 +154,8 @@ impl Simultaneous {
             changes.warn(RowWarning::Superseded, last.ordinal);
         }
         for row in missing {
-            let free =
-                (0..self.stored.len()).filter(|index| copy(&row).is_some() && !matched.contains(index));
+            let is_compared = is_recorded(&row) || copy(&row).is_some();
+            let free = (0..self.stored.len()).filter(|index| is_compared && !matched.contains(index));
             let related = free.map(|index| (relation(index, &row), index));
             match related.filter(|(relation, _)| *relation != Relation::Same).min() {
                 Some((Relation::Fills, index)) => {
@@ -197,7 +204,7 @@ impl Simultaneous {
             for row in [old.version(), row.version()] {
                 event.insert(EventVersion { row, deleted: false });
             }
-            let id = event_of(&old, &[]).expect("a row without an event key is its own event");
+            let id = event_of(&old, None).expect("a row without an event key is its own event");
             draft.put(Key::Event(entity.clone(), view, id), event);
             draft.delete(Key::History(entity.clone(), view, Reverse(old.version())));
             draft.put(Key::Replaced(entity.clone(), view, Reverse(old.version())), old);

@@ -13,7 +13,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::machine::output::RowWarning;
+use covey_state::machine::output::{KnownEvents, RowWarning};
 use covey_state::machine::state_reader::{Fault, StateReader};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Columns, Row, RowVersion};
@@ -39,6 +39,8 @@ pub(super) struct EventChanges {
     pub(super) confirmed: BTreeMap<LetterPosition, u32>,
     /// See [`covey_state::machine::output::CommandOutput::Rows`].
     pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
+    /// Likewise.
+    pub(super) known: KnownEvents,
 }
 
 impl EventChanges {
@@ -107,23 +109,27 @@ pub(super) fn resolve_versions(
     current: &[Option<Row>],
     (incoming, is_ordered): (&PushInput<'_>, bool),
 ) -> Result<EventChanges, PlanError> {
-    let positions = schema.stored().event_positions();
-    if positions.is_empty() {
+    let Some(positions) = schema.stored().event_positions() else {
         return Ok(EventChanges::default());
-    }
+    };
+    let reports_known =
+        head.definition.stream.is_some() && draft.version.supports(ClusterFeature::EventIdentity);
     let mut changes = EventChanges::default();
     let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
-        let event = event_of(&row, &positions).unwrap_or(EntityKey(Vec::new()));
+        let event = event_of(&row, Some(&positions)).unwrap_or(EntityKey(Vec::new()));
         let pending = pending
             .get_mut(&(entity, event))
             .expect("every row's event was looked up");
         let is_deletion = incoming.deleted.contains(&row.ordinal);
         let (ordinal, created_time) = (row.ordinal, row.created_time);
-        let has_created_time = created_time != row.event_time;
-        if pending.add_version(identity, row, is_deletion) {
+        let has_created_time = incoming.marks.has_created_time(&row);
+        let is_reported = reports_known && pending.event.current().is_some();
+        if pending.add_version(identity, row, has_created_time, is_deletion) {
+            changes.known.corrected.extend(is_reported.then_some(ordinal));
             continue;
         }
+        changes.known.repeated.extend(is_reported.then_some(ordinal));
         changes.duplicates += 1;
         if let Some(current) = pending.event.current().map(|version| version.row)
             && is_ordered
@@ -173,7 +179,7 @@ fn load_events(
     let event = |valid: &ValidRow| {
         (
             valid.entity,
-            event_of(&valid.row, positions).unwrap_or(EntityKey(Vec::new())),
+            event_of(&valid.row, Some(positions)).unwrap_or(EntityKey(Vec::new())),
         )
     };
     let events: BTreeSet<(usize, EntityKey)> = batch.rows.iter().map(event).collect();
@@ -186,7 +192,7 @@ fn load_events(
     for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
         let stored = stored.filter(|it| it.is_retained(oldest)).unwrap_or_default();
         let is_expired =
-            |row: &&Row| row.event_time < oldest && event_of(row, positions).as_ref() == Some(&event);
+            |row: &&Row| row.event_time < oldest && event_of(row, Some(positions)).as_ref() == Some(&event);
         let pending = EventUpdate {
             entity,
             key,
@@ -236,10 +242,19 @@ fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) 
 
 impl EventUpdate {
     /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
-    fn add_version(&mut self, identity: &RowIdentity, mut row: Row, is_deletion: bool) -> bool {
-        let has_created_time = row.created_time != row.event_time;
+    fn add_version(
+        &mut self,
+        identity: &RowIdentity,
+        mut row: Row,
+        has_created_time: bool,
+        is_deletion: bool,
+    ) -> bool {
         let current = self.event.current().copied();
-        let repeated = if is_deletion { None } else { self.repeated_version(identity, &mut row) };
+        let repeated = if is_deletion {
+            None
+        } else {
+            self.repeated_version(identity, &mut row, has_created_time)
+        };
         let takes_over = self.is_ordered
             && current.is_some_and(|current| {
                 let is_current = if is_deletion { current.deleted } else { repeated == Some(current.row) };
@@ -277,8 +292,12 @@ impl EventUpdate {
     }
 
     /// The known version that `row` repeats, if any. A row that fills the current version inherits its other values instead.
-    fn repeated_version(&self, identity: &RowIdentity, row: &mut Row) -> Option<RowVersion> {
-        let has_created_time = row.created_time != row.event_time;
+    fn repeated_version(
+        &self,
+        identity: &RowIdentity,
+        row: &mut Row,
+        has_created_time: bool,
+    ) -> Option<RowVersion> {
         let has_times = |it: &&Row| {
             it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
         };

@@ -14,6 +14,7 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::rows::event::Event;
 use covey_state::rows::history;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::event_of;
 
 use super::{Batch, PushInput, ValidRow};
@@ -37,6 +38,7 @@ pub(super) fn mark(
         draft,
         schema,
         oldest,
+        marks: incoming.marks,
         event_positions: schema.stored().event_positions(),
         deleted: BTreeSet::new(),
         found: vec![None; batch.entities.len()],
@@ -83,7 +85,8 @@ struct EarlierRows<'a, 'd> {
     draft: &'a Draft<'d>,
     schema: &'a InstalledView,
     oldest: Timestamp,
-    event_positions: Vec<usize>,
+    marks: &'a RowMarks,
+    event_positions: Option<Vec<usize>>,
     /// The events that the command has deleted so far.
     deleted: BTreeSet<(usize, EntityKey)>,
     /// For each entity, the stored row that the last search found.
@@ -92,7 +95,7 @@ struct EarlierRows<'a, 'd> {
 
 impl EarlierRows<'_, '_> {
     fn event(&self, row: &Row) -> EntityKey {
-        event_of(row, &self.event_positions).unwrap_or(EntityKey(Vec::new()))
+        event_of(row, self.event_positions.as_deref()).unwrap_or(EntityKey(Vec::new()))
     }
 
     /// Whether the entity has an earlier row.
@@ -133,7 +136,7 @@ impl EarlierRows<'_, '_> {
         let Some(stored) = stored.filter(|event| event.is_retained(self.oldest)) else {
             return Ok(current.is_some_and(|current| current.created_time <= row.created_time));
         };
-        let has_created_time = row.created_time != row.event_time;
+        let has_created_time = self.marks.has_created_time(row);
         let mut newest_first = stored.versions().iter().rev();
         let previous = newest_first.find(|it| !has_created_time || it.row.created_time <= row.created_time);
         Ok(previous.is_some_and(|previous| {

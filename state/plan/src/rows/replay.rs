@@ -73,14 +73,14 @@ pub(super) fn filter(
         let id = origin.receipt_id();
         let skip = if replay.receipts.contains_key(&id) || find_receipt(draft, id)?.is_some() {
             Some(Skip::Present)
-        } else if positions.is_empty() {
+        } else if positions.is_none() {
             replay.check_copy(
                 identity,
                 &valid,
                 copies.get(ordinal as usize).copied().unwrap_or(0),
             )
         } else {
-            let event = event_of(&valid.row, &positions).unwrap_or(EntityKey(Vec::new()));
+            let event = event_of(&valid.row, positions.as_deref()).unwrap_or(EntityKey(Vec::new()));
             let key = Key::Event(batch.entities[valid.entity].clone(), schema.id, event);
             match replay.check_order(draft, key.clone(), &valid.row, origin)? {
                 Some(Skip::Superseded) if replay.ends_partial(draft, head, &key, &batch.rows)? => {

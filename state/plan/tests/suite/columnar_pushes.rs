@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::machine::output::CommandOutput;
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
+use covey_state::rows::marks::RowMarks;
 use covey_state::{ClusterVersion, Command, Request, Value};
 
 use crate::suite::samples;
@@ -25,6 +26,7 @@ fn columnar(rows: PackedRows) -> Command {
         deleted: BTreeSet::new(),
         omitted: BTreeSet::new(),
         partial: false,
+        marks: RowMarks::default(),
     }))
 }
 

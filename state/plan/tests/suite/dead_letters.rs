@@ -16,6 +16,7 @@ use covey_state::rows::dead_letter::{
     KeylessRow, LETTERS_MAX, LetterCounts, LetterUpdate, Provenance, RAW_BYTES_MAX, RECEIPT_BUCKET_MICROS,
     Raw, RawContent, RawMessage, ReplayedRow, SourcePositions, SourceUnit, TracedPush,
 };
+use covey_state::rows::marks::RowMarks;
 use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Request, Timestamp, Value};
 
@@ -61,6 +62,7 @@ fn traced(rows: Vec<IncomingRow>, copies: Vec<u32>, provenance: Provenance) -> C
         omitted: Default::default(),
         partial: false,
         provenance,
+        marks: RowMarks::default(),
     }))
 }
 

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::{ClusterVersion, Command, Request, RequestId};
 
 use crate::suite::samples;
@@ -41,6 +42,7 @@ fn send(world: &mut TestGroup, facts: &[Fact], from: usize, per_command: usize) 
             deleted: BTreeSet::new(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         };
         match world.execute(command) {
             Ok(CommandOutput::Rows {
@@ -74,6 +76,7 @@ fn counts(pushes: &[(u32, Option<&str>)]) -> Vec<usize> {
             deleted: BTreeSet::new(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         });
         request.version = ClusterVersion::new(*version);
         if let Some(name) = producer {

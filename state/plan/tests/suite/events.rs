@@ -8,8 +8,9 @@ use covey_plan::invariants::violations;
 use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView};
 use covey_state::entity::EntityKey;
-use covey_state::machine::output::{CommandOutput, RowWarning};
+use covey_state::machine::output::{CommandOutput, KnownEvents, RowWarning};
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
 use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::{Command, DataType, Timestamp, Value};
@@ -247,12 +248,13 @@ proptest! {
                 deleted: deleted.map(|(ordinal, _)| ordinal).collect::<BTreeSet<u32>>(),
                 omitted: BTreeSet::new(),
                 partial: false,
+                marks: RowMarks::default(),
             };
             let accepted = u32::try_from(part.len()).unwrap_or(0) - present;
             let superseded: Vec<u32> = superseded.into_values().flatten().collect();
             let count = u32::try_from(superseded.len()).unwrap();
             let warnings = superseded.into_iter().min().map(|first| (RowWarning::Superseded, (count, first))).into_iter().collect();
-            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present, warnings }));
+            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present, warnings, known: KnownEvents::default() }));
             let violations = violations(&world.map);
             prop_assert!(violations.is_empty(), "{:?}", violations);
         }

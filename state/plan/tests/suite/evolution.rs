@@ -12,6 +12,7 @@ use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{self, AsOf, ReadTime};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{ClusterVersion, Command, DataType, Key, Value};
@@ -106,12 +107,14 @@ impl Store {
             deleted,
             omitted,
             partial: false,
+            marks: RowMarks::default(),
         }) {
             Ok(CommandOutput::Rows {
                 accepted,
                 present,
                 warnings,
                 refused,
+                ..
             }) if refused.is_empty() => (accepted, present, warnings.into_keys().collect()),
             other => panic!("{other:?}"),
         }

@@ -21,6 +21,7 @@ use covey_state::monitoring::monitor::{
 use covey_state::monitoring::prediction_log::ServedBatch;
 use covey_state::registry::ProtectionStep;
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::topology::namespace::Policy;
 use covey_state::topology::{NodeState, Placement};
@@ -289,6 +290,7 @@ fn rows() -> impl Strategy<Value = Command> {
             deleted: BTreeSet::new(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         }
     })
 }

@@ -9,6 +9,7 @@ use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
 use covey_state::entity::{EntityKey, JoinKey};
 use covey_state::governance::erasure::Erasure;
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
 use covey_state::slot::Span;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
@@ -126,6 +127,7 @@ impl Replica {
             deleted: amount.is_none().then_some(0).into_iter().collect(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         });
     }
 

@@ -10,6 +10,7 @@ use covey_state::governance::erasure::Erasure;
 use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
 use covey_state::rows::dead_letter::{Provenance, ReplayedRow, TracedPush};
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{AsOf, KeptValues, ReadTime, latest_row};
 use covey_state::time_span::{DAY, MINUTE};
 use covey_state::{Command, DataType, Digest, GroupId, Key, Record, Timestamp, Value};
@@ -68,6 +69,7 @@ fn push(rows: Vec<IncomingRow>, cells: Cells, deleted: impl IntoIterator<Item = 
         deleted: deleted.into_iter().collect(),
         omitted: COLUMNS.into_iter().filter(|it| cells[*it].is_none()).collect(),
         partial: cells.contains(&None),
+        marks: RowMarks::default(),
     }
 }
 
@@ -265,6 +267,7 @@ fn a_replayed_row_is_not_dropped_in_favor_of_a_later_partial_version() {
             omitted: Default::default(),
             partial: false,
             provenance: Provenance::Replay(vec![replayed]),
+            marks: RowMarks::default(),
         })));
         let found = outcome(output);
         assert!(found.starts_with(expected), "{found}");

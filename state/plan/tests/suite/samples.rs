@@ -15,6 +15,7 @@ use covey_state::jobs::pipeline::Pipeline;
 use covey_state::monitoring::monitor::Monitor;
 use covey_state::registry::{Artifact, Lineage, SignatureField, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::Cutoff;
 use covey_state::serving::deployment::{Deployment, Target};
 use covey_state::slot::Span;
@@ -159,6 +160,7 @@ pub(crate) fn push(rows: Vec<IncomingRow>) -> Command {
         deleted: BTreeSet::new(),
         omitted: Default::default(),
         partial: false,
+        marks: RowMarks::default(),
     }
 }
 

@@ -9,6 +9,7 @@ use covey_state::governance::erasure::Erasure;
 use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
 use covey_state::rows::dead_letter::{Provenance, SourcePositions, SourceUnit, TracedPush};
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::suppression::{
     HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel, SuppressionList,
 };
@@ -73,6 +74,7 @@ fn read(rows: Vec<IncomingRow>) -> Command {
         omitted: BTreeSet::new(),
         partial: false,
         provenance: Provenance::Source(positions),
+        marks: RowMarks::default(),
     }))
 }
 

@@ -143,15 +143,18 @@ fn is_visible(row: &Row, as_of: AsOf) -> bool {
     let in_time = match as_of.read_time {
         ReadTime::Now(at) | ReadTime::AsOf(at) => row.event_time <= at,
         ReadTime::Before(at) => row.event_time < at && row.created_time < at,
+        ReadTime::Late(at, known) => row.event_time < at && row.created_time < known,
     };
     in_time && as_of.through.is_none_or(|through| row.log_index <= through)
 }
 
 fn as_of() -> impl Strategy<Value = AsOf> {
     let ago = prop_oneof![0i64..3 * HOUR, 0..100 * DAY];
-    (ago, any::<bool>(), prop::option::of(0u64..30)).prop_map(|(ago, before, through)| {
+    let late = prop::option::weighted(0.3, prop_oneof![1i64..3 * HOUR, 1..100 * DAY]);
+    (ago, any::<bool>(), late, prop::option::of(0u64..30)).prop_map(|(ago, before, late, through)| {
         let at = START.plus_micros(-ago);
         let read_time = if before { ReadTime::Before(at) } else { ReadTime::AsOf(at) };
+        let read_time = late.map_or(read_time, |late| read_time.arriving_at(at.plus_micros(late)));
         AsOf { read_time, through }
     })
 }

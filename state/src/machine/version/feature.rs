@@ -142,6 +142,8 @@ features! {
         AuditChanges,
         /// PII columns that are granted to models, and revoked shares.
         ColumnGrants,
+        /// Explicit created times, reads with two cutoffs, recorded events that count once, and join keys in event keys.
+        EventIdentity,
         /// Recovery of single groups, and source checkpoints that name their history.
         GroupRecovery,
         /// Keeping the unreferenced uploads of earlier releases.

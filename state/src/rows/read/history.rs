@@ -210,7 +210,7 @@ fn precedes(one: Place<'_>, other: Place<'_>) -> bool {
 struct ReplacedCursor<'a> {
     view: &'a dyn StateReader,
     installed: &'a InstalledView,
-    event_positions: Vec<usize>,
+    event_positions: Option<Vec<usize>>,
     /// Where the buffered range starts.
     first: Option<(EntityKey, RowVersion)>,
     buffer: Vec<ReplacedRow>,
@@ -278,7 +278,7 @@ impl<'a> ReplacedCursor<'a> {
                 }
                 self.position += 1;
                 if replaced.event.is_none() {
-                    let Some(event) = event_of(&replaced.row, &self.event_positions) else {
+                    let Some(event) = event_of(&replaced.row, self.event_positions.as_deref()) else {
                         continue;
                     };
                     let event = Key::Event(replaced.entity.clone(), self.installed.id, event);
@@ -336,8 +336,8 @@ impl ReplacedRow {
 }
 
 /// The values of a row's event key at `positions`; `None` if one is missing. Without an event key, a row is its own event.
-pub fn event_of(row: &Row, positions: &[usize]) -> Option<EntityKey> {
-    if positions.is_empty() {
+pub fn event_of(row: &Row, positions: Option<&[usize]>) -> Option<EntityKey> {
+    let Some(positions) = positions else {
         let id = [
             row.event_time.micros(),
             row.created_time.micros(),
@@ -345,7 +345,7 @@ pub fn event_of(row: &Row, positions: &[usize]) -> Option<EntityKey> {
             row.ordinal.into(),
         ];
         return Some(EntityKey(id.map(KeyPart::Int64).to_vec()));
-    }
+    };
     let part = |position: &usize| row.values.get(*position)?.key_part();
     positions.iter().map(part).collect::<Option<_>>().map(EntityKey)
 }

@@ -63,13 +63,24 @@ pub enum ReadTime {
     AsOf(Timestamp),
     /// [`Cutoff::Before`]: rows whose event time and created time are both before this.
     Before(Timestamp),
+    /// Rows whose event time is before the first time, and whose created time is before the second, later one. Since cluster version 4.
+    Late(Timestamp, Timestamp),
 }
 
 impl ReadTime {
+    /// The read for an event that occurred at this time, and arrived at `arrival`. It also knows the earlier events that had arrived by then.
+    #[must_use]
+    pub fn arriving_at(self, arrival: Timestamp) -> Self {
+        match self {
+            Self::Before(at) if arrival > at => Self::Late(at, arrival.plus_micros(1)),
+            Self::Now(_) | Self::AsOf(_) | Self::Before(_) | Self::Late(..) => self,
+        }
+    }
+
     /// The time that windows end at and that a row's age is measured at.
     pub const fn at(self) -> Timestamp {
         match self {
-            Self::Now(at) | Self::AsOf(at) | Self::Before(at) => at,
+            Self::Now(at) | Self::AsOf(at) | Self::Before(at) | Self::Late(at, _) => at,
         }
     }
 
@@ -77,7 +88,7 @@ impl ReadTime {
     pub fn sees(self, row: &Row) -> bool {
         match self {
             Self::Now(_) => true,
-            Self::AsOf(_) | Self::Before(_) => {
+            Self::AsOf(_) | Self::Before(_) | Self::Late(..) => {
                 row.event_time <= self.newest() && self.knows(row.created_time)
             }
         }
@@ -87,7 +98,7 @@ impl ReadTime {
     pub(super) const fn newest(self) -> Timestamp {
         match self {
             Self::Now(at) | Self::AsOf(at) => at,
-            Self::Before(at) => at.plus_micros(-1),
+            Self::Before(at) | Self::Late(at, _) => at.plus_micros(-1),
         }
     }
 
@@ -95,7 +106,7 @@ impl ReadTime {
     pub(super) fn knows(self, created: Timestamp) -> bool {
         match self {
             Self::Now(_) | Self::AsOf(_) => true,
-            Self::Before(at) => created < at,
+            Self::Before(at) | Self::Late(_, at) => created < at,
         }
     }
 }

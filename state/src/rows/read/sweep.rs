@@ -59,7 +59,7 @@ impl<'a> Sweep<'a> {
     /// Reads the rows for `read_times`, which are ascending and share a cutoff, up to the log index `through`.
     ///
     /// Returns `None` if tiles must be used instead: when rows far outnumber read times, when an event was replaced after the
-    /// first read time, and for [`ReadTime::Now`].
+    /// first read time, and for [`ReadTime::Now`] and [`ReadTime::Late`].
     pub fn read(
         view: &dyn StateReader,
         entity: &EntityKey,
@@ -70,6 +70,10 @@ impl<'a> Sweep<'a> {
         let Some(&read_time @ (ReadTime::AsOf(_) | ReadTime::Before(_))) = read_times.first() else {
             return Ok(None);
         };
+        // These sort last.
+        if let Some(ReadTime::Late(..)) = read_times.last() {
+            return Ok(None);
+        }
         let (windows, as_of) = (
             Windows::new(view, entity, plan, through),
             AsOf { read_time, through },

@@ -135,8 +135,9 @@ impl<'a> Windows<'a> {
     /// Whether this read can share cached sums: it has a single read time and sees only current rows.
     fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
         let (read_time, through) = (cover.read_time, self.history.through);
-        let is_online =
-            through.is_none() && matches!(read_time, ReadTime::Before(_)) && self.uses_shared_cache;
+        let is_online = through.is_none()
+            && matches!(read_time, ReadTime::Before(_) | ReadTime::Late(..))
+            && self.uses_shared_cache;
         let visibility = RowVisibility::new(AsOf { read_time, through });
         Ok(is_online && !cover.starts.is_empty() && self.history.sees_all_replacements(&visibility)?)
     }
@@ -245,8 +246,8 @@ impl<'a> Windows<'a> {
             && tile.is_complete_for(&self.plan.layout);
         Ok(match read_time {
             ReadTime::Now(_) | ReadTime::AsOf(_) => was_complete,
-            ReadTime::Before(_) if !was_complete => false,
-            ReadTime::Before(_) => read_time.knows(match tile.known() {
+            ReadTime::Before(_) | ReadTime::Late(..) if !was_complete => false,
+            ReadTime::Before(_) | ReadTime::Late(..) => read_time.knows(match tile.known() {
                 Some(known) => known,
                 None => self.legacy_tiles_known_at()?,
             }),

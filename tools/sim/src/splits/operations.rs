@@ -7,6 +7,7 @@ use covey_cluster::Consistency;
 use covey_state::entity::EntityKey;
 use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{AsOf, ReadTime, aggregates};
 use covey_state::topology::split::{Fragments, ShardState, SlotTable};
 use covey_state::{Command, GroupId, Key, Record, Rejection, Request, StateReader as _, Timestamp, Value};
@@ -42,6 +43,7 @@ pub(super) fn push_command<'a>(facts: impl IntoIterator<Item = &'a Fact>) -> Com
         deleted: BTreeSet::new(),
         omitted: Default::default(),
         partial: false,
+        marks: RowMarks::default(),
     }
 }
 

@@ -9,6 +9,7 @@ use covey_state::id::{NodeId, ViewId};
 use covey_state::monitoring::monitor::{FeatureCounts, FlushSource, WindowCounts};
 use covey_state::registry::{Artifact, Lineage, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::slot::Span;
 use covey_state::time_span::{DAY, HOUR, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Digest, Request, RequestId, Timestamp, Value};
@@ -99,6 +100,7 @@ impl RequestGenerator {
             deleted: BTreeSet::new(),
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         };
         self.request(now, command)
     }

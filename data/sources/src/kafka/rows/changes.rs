@@ -1,13 +1,13 @@
 //! What the change events of a batch show by themselves, and so which stored versions they depend on. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::entity::KeyPart;
 use covey_state::{Timestamp, Value};
 
-use super::draft::{Draft, PartitionState, RowKind};
+use super::draft::{CREATED_TIME, Draft, PartitionState, RowKind};
 use super::events::EventFacts;
-use super::lookup::{Lookup, Position};
+use super::lookup::{Lookup, Position, StoredVersions};
 use crate::kafka::capture::RowImages;
 use crate::kafka::debezium::{Evidence, is_zero_text};
 
@@ -56,6 +56,7 @@ impl<'a> Changes<'a> {
         let lookup = |row: usize| {
             let entry = self.draft.entry(row);
             let (needs_values, needs_existence) = match entry.kind {
+                RowKind::Insert if self.own_time(row).is_some() => (false, true),
                 RowKind::Plain | RowKind::Tombstone | RowKind::Insert | RowKind::Rekeyed => return None,
                 RowKind::Delete => (false, !self.is_trusted(row)),
                 RowKind::Former => (self.lacks_values(self.successor(row)?), false),
@@ -69,6 +70,7 @@ impl<'a> Changes<'a> {
             };
             let position = match entry.kind == RowKind::Former && self.event(row).deleted_key.is_none() {
                 true => Position::DeletedSince(entry.at?),
+                false if entry.kind == RowKind::Insert => Position::First,
                 // A replayed change outranks the versions of its own transaction that have no later created time.
                 false if self.state.is_replay => Position::Before(self.time(row).plus_micros(2)),
                 false => Position::Before(self.time(row)),
@@ -85,6 +87,32 @@ impl<'a> Changes<'a> {
             })
         };
         (0..self.identities.len()).filter_map(lookup).collect()
+    }
+
+    /// The table's created times for the snapshot rows that begin their events, by message. They make the table's past visible to
+    /// point-in-time reads. Any other row must follow the versions that the view has.
+    pub(super) fn snapshot_times(&self, stored: &StoredVersions) -> BTreeMap<u64, Timestamp> {
+        let (mut seen, mut times) = (BTreeSet::new(), BTreeMap::new());
+        if !self.draft.events.iter().any(|event| event.is_snapshot) {
+            return times;
+        }
+        for (row, identity) in self.identities.iter().enumerate() {
+            if seen.insert(identity) && identity.is_some() && !stored.found.contains_key(&row) {
+                times.extend(
+                    self.own_time(row)
+                        .map(|at| (self.draft.entry(row).message as u64, at)),
+                );
+            }
+        }
+        times
+    }
+
+    /// The created time that the table has for a row of a snapshot.
+    fn own_time(&self, row: usize) -> Option<Timestamp> {
+        match self.draft.batch.column(CREATED_TIME)?[row] {
+            Value::Timestamp(at) if self.event(row).is_snapshot => Some(at),
+            _ => None,
+        }
     }
 
     pub(super) fn event(&self, row: usize) -> &EventFacts {

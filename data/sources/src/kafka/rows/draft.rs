@@ -13,7 +13,7 @@ use super::lookup::{Lookup, Oversized, StoredVersions};
 use super::resolve::{Resolution, Verdict, resolve};
 use crate::kafka::{CaptureState, ChangeClock, Gap};
 
-const CREATED_TIME: &str = "created_time";
+pub(super) const CREATED_TIME: &str = "created_time";
 
 /// The rows of some messages, as far as they depend on nothing but those messages.
 #[derive(Debug)]
@@ -121,7 +121,8 @@ impl Draft {
         stored: &StoredVersions,
         latest: Timestamp,
     ) -> Result<DecodedRows, Oversized> {
-        let resolution = resolve(&Changes::new(&self, &state), stored)?;
+        let changes = Changes::new(&self, &state);
+        let (resolution, snapshot_times) = (resolve(&changes, stored)?, changes.snapshot_times(stored));
         state.capture.images = resolution.images;
         let unchanged = self.entries.iter().flat_map(|entry| &entry.omissions.unchanged);
         for column in unchanged.collect::<BTreeSet<_>>() {
@@ -157,8 +158,10 @@ impl Draft {
         }
         batch.bad_rows.sort_by_key(|row| row.location.row);
         batch.bad_rows.dedup_by_key(|row| row.location.row);
+        let gaps = gaps(&batch, &events, outdating, start, latest);
+        backdate(&mut batch, &snapshot_times);
         Ok(DecodedRows {
-            gaps: gaps(&batch, &events, outdating, start, latest),
+            gaps,
             batch,
             counts,
             updates,
@@ -313,6 +316,18 @@ fn stamp(event_time: &mut Value, created_time: &mut Value, kind: RowKind, create
         created = created.plus_micros(1);
     }
     *created_time = Value::Timestamp(created);
+}
+
+/// Gives the rows of these messages an earlier created time. The clock has advanced as without it, so it is the same in a retry.
+fn backdate(batch: &mut Batch, times: &BTreeMap<u64, Timestamp>) {
+    let Some(position) = batch.names.iter().position(|name| name == CREATED_TIME) else {
+        return;
+    };
+    for (value, location) in batch.columns[position].iter_mut().zip(&batch.locations) {
+        if let (Value::Timestamp(created), Some(own)) = (value, times.get(&location.row)) {
+            *created = (*created).min(*own);
+        }
+    }
 }
 
 fn mark_deletions(batch: &mut Batch, entries: &[&Entry]) {

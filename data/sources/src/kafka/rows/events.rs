@@ -23,6 +23,8 @@ pub(super) struct EventFacts {
     pub(super) offset: i64,
     /// Whether the message key names the entity and the event.
     pub(super) is_keyed: bool,
+    /// Whether it is a row of a snapshot.
+    pub(super) is_snapshot: bool,
     pub(super) evidence: Evidence,
     /// For a change of the primary key whose deletion is the previous event, the hash of that message's key.
     pub(super) deleted_key: Option<u64>,
@@ -48,6 +50,7 @@ impl RowBuilder<'_> {
             Ok(Json::Object(fields)) => fields,
             Ok(_) | Err(_) => Row::new(),
         };
+        self.events[index].is_snapshot = event["op"] == "r";
         let ChangeEvent { change, at, evidence } = debezium::parse(event, &key)?;
         let deleted = self.last_deletion.take();
         self.events[index].evidence = evidence;

@@ -29,6 +29,8 @@ pub(super) enum Position {
     Before(Timestamp),
     /// It precedes the only deletion since this time. Without that, another partition may still have changes to it.
     DeletedSince(Timestamp),
+    /// It is the first one, even if that is a deletion.
+    First,
 }
 
 /// The results of [`super::Draft::lookups`].
@@ -60,6 +62,7 @@ impl Lookup {
     /// The requested one among an event's versions, which are oldest first; `None` if it is missing or a deletion.
     pub fn select(&self, versions: &[EventVersion]) -> Option<RowVersion> {
         let next = match self.position {
+            Position::First => return Some(versions.first()?.row),
             Position::Before(at) => versions.partition_point(|version| version.row.created_time < at),
             Position::DeletedSince(at) => {
                 // A tombstone deletes the event a second time.

@@ -97,6 +97,30 @@ fn created_times_increase_regardless_of_batch_boundaries_and_of_a_time_in_the_fu
 }
 
 #[test]
+fn a_snapshot_keeps_the_tables_created_time_only_for_a_new_event() {
+    let row = |id: i64| json!({"card": "a", "id": id, "created_time": "1970-01-01T00:00:00.001Z"});
+    let events = [("r", 1), ("r", 2), ("c", 3), ("r", 3), ("r", 4)];
+    let messages = events.map(|(op, id)| change(op, &Json::Null, &row(id), 5));
+    let draft = Draft::new(&config(Some(Envelope::Debezium)), &PlainJson, 0, &messages);
+    let known = StoredVersion {
+        created: Timestamp::from_micros(2_000),
+        values: None,
+    };
+    let stored = StoredVersions {
+        found: [(1, known)].into(),
+        copied_bytes_max: usize::MAX,
+    };
+    let rows = draft
+        .finish(PartitionState::default(), &stored, Timestamp::from_micros(LATEST))
+        .unwrap();
+    assert_eq!(
+        created_times(&rows),
+        [1_000, 5_002, 5_003, 5_004, 1_000].map(Some)
+    );
+    assert_eq!(rows.state.clock.last, Some(Timestamp::from_micros(5_005)));
+}
+
+#[test]
 fn update_of_the_entity_key_deletes_the_former_event() {
     let (before, after) = (json!({"card": "a", "id": 1}), json!({"card": "b", "id": 1}));
     let messages = [

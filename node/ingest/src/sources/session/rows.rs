@@ -10,7 +10,6 @@ use covey_features::schema;
 use covey_files::{Batch, ColumnSelection, DuplicateCounter, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::InstalledView;
 use covey_state::producer::SOURCE_PREFIX;
@@ -177,7 +176,8 @@ impl IngestSession {
                 number_copies(counter, &view.definition.name, origin, &inputs, &batch)
             }
         };
-        let rows = to_table(&view, skipped.as_deref(), origin, &inputs, &mut batch)?;
+        let columns = to_columns(&view, skipped.as_deref(), origin, &inputs, &mut batch);
+        let (timed, rows) = (columns.timed_rows(), columns.into_table()?);
         push::reserve(&self.context, caller, &rows)?;
         let has_events = !view.definition.event_key.is_empty();
         let is_deletion = |(row, value): (u64, &Value)| {
@@ -194,6 +194,8 @@ impl IngestSession {
             rows: &rows,
             copies: &copies,
             bulk,
+            timed: &timed,
+            is_recorded: false,
             skipped: skipped.as_deref(),
         };
         let write = ViewWrite::new(&self.context, view, input, trace)?;
@@ -306,14 +308,14 @@ impl Input {
     }
 }
 
-/// The table to push. `skipped` flags the rows that a view of a stream skips.
-fn to_table(
+/// The columns to push. `skipped` flags the rows that a view of a stream skips.
+fn to_columns(
     view: &InstalledView,
     skipped: Option<&[bool]>,
     origin: Origin<'_>,
     inputs: &[Input],
     batch: &mut Batch,
-) -> Result<TableRows, Failure> {
+) -> NamedColumns {
     let is_partition = matches!(origin, Origin::Partition { .. });
     let spread = |column: &Vec<Value>| -> Vec<Value> {
         let value = |input: &Input| match input {
@@ -339,7 +341,7 @@ fn to_table(
     if is_partition || batch.rows() == 0 || lacks_entity {
         columns.add_required(view);
     }
-    columns.into_table()
+    columns
 }
 
 /// Whether each row's event time and created time could be read.

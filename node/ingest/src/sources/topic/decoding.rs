@@ -56,7 +56,7 @@ pub(super) fn decoder(
         .join_keys
         .iter()
         .map(|key| &key.name)
-        .chain(&definition.event_key);
+        .chain(definition.event_columns());
     let config = DecoderConfig {
         selection: columns(source, view),
         options: file_options(source)?,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_state::entity::EntityKey;
 use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::row::IncomingRow;
+use covey_state::rows::marks::RowMarks;
 use covey_state::{Command, Key, Record, Value};
 
 use crate::suite::samples;
@@ -47,6 +48,7 @@ fn push_with_an_uninstalled_schema_is_rejected() {
         deleted: BTreeSet::new(),
         omitted: Default::default(),
         partial: false,
+        marks: RowMarks::default(),
     };
     assert_eq!(
         world.rejection(push),
@@ -153,7 +155,8 @@ fn future_event_beyond_the_tolerance_is_rejected() {
             accepted: 1,
             refused: Vec::new(),
             present: 0,
-            warnings: Default::default()
+            warnings: Default::default(),
+            known: Default::default()
         }
     );
 }
@@ -202,6 +205,7 @@ fn invalid_timestamp_is_rejected_with_the_original_value() {
             deleted,
             omitted: Default::default(),
             partial: false,
+            marks: RowMarks::default(),
         },
         other => other,
     };
@@ -213,7 +217,8 @@ fn invalid_timestamp_is_rejected_with_the_original_value() {
             accepted: 1,
             refused,
             present: 0,
-            warnings: Default::default()
+            warnings: Default::default(),
+            known: Default::default()
         }
     );
 }

@@ -14,6 +14,7 @@ use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::machine::output::CommandOutput;
 use covey_state::row::{Columns, IncomingRow, RowVersion};
 use covey_state::rows::history::HistoryEntry;
+use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::{self, AsOf, ReadTime, Scan, Sweep, WindowPlan, Windows, latest_row};
 use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::{Change, ClusterVersion, Command, Fault, Key, Record, Row, StateReader, Timestamp, Value};
@@ -82,6 +83,7 @@ fn push(rows: &[(IncomingRow, bool)], has_events: bool) -> Command {
         deleted: deleted.map(|(ordinal, _)| ordinal).collect(),
         omitted: BTreeSet::new(),
         partial: false,
+        marks: RowMarks::default(),
     }
 }
 

@@ -123,7 +123,7 @@ impl RowShape {
         let position = |name: &String| fields.iter().rposition(|field| field.name == *name);
         let retention = definition.retention_micros;
         Self {
-            event_key: definition.event_key.iter().filter_map(position).collect(),
+            event_key: definition.event_columns().filter_map(position).collect(),
             keys: view.join_keys.len(),
             earliest: retention.map_or(Timestamp::MIN, |micros| now.plus_micros(-micros)),
             fields,

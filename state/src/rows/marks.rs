@@ -1,0 +1,30 @@
+//! What a push says about its rows beyond their values and times.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+
+use crate::row::Row;
+
+/// Marks that decide whether a row repeats or replaces a stored one. Since cluster version 4.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct RowMarks {
+    /// The positions of the rows whose created time was given although it equals the event time. In any other row, equal times mean
+    /// that it has none, because clients fill a missing one with the event time.
+    #[n(0)]
+    pub timed: BTreeSet<u32>,
+    /// Whether a prediction records the rows. They are then compared with the stored rows that were not recorded.
+    #[n(1)]
+    pub is_recorded: bool,
+}
+
+impl RowMarks {
+    pub fn is_empty(&self) -> bool {
+        self.timed.is_empty() && !self.is_recorded
+    }
+
+    /// Whether a row of the command has a created time of its own. Without one, it follows all versions of its event.
+    pub fn has_created_time(&self, row: &Row) -> bool {
+        row.created_time != row.event_time || self.timed.contains(&row.ordinal)
+    }
+}
