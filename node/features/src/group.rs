@@ -20,6 +20,7 @@ mod replay;
 mod replicas;
 mod spine;
 mod traces;
+pub mod unsettled;
 mod usage;
 mod vectors;
 

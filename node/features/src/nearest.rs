@@ -6,14 +6,18 @@ pub mod filter;
 pub mod index;
 mod request;
 
+use std::sync::Arc;
+
 use covey_cluster::{Consistency, ReadPoint};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::vector_index::{EFFORT_MAX, VectorIndex};
 use covey_state::entity::EntityKey;
+use covey_state::rows::read::Cutoff;
 use covey_state::topology::split::SlotTable;
 use covey_state::value::vector::{Similarity, Vector};
 use covey_state::{ClusterFeature, ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
@@ -23,7 +27,8 @@ pub use request::find;
 
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{
-    self, Bounds, FilteredNeighbours, FilteredQuery, Nearest, Query, Reply, SCANNED_ROWS_MAX,
+    self, Bounds, FilteredNeighbours, FilteredQuery, Nearest, Query, Reply, SCANNED_ROWS_MAX, ViewRead,
+    unsettled,
 };
 use filter::Filter;
 use index::IndexState;
@@ -202,7 +207,7 @@ async fn prepare(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<F
         0 => index.effective_search_effort(),
         effort => effort,
     });
-    let nearest = Nearest {
+    let mut nearest = Nearest {
         view: view.id,
         column,
         vector,
@@ -213,7 +218,9 @@ async fn prepare(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<F
             .ttl_micros
             .map(|ttl| ctx.clock.now().plus_micros(-ttl)),
         but,
+        now: None,
     };
+    nearest.set_time(ctx);
     Ok(FilteredQuery {
         nearest,
         filter,
@@ -257,23 +264,58 @@ async fn read_stored_vector(
     entity: &EntityKey,
     freshness: &Freshness,
 ) -> Result<Vector, Failure> {
-    let found = loop {
+    let now = ctx.clock.now();
+    let value = loop {
         let catalog = freshness.catalog(ctx, caller).await?;
         let group = catalog.slots.group_of_entity(view.span, entity);
-        let keys = vec![Key::Latest(entity.clone(), view.id)];
-        // Only the leader is guaranteed to have all rows of a bulk load.
-        let consistency = match view.loads.since_version {
-            0 => freshness.for_group(group),
-            _ => Consistency::Linearizable,
+        let read = async {
+            // Only the leader is guaranteed to have all rows of a bulk load.
+            let consistency = match view.loads.since_version {
+                0 => freshness.for_group(group),
+                _ => Consistency::Linearizable,
+            };
+            let keys = vec![
+                Key::Latest(entity.clone(), view.id),
+                Key::Replacement(entity.clone(), view.id),
+            ];
+            let mut records = ctx.groups.get_owned(caller, group, keys, consistency).await?;
+            let is_settled =
+                !matches!(records.pop().flatten(), Some(Record::Replacement(it)) if it.created_time >= now);
+            match records.pop().flatten() {
+                Some(Record::Row(row)) if is_settled && unsettled::settles_at(&row) < now => {
+                    return Ok(row.values.into_iter().nth(column));
+                }
+                _ => {}
+            }
+            let rows = vec![(entity.clone(), Cutoff::of(catalog.version()).now(now))];
+            let read = ViewRead::from_rows(
+                Arc::new(view.clone()),
+                [FeatureSource::Column(column)].into(),
+                rows,
+            );
+            let (reply, _) = group::run_query(
+                ctx,
+                caller,
+                group,
+                Bounds::fresh(consistency),
+                Query::Vectors(vec![read]),
+            )
+            .await?;
+            let Reply::Vectors(mut values) = reply else {
+                return Err(Failure::internal(
+                    "reading a vector",
+                    "unexpected reply type from a group",
+                ));
+            };
+            Ok(values.pop().and_then(|mut it| it.columns.pop()?.pop()))
         };
-        let records = ctx.groups.get_owned(caller, group, keys, consistency).await;
-        if let Some(mut records) = ctx.groups.unless_moved(caller, &catalog.slots, records).await? {
-            break records.pop().flatten();
+        if let Some(value) = ctx
+            .groups
+            .unless_moved(caller, &catalog.slots, read.await)
+            .await?
+        {
+            break value;
         }
-    };
-    let value = match found {
-        Some(Record::Row(row)) => row.values.into_iter().nth(column),
-        _ => None,
     };
     match value {
         Some(Value::Vector(vector)) => Ok(vector),

@@ -5,6 +5,8 @@
 //! unlinked ones and walks the graph for the rest. For example, a search right after a push of a new embedding for item 42 finds the
 //! item in the feed and scores it from the store, without waiting for the graph.
 //!
+//! A row that takes effect in the future is indexed at once. Until then, a search skips it and reads the entity from the store.
+//!
 //! Invariant: a search sees every change that was applied before it began, whatever its stage, and scores are exact.
 
 mod graph;
@@ -13,30 +15,34 @@ mod selection;
 mod table;
 mod table_search;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use covey_cluster::ReadPoint;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::clock::Clock;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::last_cut;
 use covey_runtime::memory::Lease;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::vector_index::VectorIndex;
+use covey_state::entity::EntityKey;
 use covey_state::slot::Span;
-use covey_state::topology::split::ShardState;
+use covey_state::time_span::MINUTE;
+use covey_state::topology::split::{ShardState, SlotTable};
 use covey_state::value::vector::Similarity;
-use covey_state::{DataType, GroupId, Key, Record, Row, StateReader, ViewId};
-use covey_storage::{RowChange, RowFeed, StateDb};
+use covey_state::{DataType, GroupId, Timestamp, ViewId};
+use covey_storage::{RowFeed, StateDb};
 use futures::future::try_join_all;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 pub use maintenance::run;
 
-use covey_features::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest};
+use covey_features::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest, unsettled};
 use covey_features::nearest::filter::Source;
 use covey_features::nearest::index::{self, IndexState};
 use covey_features::nearest::vector_column;
@@ -47,6 +53,8 @@ use table_search::{Execution, TableSearch};
 const READY_BACKLOG_MAX: usize = 256;
 /// A search that must read more changed rows from the store does not run inline.
 const INLINE_CHANGES_MAX: usize = 16;
+/// An entity is listed as unsettled for this much longer, for the searches that have read the clock earlier.
+const SETTLED_MARGIN_MICROS: i64 = MINUTE;
 /// How long a search waits for the table to follow a cut, before it scans the stored rows.
 const CUT_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -73,6 +81,9 @@ struct Index {
     groups: Mutex<Arc<[GroupId]>>,
     feed: Arc<RowFeed>,
     table: RwLock<Table>,
+    /// The entities whose row in the table is not current yet, with the time after which it is. Updated before the table.
+    unsettled: Mutex<BTreeMap<EntityKey, Timestamp>>,
+    clock: Clock,
     /// A summary of the table, which can be read without waiting for it.
     progress: Mutex<Progress>,
     /// Wakes the searches that wait for the table to follow a cut.
@@ -152,10 +163,11 @@ async fn search(
         let _ = Box::pin(timeout(limit, index.wait_for_cuts(&searched))).await;
     }
     let started = Instant::now();
-    let mut found = index.search(statedb, query, &searched, Execution::Inline);
+    let catalog = ctx.control.current();
+    let mut found = index.search(statedb, &catalog.slots, query, &searched, Execution::Inline);
     if matches!(found, Err(Declined::NotInline)) {
         let (index, statedb, query) = (Arc::clone(&index), statedb.clone(), query.clone());
-        let work = move || index.search(&statedb, &query, &searched, Execution::Blocking);
+        let work = move || index.search(&statedb, &catalog.slots, &query, &searched, Execution::Blocking);
         found = ctx.compute.run_now(work).await;
     }
     ctx.metrics
@@ -274,6 +286,27 @@ impl Index {
         }
     }
 
+    /// Up to `limit` of the entities whose row in the table is not current at `now`.
+    fn unsettled_at(&self, now: Option<Timestamp>, limit: usize) -> Vec<EntityKey> {
+        let mut unsettled = self.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(now) = now else {
+            return Vec::new();
+        };
+        unsettled.retain(|_, settled| settled.plus_micros(SETTLED_MARGIN_MICROS) >= now);
+        let pending = unsettled.iter().filter(|(_, settled)| **settled >= now);
+        pending.map(|(entity, _)| entity.clone()).take(limit).collect()
+    }
+
+    /// Notes the time after which an entity's newest row is current.
+    fn note_settling(&self, entity: &EntityKey, settled: Timestamp) {
+        let mut unsettled = self.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
+        if settled >= self.clock.now() {
+            unsettled.insert(entity.clone(), settled);
+        } else {
+            unsettled.remove(entity);
+        }
+    }
+
     /// The table's progress, including the changes that it does not have yet.
     fn progress(&self) -> Progress {
         // A change leaves the feed after the table's progress includes it, so this order misses none.
@@ -296,6 +329,7 @@ impl Index {
     fn search(
         &self,
         statedb: &StateDb,
+        slots: &SlotTable,
         query: &FilteredQuery,
         groups: &[GroupId],
         execution: Execution,
@@ -312,22 +346,38 @@ impl Index {
         let changes = changes.filter(|_| groups.iter().all(|group| table.is_loaded(*group)));
         let changes = changes.filter(|_| !self.is_splitting(groups));
         let changes = changes.ok_or(Declined::Unusable)?;
+        let mut changes: BTreeSet<(GroupId, EntityKey)> =
+            changes.into_iter().map(|it| (it.group, it.entity)).collect();
+        let unsettled = self.unsettled_at(query.nearest.now, limit.saturating_add(1));
+        if unsettled.len() > limit {
+            return Err(Declined::NotInline);
+        }
+        let located = unsettled
+            .into_iter()
+            .map(|entity| (slots.group_of_entity(self.spec.span, &entity), entity));
+        changes.extend(located.filter(|(group, _)| groups.contains(group)));
         if changes.len() > limit {
             return Err(Declined::NotInline);
         }
         // The scan of the stored rows reports errors, or avoids them with another replica.
         let predicate = query.predicate().map_err(|_| Declined::Unusable)?;
         let state = self.progress().state;
-        let replaced = changes.iter().map(|change| &change.entity);
+        let replaced = changes.iter().map(|(_, entity)| entity);
         let search = TableSearch::new(&table, query, predicate.as_ref(), groups, replaced)?;
         let effort = query.effort.filter(|_| state < IndexState::Building);
         let (mut nearest, is_approximate) = search.run(effort, execution)?;
         drop(search);
         drop(table);
-        for change in &changes {
-            let row = self.read_row(statedb, change).map_err(|_| Declined::Unusable)?;
-            if let Some(row) = row.filter(|row| query.admits(predicate.as_ref(), &change.entity, row)) {
-                nearest.offer_row(&change.entity, &row);
+        for (group, entity) in &changes {
+            let row = unsettled::current_row(
+                &statedb.group(*group).read(),
+                entity,
+                self.spec.view,
+                query.nearest.now,
+            );
+            let row = row.map_err(|_| Declined::Unusable)?;
+            if let Some(row) = row.filter(|row| query.admits(predicate.as_ref(), entity, row)) {
+                nearest.offer_row(entity, &row);
             }
         }
         // Rows that were read while the group or the view's rows were being replaced may be incomplete.
@@ -339,14 +389,5 @@ impl Index {
             is_approximate,
             state: Some(state),
         })
-    }
-
-    /// The current row of a changed entity; `None` if it was deleted.
-    fn read_row(&self, statedb: &StateDb, change: &RowChange) -> Result<Option<Row>, Failure> {
-        let key = Key::Latest(change.entity.clone(), self.spec.view);
-        match statedb.group(change.group).read().get(&key)? {
-            Some(Record::Row(row)) => Ok(Some(row)),
-            _ => Ok(None),
-        }
     }
 }

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use covey_features::group::unsettled;
 use covey_features::nearest::index;
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
@@ -16,7 +17,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
-use covey_state::{GroupId, Key, Record, StateReader, ViewId};
+use covey_state::{Fault, GroupId, Key, Record, StateReader, ViewId};
 use covey_storage::StateDb;
 use futures::future::{BoxFuture, join_all};
 use tokio::runtime::Handle;
@@ -119,6 +120,8 @@ fn create(ctx: &Context, spec: Spec) -> (Arc<Index>, Arc<Notify>) {
             .statedb()
             .row_feed(spec.view, Box::new(move || notify.notify_one())),
         table: RwLock::new(Table::new(spec.clone(), threads)),
+        unsettled: Mutex::default(),
+        clock: ctx.clock.clone(),
         progress: Mutex::default(),
         cuts_followed: Notify::new(),
         lease: lease.expect("an empty reservation always fits"),
@@ -332,14 +335,15 @@ impl Index {
         }
         let mut updates = Vec::with_capacity(changes.len());
         for change in &changes {
-            let row = self
-                .read_row(statedb, change)
-                .inspect_err(|_| self.feed.untrack(change.group));
-            updates.push((
-                change.group,
-                change.entity.clone(),
-                row.map_err(Interruption::Retry)?,
-            ));
+            let read = unsettled::newest_row(
+                &statedb.group(change.group).read(),
+                &change.entity,
+                self.spec.view,
+            );
+            let read = read.inspect_err(|_| self.feed.untrack(change.group));
+            let (row, settled) = read.map_err(|fault| Interruption::Retry(fault.into()))?;
+            self.note_settling(&change.entity, settled);
+            updates.push((change.group, change.entity.clone(), row));
         }
         self.apply(updates)?;
         self.feed.acknowledge(&changes);
@@ -381,6 +385,14 @@ impl Index {
                 .map(|slot| (load.group, self.read().entity(*slot), None));
             self.apply(deletions.collect())?;
         }
+        let group = statedb.group(load.group).read();
+        let retry = |fault: Fault| Interruption::Retry(fault.into());
+        for (entity, _) in
+            unsettled::pending_corrections(&group, self.spec.view, self.clock.now()).map_err(retry)?
+        {
+            let (_, settled) = unsettled::newest_row(&group, &entity, self.spec.view).map_err(retry)?;
+            self.note_settling(&entity, settled);
+        }
         self.write().finish_load(load.group);
         Ok(None)
     }
@@ -403,6 +415,7 @@ impl Index {
             };
             scanned += 1;
             if view == self.spec.view {
+                self.note_settling(&entity, unsettled::settles_at(&row));
                 // The table keeps the key, and a clone has no spare capacity.
                 updates.push((load.group, entity.clone(), Some(row)));
             }

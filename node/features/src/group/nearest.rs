@@ -1,15 +1,19 @@
 //! Nearest neighbor queries, and their exact evaluation over the stored rows of one group.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::value::vector::{Similarity, Vector};
-use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
+use covey_state::{ClusterFeature, Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
 use crate::nearest::filter::{Filter, Predicate, Source};
 use crate::nearest::index::IndexState;
+
+use super::unsettled;
 
 /// The maximum number of rows scanned, including those of other views. Beyond it, the search fails.
 pub const SCANNED_ROWS_MAX: u64 = 2_000_000;
@@ -29,6 +33,9 @@ pub struct NearestQuery {
     pub since: Option<Timestamp>,
     /// An entity to exclude.
     pub but: Option<EntityKey>,
+    /// Rows that occur or become known at or after this time are not current yet. Each node sets it from its own clock.
+    #[serde(skip)]
+    pub now: Option<Timestamp>,
 }
 
 /// An entity with the similarity of its vector.
@@ -157,6 +164,16 @@ impl FilteredQuery {
 }
 
 impl NearestQuery {
+    /// Sets [`Self::now`], except at cluster version 1, where feature reads see future rows too.
+    pub(crate) fn set_time(&mut self, ctx: &Context) {
+        let is_strict = ctx
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::StrictAsOf);
+        self.now = is_strict.then(|| ctx.clock.now());
+    }
+
     /// Compares the vectors of all current rows.
     pub(super) fn search(&self, group: &dyn StateReader) -> Result<Neighbours, Fault> {
         self.scan(group, &|entity, _| self.but.as_ref() != Some(entity))
@@ -168,6 +185,9 @@ impl NearestQuery {
         admits: &dyn Fn(&EntityKey, &Row) -> bool,
     ) -> Result<Neighbours, Fault> {
         let (mut nearest, mut scanned) = (TopK::new(self), 0);
+        let now = self.now.unwrap_or(Timestamp::MAX);
+        let corrected = unsettled::pending_corrections(group, self.view, now)?.into_iter();
+        let mut pending: BTreeSet<EntityKey> = corrected.map(|(entity, _)| entity).collect();
         let from = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
         group.scan_borrowed(&from, &mut |key, record| {
             let (Key::Latest(entity, row_view), Record::Row(row)) = (key, record) else {
@@ -177,11 +197,22 @@ impl NearestQuery {
             if scanned > SCANNED_ROWS_MAX {
                 return ControlFlow::Break(());
             }
-            if *row_view == self.view && admits(entity, row) {
+            if *row_view != self.view {
+                return ControlFlow::Continue(());
+            }
+            if unsettled::settles_at(row) >= now {
+                pending.insert(entity.clone());
+            } else if !pending.contains(entity) && admits(entity, row) {
                 nearest.offer_row(entity, row);
             }
             ControlFlow::Continue(())
         })?;
+        for entity in &pending {
+            let row = unsettled::current_row(group, entity, self.view, self.now)?;
+            if let Some(row) = row.filter(|row| admits(entity, row)) {
+                nearest.offer_row(entity, &row);
+            }
+        }
         Ok(Neighbours {
             is_cut: scanned > SCANNED_ROWS_MAX,
             ..nearest.finish()
@@ -231,6 +262,7 @@ mod tests {
             count: 2,
             since: None,
             but: None,
+            now: None,
         };
         let names = |query: &NearestQuery| {
             let found = query.search(&replay.group).unwrap().found;

@@ -95,7 +95,11 @@ async fn query_local(
     mut query: Query,
     schemas: PeerSchemas,
 ) -> Result<(Reply, ReadPoint), Failure> {
-    if let Query::FilteredNearest(search) = &query {
+    if let Query::Nearest(nearest) = &mut query {
+        nearest.set_time(ctx);
+    }
+    if let Query::FilteredNearest(search) = &mut query {
+        search.nearest.set_time(ctx);
         let groups = [(group, bounds)];
         if let Some((found, points)) = index::search(ctx, caller, search, &groups).await? {
             return Ok((Reply::FilteredNearest(found), points[0]));
