@@ -93,6 +93,7 @@ async fn populate(features: &mut FeaturesClient<Channel>) {
         from_micros: NOON - HOUR,
         until_micros: NOON + HOUR,
         keep_ties: false,
+        at_arrival: false,
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,

@@ -145,6 +145,23 @@ def test_request_features_and_labels_are_masked_in_the_log_and_its_training_sets
         scientist.rebuild_dataset("labeled")
 
 
+def test_a_value_that_is_computed_from_another_services_logged_pii_is_pii(callers: Callers) -> None:
+    admin, scientist = callers.admin, callers.scientist
+    admin.apply(covey.Deployment(name="copied", model="paid", version=1, log_predictions=True))
+    admin.predict("copied", REQUESTS, ids=IDS)
+    admin.label("copied", IDS, [True, False, True, False])
+    copies = {"copy": "phone", "harmless": "channel"}
+    service = FeatureService(
+        name="unmarked", request={"phone": "string", "channel": "string"}, transformations=copies
+    )
+    spine = covey.Spine(deployment="copied", recompute=True)
+    admin.apply(service, covey.Dataset(name="copied", service="unmarked", spine=spine))
+    assert filled(admin.dataset("copied"), *copies) == [*copies]
+    with pytest.raises(covey.PermissionDeniedError, match="copy"):
+        scientist.dataset("copied")
+    assert filled(scientist.dataset("copied", scientist.rebuild_dataset("copied")), *copies) == ["harmless"]
+
+
 def test_a_log_stays_masked_after_its_model_is_replaced_and_deleted(callers: Callers) -> None:
     admin = callers.admin
     admin.train("paid", algorithm="logistic_regression", model="gone")
@@ -171,6 +188,11 @@ def test_only_the_submitter_reads_uploaded_pii_in_a_batch_prediction(callers: Ca
     assert read(callers.engineer, job=job)["payee"].null_count == 0
     with pytest.raises(covey.Error, match="personal data from `payee`, `phone`"):
         read(callers.scientist, job=job)
+
+
+def test_loading_a_model_with_pii_inputs_is_denied(callers: Callers) -> None:
+    with pytest.raises(covey.PermissionDeniedError, match="`paid@1` hold personal data"):
+        callers.scientist.load_model("paid", 1)
 
 
 def test_removing_a_request_mark_needs_its_permission(callers: Callers) -> None:

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use covey_auth::Visibility;
+use covey_features::nearest;
 use covey_proto::diff;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -17,6 +18,7 @@ use covey_state::governance::audit::Definition;
 use covey_state::governance::graph::{Kind, Vertex};
 use covey_state::governance::lifecycle::Declarations;
 use covey_state::registry::{SignatureField, VersionSpec};
+use covey_state::serving::retrieval::NearestSource;
 use covey_state::time_span::format_time_span;
 use covey_state::{ClusterFeature, Command, Record, Rejection};
 
@@ -53,10 +55,16 @@ pub(crate) async fn check_views(
         .try_for_each(|edit| impact.check(edit))?)
 }
 
-/// Whether a declaration drops a column or shortens the retention while there are deployments.
+/// Whether a declaration drops a column or a previous name, or shortens the retention while there are deployments.
 pub(crate) fn may_discard_data(catalog: &ControlState, next: &FeatureView) -> bool {
     let discards = |view: &InstalledView| {
+        let mut former = view
+            .definition
+            .columns
+            .iter()
+            .filter_map(|it| view.definition.former_name(it));
         shortened_retention(&view.definition, next).is_some()
+            || former.any(|name| next.columns.iter().all(|it| next.former_name(it) != Some(name)))
             || view
                 .definition
                 .columns
@@ -66,6 +74,15 @@ pub(crate) fn may_discard_data(catalog: &ControlState, next: &FeatureView) -> bo
     catalog.version().supports(ClusterFeature::Revisions)
         && !catalog.deployments.is_empty()
         && catalog.views.get(&next.name).is_some_and(discards)
+}
+
+/// A column's previous name that a search still uses, and that the change gives to another column.
+fn reassigned_name(before: &InstalledView, after: &InstalledView, search: &NearestSource) -> Option<String> {
+    let filtered = nearest::filter_columns(before, &search.filter).unwrap_or_default();
+    filtered.into_iter().chain([search.column.clone()]).find(|name| {
+        let columns = before.column(name).zip(after.column(name));
+        columns.is_some_and(|((earlier, column), (later, _))| column.name != *name && earlier != later)
+    })
 }
 
 /// The new retention in microseconds, if it is shorter than before.
@@ -240,7 +257,7 @@ impl Impact<'_> {
                 return Err(in_use(deployment, problem.to_string()));
             }
         }
-        // A search names the view's current columns, not those of a pinned revision.
+        // A search names the view's current columns, or their previous names, not those of a pinned revision.
         for record in before.deployments.values() {
             let searches = record.spec.retrieval.iter().flat_map(|it| it.searches());
             for search in searches.filter(|search| search.view == *name) {
@@ -249,6 +266,11 @@ impl Impact<'_> {
                     && let Err(failure) = covey_serving::check_search(view, search)
                 {
                     let problem = format!("its search fails ({failure}); change its `retrieval` first");
+                    return Err(in_use(&record.spec.name, problem));
+                }
+                if let Some(name) = earlier.and_then(|it| reassigned_name(it, view, search)) {
+                    let problem =
+                        format!("`{name}` in its search is another column; change its `retrieval` first");
                     return Err(in_use(&record.spec.name, problem));
                 }
             }

@@ -156,8 +156,7 @@ pub fn filter_columns(view: &InstalledView, filter: &str) -> Result<Vec<String>,
 pub fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), Failure> {
     let definition = &view.definition;
     let found = view
-        .columns()
-        .find(|(_, column)| column.name == name)
+        .column(name)
         .map(|(position, column)| (position, column.data_type));
     match found {
         Some((position, DataType::Vector(dimension))) => Ok((position, dimension)),
@@ -173,10 +172,11 @@ pub fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), F
 }
 
 fn index_of<'a>(view: &'a InstalledView, column: &str) -> Option<&'a VectorIndex> {
+    let (_, column) = view.column(column)?;
     view.definition
         .indexes
         .iter()
-        .find(|index| index.column == column)
+        .find(|index| index.column == column.name)
 }
 
 /// Validates a search and resolves its names.

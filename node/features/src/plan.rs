@@ -9,6 +9,7 @@ use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::ClusterFeature;
 use covey_state::catalog::FeatureService;
 use covey_state::catalog::revision::ServiceRef;
+use covey_state::monitoring::prediction_log::LoggedDefinitions;
 
 use super::schema;
 
@@ -27,14 +28,17 @@ pub async fn resolve(
     if let Some(plan) = ctx.plans.get(&catalog, service) {
         return Ok(plan);
     }
-    let plan = Arc::new(
-        if service.revision.is_some() && catalog.version().supports(ClusterFeature::Revisions) {
-            ServicePlan::from_catalog(&catalog, service)
-                .map_err(|failure| ctx.control.adjust_not_found(failure))?
-        } else {
-            with_usable_schemas(ctx, caller, service.name).await?
-        },
-    );
+    let mut plan = if service.revision.is_some() && catalog.version().supports(ClusterFeature::Revisions) {
+        ServicePlan::from_catalog(&catalog, service)
+            .map_err(|failure| ctx.control.adjust_not_found(failure))?
+    } else {
+        with_usable_schemas(ctx, caller, service.name).await?
+    };
+    if catalog.version().supports(ClusterFeature::Fingerprints) {
+        plan.fingerprint_column =
+            Some(LoggedDefinitions::column_name(&plan.names, &plan.fingerprints()).into());
+    }
+    let plan = Arc::new(plan);
     // A revocation changes the catalog, and so ends the use of the cached plan.
     ctx.control.current().check_plan_shared(&plan)?;
     ctx.plans.insert(catalog, service, Arc::clone(&plan));

@@ -27,6 +27,8 @@ const PAGE_RECORDS: usize = 4;
 pub const PAGE_BYTES: u64 = 16 << 20;
 /// How the warning about a training set from a sampled log begins.
 pub const SAMPLED_LOG_WARNING: &str = "the prediction log is a sample";
+/// Begins the warning about features that some predictions of a training set have not logged.
+pub const UNLOGGED_WARNING: &str = "some predictions lack features";
 
 /// The part of a prediction log to read.
 #[derive(Debug, Clone)]
@@ -47,6 +49,7 @@ pub(crate) type RecordPosition = (Timestamp, u64, u32);
 
 /// The unread part of a prediction log.
 pub struct Reader {
+    keeps_fingerprints: bool,
     range: PredictionLogRange,
     cursors: Vec<Cursor>,
     /// The position of the last returned record.
@@ -122,6 +125,7 @@ impl Reader {
             buffered: VecDeque::new(),
         };
         Self {
+            keeps_fingerprints: false,
             cursors: range.through.iter().map(cursor).collect(),
             range,
             position: first,
@@ -147,6 +151,13 @@ impl Reader {
     /// The position of the record with the last returned predictions.
     pub const fn position(&self) -> RecordPosition {
         self.position
+    }
+
+    /// Also returns the column with the fingerprints, which users do not see.
+    #[must_use]
+    pub const fn with_fingerprints(mut self) -> Self {
+        self.keeps_fingerprints = true;
+        self
     }
 
     /// The next predictions, at least one; `None` at the end.
@@ -199,7 +210,11 @@ impl Reader {
             }
         }
         try_join_all(fills).await?;
-        self.merge_first()
+        let mut next = self.merge_first()?;
+        if let Some((rows, _)) = next.as_mut().filter(|_| !self.keeps_fingerprints) {
+            rows.remove_fingerprints();
+        }
+        Ok(next)
     }
 
     /// Removes and merges the parts of the first buffered record. Every cursor must have a record or be at its end.

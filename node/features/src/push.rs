@@ -337,8 +337,9 @@ pub async fn commit_each(
     writes: Vec<ViewWrite>,
 ) -> (Vec<PushSummary>, Option<Failure>) {
     let mut commits = Vec::with_capacity(writes.len());
-    let concerned: Vec<bool> = writes.iter().map(|write| write.is_concerned).collect();
-    for write in writes {
+    let mut lacks_key = Vec::with_capacity(writes.len());
+    for mut write in writes {
+        lacks_key.push(write.lacks_key.take());
         commits.push(write.commit(ctx, caller, id));
     }
     let (mut summaries, mut first_error) = (Vec::with_capacity(commits.len()), None);
@@ -347,7 +348,7 @@ pub async fn commit_each(
         first_error = first_error.or(failure);
     }
     if first_error.is_none() {
-        fanout::warn_about_missed_corrections(&mut summaries, &concerned);
+        fanout::warn_about_missed_corrections(&mut summaries, &lacks_key);
     }
     (summaries, first_error)
 }

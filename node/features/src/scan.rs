@@ -21,7 +21,7 @@ use super::group::{Pages, Query, READING, SpinePage, SpineRow};
 use super::push::EVENT_TIME;
 use super::{schema, snapshot};
 
-pub(crate) use narrowing::CREATED_TIME_POSITION;
+pub use narrowing::CREATED_TIME_POSITION;
 
 /// A table ends once it reaches this size in memory, which is well within gRPC client message limits.
 const TABLE_BYTES: usize = 1 << 20;

@@ -16,7 +16,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::rows::read::Cutoff;
 use covey_state::slot::Span;
 use covey_state::topology::split::SlotTable;
-use covey_state::{GroupId, Timestamp, Value};
+use covey_state::{GroupId, Value};
 use futures::future::BoxFuture;
 
 use crate::group::{self, Bounds, Query, READING, Reply};
@@ -76,12 +76,12 @@ pub fn read<'a>(
     plan: &'a Arc<ServicePlan>,
     indexes: &'a BTreeMap<GroupId, u64>,
     rows: TableRows,
-    times: Vec<Timestamp>,
+    times: Times,
 ) -> BoxFuture<'a, Result<Vec<Vec<Value>>, Failure>> {
     Box::pin(async move {
         let count = rows.len();
         let read_times = ReadTimes {
-            times: Times::Each(times),
+            times,
             cutoff: Cutoff::of(ctx.control.current().version()),
         };
         retention::check(plan, &read_times, 0..count, ctx.clock.now())?;

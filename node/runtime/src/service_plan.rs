@@ -1,5 +1,6 @@
 //! The plan for reading a feature service: the positions of its features in their views, instead of their names.
 
+mod fingerprint;
 mod pinned;
 mod stages;
 
@@ -73,6 +74,8 @@ pub struct ServicePlan {
     pub computed: Vec<ComputedFeature>,
     /// The pinned features whose data is no longer kept, each with the reason.
     pub unavailable: BTreeMap<String, String>,
+    /// The name of the column that logs its [fingerprints](Self::fingerprints), if the cluster version has one.
+    pub fingerprint_column: Option<Arc<str>>,
 }
 
 /// Schemas by view name.
@@ -236,6 +239,7 @@ impl ServicePlan {
         }
         let mut pruned = Self {
             service: Arc::clone(&self.service),
+            fingerprint_column: self.fingerprint_column.clone(),
             request: self.request.iter().filter(keeps_feature).cloned().collect(),
             ..Self::default()
         };

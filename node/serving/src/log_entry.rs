@@ -6,11 +6,11 @@
 use covey_drift::{LoggedColumns, ScoredBatch, Tally};
 use covey_ml::Frame;
 use covey_runtime::context::Context;
-use covey_state::Timestamp;
 use covey_state::monitoring::prediction_log::{LogSample, ServedColumn, ServedRows};
 use covey_state::registry::VersionId;
 use covey_state::registry::typed::PREDICTION;
 use covey_state::serving::outputs::logged_name;
+use covey_state::{Timestamp, Value};
 
 use super::ensemble::deployment_of;
 use super::query::{PredictQuery, Prediction};
@@ -49,6 +49,13 @@ impl<'a> LogEntry<'a> {
     ) {
         let (rows, times) = (self.rows, query.event_times(self.now));
         let LoggedColumns { keys, mut features } = self.columns;
+        let arrivals = query.arrivals(context);
+        if let Some(column) = features
+            .iter_mut()
+            .rfind(|it| !arrivals.is_empty() && it.has_fingerprints())
+        {
+            column.values = rows.iter().map(|row| Value::Timestamp(arrivals[*row])).collect();
+        }
         for (field, values) in prediction.columns.iter().zip(&prediction.scores.columns) {
             // The log has a numeric `prediction` of its own, and colons separate the parts of its names.
             let name = if field.name == PREDICTION { "value" } else { &field.name };

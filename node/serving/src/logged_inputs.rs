@@ -19,7 +19,12 @@ pub(super) fn collect(
         Some(plan) => from_service(plan, request_rows, features),
         None => from_inputs(inputs),
     };
-    super::logged_vectors::add(scalars, plan, features, inputs)
+    let mut logged = super::logged_vectors::add(scalars, plan, features, inputs);
+    let name = plan.and_then(|plan| plan.fingerprint_column.as_deref());
+    logged
+        .features
+        .extend(name.map(|name| ServedColumn::of_fingerprints(name, request_rows.len())));
+    logged
 }
 
 /// The request keys and feature vectors of a feature service, with the types of their views. Omits vectors, lists and bytes.

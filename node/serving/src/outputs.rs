@@ -20,6 +20,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::typed::{OutputField, PREDICTION};
 use covey_state::registry::{ModelVersion, SignatureField, embedding};
 use covey_state::serving::deployment::Deployment;
@@ -179,7 +180,9 @@ impl OutputPlan {
                     .collect()
             }
         };
-        let (program, origins) = results.compile(spec, features)?;
+        let compiled = results.compile(spec, features);
+        let (program, origins) =
+            compiled.map_err(|failure| unpinned_input(catalog, spec, version).unwrap_or(failure))?;
         Ok(Self {
             program,
             origins,
@@ -239,6 +242,24 @@ impl OutputPlan {
         prediction.output_values = Some(values);
         Ok(())
     }
+}
+
+/// The error for an output that reads a feature which the service has gained since the version's revision.
+fn unpinned_input(catalog: &ControlState, spec: &Deployment, version: &ModelVersion) -> Option<Failure> {
+    let service = version.spec.pinned_service()?;
+    let [pinned, current] =
+        [service, ServiceRef::current(service.name)].map(|it| ServicePlan::from_catalog(catalog, it).ok());
+    let (pinned, current) = (pinned?.names, current?.names);
+    spec.outputs.iter().enumerate().find_map(|(at, output)| {
+        let is_new = |name: &&str| current.iter().any(|it| it == name) && pinned.iter().all(|it| it != name);
+        let (name, model, number) = (output.inputs().find(is_new)?, &version.model, version.number);
+        let reason = format!(
+            "`{name}` is not in the revision of service `{}` that version {number} of model `{model}` is served with; deploy a \
+             version that is trained or imported with the current one",
+            service.name
+        );
+        Some(Failure::invalid(format!("outputs[{at}]"), reason))
+    })
 }
 
 /// Adds the service's features that only the outputs read to a version's inputs, so that requests must provide what they need.

@@ -104,31 +104,51 @@ pub(super) async fn predict(
         events: digest(&(columns, &query.ids, &query.deployment)),
         key_digests: receipt_keys::written_by(&catalog, destination, &query.rows),
     };
+    let scores_first = is_simultaneous && !is_late_correction(context, caller, &query, &prepared).await?;
+    if !scores_first {
+        query.make_linearizable();
+    }
     let (reply, written) = match attempt.earlier_receipt().await? {
         Some(first) => {
             query.mark_counted();
             attempt.replay(&query, prepared, &first).await?
         }
-        None if is_simultaneous => attempt.score_first(&query, prepared).await?,
+        None if scores_first => attempt.score_first(&query, prepared).await?,
         None => {
             check_readable(context, caller, record, &query).await?;
             attempt.write_first(&query, prepared).await?
         }
     };
-    let positions = written
-        .positions
-        .into_iter()
-        .map(|(group, index)| v1::LogPosition {
-            cluster: context.groups.cluster_tag(),
-            group: group.get(),
-            index,
-        });
     Ok(v1::PredictReply {
         ids: query.ids,
-        recorded: positions.collect(),
+        recorded: log_positions(context, written),
         key_digests: Vec::new(),
         ..reply
     })
+}
+
+fn log_positions(context: &Context, written: PushSummary) -> Vec<v1::LogPosition> {
+    let position = |(group, index): (GroupId, u64)| v1::LogPosition {
+        cluster: context.groups.cluster_tag(),
+        group: group.get(),
+        index,
+    };
+    written.positions.into_iter().map(position).collect()
+}
+
+/// Whether the events have a second cutoff, and may replace stored versions. They would see those unless they are written first.
+async fn is_late_correction(
+    context: &Context,
+    caller: &Caller,
+    query: &PredictQuery,
+    events: &Prepared,
+) -> Result<bool, Failure> {
+    let is_late = query
+        .arrivals(context)
+        .iter()
+        .zip(&query.as_of)
+        .any(|(arrival, at)| arrival > at);
+    Ok(is_late && Box::pin(events.may_correct(context, caller)).await?)
 }
 
 /// Rejects a destination whose regions differ from the deployment's, because both store the request's events.
@@ -222,7 +242,7 @@ fn scoring_query(query: &PredictQuery, request_id: &str) -> Result<(PredictQuery
         (true, rows) => (0..rows).map(|row| format!("{request_id}/{row}")).collect(),
     };
     let mut query = query.for_events(times, ids);
-    if !is_simultaneous || !query.has_consistency() {
+    if !query.has_consistency() {
         query.make_linearizable();
     }
     Ok((query, is_simultaneous))

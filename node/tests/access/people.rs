@@ -127,6 +127,7 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
         from_micros: START,
         until_micros: START + 2 * DAY,
         keep_ties: false,
+        at_arrival: false,
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,

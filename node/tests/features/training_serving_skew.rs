@@ -147,6 +147,7 @@ async fn training_features(fleet: &Fleet) -> Vec<Vec<Option<f64>>> {
         from_micros: 0,
         until_micros: NOON + 1_000 * HOUR,
         keep_ties: false,
+        at_arrival: false,
     };
     let spec = v1::DatasetSpec {
         spine: Some(v1::Spine {

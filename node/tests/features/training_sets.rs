@@ -39,6 +39,7 @@ pub(crate) fn training_set() -> v1::DatasetSpec {
         from_micros: NOON - HOUR,
         until_micros: NOON + 24 * HOUR,
         keep_ties: false,
+        at_arrival: false,
     };
     v1::DatasetSpec {
         negative_sampling: None,

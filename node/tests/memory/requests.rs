@@ -203,6 +203,7 @@ pub(crate) fn view_dataset() -> v1::DatasetSpec {
         from_micros: NOON - HOUR,
         until_micros: NOON + HOUR,
         keep_ties: false,
+        at_arrival: false,
     };
     v1::DatasetSpec {
         label: "text".to_owned(),

@@ -37,6 +37,7 @@ async fn build(
         from_micros: START,
         until_micros: START + 4 * DAY,
         keep_ties: false,
+        at_arrival: false,
     }));
     spec.spine = Some(v1::Spine { kind });
     let mut request = tonic::Request::new(v1::BuildDatasetRequest {

@@ -156,6 +156,7 @@ pub(crate) async fn build(cluster: &Nodes, days: i64) {
         from_micros: START,
         until_micros: START + days * DAY,
         keep_ties: false,
+        at_arrival: false,
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,

@@ -56,6 +56,7 @@ impl TrainingFixture {
             from_micros: START,
             until_micros: START + 400 * DAY,
             keep_ties: false,
+            at_arrival: false,
         };
         let spec = v1::DatasetSpec {
             negative_sampling: None,

@@ -1,7 +1,7 @@
 //! Training sets: their specifications and manifests.
 
 use covey_state::jobs::dataset::{
-    DatasetManifest, DatasetSpec, GridSpine, LabelFunction, NegativeSampling, Spine,
+    DatasetManifest, DatasetSpec, GridOptions, GridSpine, LabelFunction, NegativeSampling, Spine,
 };
 use covey_state::rows::read::Cutoff;
 use covey_state::serving::labels::LabelRule;
@@ -56,6 +56,10 @@ impl TryFrom<v1::spine::GridSpine> for GridSpine {
             horizons: wire.horizons,
             function: function.map_err(|reason| InvalidField::new("grid.function", reason))?,
             delay_micros: wire.delay_micros,
+            options: GridOptions {
+                skip_empty: wire.skip_empty,
+                skip_inactive: wire.skip_inactive,
+            },
         };
         grid.validate()
             .map_err(|(field, reason)| InvalidField::new(field, reason).within("grid"))?;
@@ -77,6 +81,7 @@ impl From<Spine> for v1::Spine {
                 from_micros: from.micros(),
                 until_micros: until.micros(),
                 keep_ties: false,
+                at_arrival: false,
             }),
             Spine::Grid(grid) => Kind::Grid(v1::spine::GridSpine {
                 view: grid.view,
@@ -87,6 +92,8 @@ impl From<Spine> for v1::Spine {
                 horizons: grid.horizons,
                 function: grid.function.name().to_owned(),
                 delay_micros: grid.delay_micros,
+                skip_empty: grid.options.skip_empty,
+                skip_inactive: grid.options.skip_inactive,
             }),
             Spine::File { artifact, timestamp } => Kind::File(FileSpine {
                 artifact: Some(artifact.into()),
@@ -100,6 +107,7 @@ impl From<Spine> for v1::Spine {
                 deployment,
                 from_micros: Some(from.micros()).filter(|_| from != Timestamp::MIN),
                 until_micros: Some(until.micros()).filter(|_| until != Timestamp::MAX),
+                recompute: false,
             }),
         };
         Self { kind: Some(kind) }
@@ -117,10 +125,22 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
         let sampling = sampling
             .transpose()
             .map_err(|reason| InvalidField::new("negative_sampling.fraction", reason))?;
+        if let Some(Kind::View(view)) = &spine.kind
+            && view.at_arrival
+            && !view.timestamp.is_empty()
+        {
+            let reason = format!(
+                "it reads as of the event time, so it cannot be combined with the `timestamp` `{}`",
+                view.timestamp
+            );
+            return Err(InvalidField::new("spine.at_arrival", reason));
+        }
         Ok(Self {
             name: spec.name,
             service: spec.service,
+            at_arrival: matches!(&spine.kind, Some(Kind::View(view)) if view.at_arrival),
             keep_ties: matches!(&spine.kind, Some(Kind::View(view)) if view.keep_ties),
+            recompute: matches!(&spine.kind, Some(Kind::Served(served)) if served.recompute),
             spine: spine
                 .try_into()
                 .map_err(|error: InvalidField| error.within("spine"))?,
@@ -133,8 +153,10 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
 impl From<DatasetSpec> for v1::DatasetSpec {
     fn from(spec: DatasetSpec) -> Self {
         let mut spine = v1::Spine::from(spec.spine);
-        if let Some(Kind::View(view)) = &mut spine.kind {
-            view.keep_ties = spec.keep_ties;
+        match &mut spine.kind {
+            Some(Kind::View(view)) => (view.keep_ties, view.at_arrival) = (spec.keep_ties, spec.at_arrival),
+            Some(Kind::Served(served)) => served.recompute = spec.recompute,
+            Some(Kind::File(_) | Kind::Grid(_)) | None => {}
         }
         Self {
             name: spec.name,
@@ -188,6 +210,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
                 policy: Some(policy.into()),
                 cutoff: Timestamp::from_micros(manifest.label_cutoff_micros),
             }),
+            rules: None,
         })
     }
 }
@@ -256,6 +279,8 @@ mod tests {
             spine,
             label: Some("late".to_owned()),
             keep_ties: false,
+            recompute: false,
+            at_arrival: false,
         };
         DatasetManifest {
             part_rows: Some(2),
@@ -280,6 +305,7 @@ mod tests {
             files: covey_state::registry::output_files::OutputFiles::default(),
             service_revision: None,
             labels: None,
+            rules: None,
         }
     }
 

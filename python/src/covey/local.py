@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from .deployments.serving import NO_OUTPUTS, Predictions, prediction_table
-from .errors import InvalidError
+from .errors import InvalidError, PermissionDeniedError
 from .importing.arguments import check_exact
 from .importing.results import Outputs
 from .importing.signature import Column, Tensor
@@ -130,6 +130,9 @@ def load_model(
     """
     found = yield from find_version(model, version, alias)
     spec, temporary = found.spec, None
+    if spec.artifacts and not spec.artifacts[0].sha256:
+        reason = f"the files of `{found.model}@{found.number}` hold personal data that you may not see"
+        raise PermissionDeniedError(reason, "ask an admin for `read` on the model's PII columns")
     if directory is None:
         temporary = tempfile.TemporaryDirectory(prefix="covey-model-")
         directory = temporary.name

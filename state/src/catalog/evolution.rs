@@ -89,6 +89,13 @@ impl InstalledView {
         declared.filter_map(|column| Some((self.stored().column_position(&column.name)?, column)))
     }
 
+    /// The declared column with this name, or the one that was renamed from it, with its position in stored rows.
+    pub fn column(&self, name: &str) -> Option<(usize, &Column)> {
+        let is_named =
+            |column: &Column| column.name == name || self.definition.former_name(column) == Some(name);
+        self.columns().find(|(_, column)| is_named(column))
+    }
+
     /// The position in [`Self::stored`] of the declared aggregate with this index.
     pub fn aggregate_position(&self, index: usize) -> usize {
         self.stored().aggregates.len() - self.definition.aggregates.len() + index

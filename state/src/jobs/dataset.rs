@@ -17,7 +17,7 @@ use crate::rows::read::Cutoff;
 use crate::serving::labels::LabelRule;
 
 pub use self::grid::{
-    GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_TIME_COLUMN,
+    GridOptions, GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_TIME_COLUMN,
 };
 pub use self::parts::{DatasetPart, PARTS_MAX, PinnedInputs, SpinePosition, ViewPosition};
 pub use self::sampling::{NegativeSampling, WEIGHT_COLUMN};
@@ -102,6 +102,16 @@ pub struct DatasetSpec {
     #[n(5)]
     #[serde(skip)]
     pub sampling: Option<NegativeSampling>,
+    /// Whether the features that a prediction has not logged with this service's definition are computed as of the prediction,
+    /// instead of being null. Since cluster version 4.
+    #[cbor(n(6), skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub recompute: bool,
+    /// Whether an example from a view also sees the earlier events that arrived up to its own created time, as a recorded event
+    /// does. Since cluster version 4.
+    #[cbor(n(7), skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub at_arrival: bool,
 }
 
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
@@ -175,6 +185,10 @@ pub struct DatasetManifest {
     #[n(25)]
     #[serde(skip)]
     pub rewritten: Option<Rewrite>,
+    /// See [`PinnedInputs::rules`].
+    #[n(26)]
+    #[serde(skip)]
+    pub rules: Option<ClusterVersion>,
 }
 
 /// How an erasure derived a version from an earlier one.
@@ -188,19 +202,34 @@ pub struct Rewrite {
     pub removed_rows: u64,
 }
 
+impl DatasetSpec {
+    /// The field of a setting that needs [`Feature::Fingerprints`], if it has one.
+    pub fn option_of_version_4(&self) -> Option<&'static str> {
+        match &self.spine {
+            Spine::View { .. } if self.at_arrival => Some("spine.at_arrival"),
+            Spine::Grid(grid) if grid.options.skip_empty => Some("spine.grid.skip_empty"),
+            Spine::Grid(grid) if grid.options.skip_inactive => Some("spine.grid.skip_inactive"),
+            Spine::View { .. } | Spine::File { .. } | Spine::Served { .. } | Spine::Grid(_) => {
+                self.recompute.then_some("spine.recompute")
+            }
+        }
+    }
+}
+
 impl DatasetManifest {
     /// The oldest cluster version that can store it.
     #[rustfmt::skip]
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             spec, version: _, log_indexes: _, view_versions: _, artifact: _, rows: _, columns: _, partitions: _, content: _, created_at: _,
-            cutoff: _, masked, erased_at: _, service_revision, labels, part_rows, pinned_at, files, rewritten,
+            cutoff: _, masked, erased_at: _, service_revision, labels, part_rows, pinned_at, files, rewritten, rules,
         } = self;
-        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling } = spec;
+        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling, recompute: _, at_arrival: _ } = spec;
         needs([
             (Feature::Erasure, !masked.is_empty()),
             (Feature::PredictionLog, matches!(spine, Spine::Served { .. })),
             (Feature::DatasetBuilds, matches!(spine, Spine::Grid(_)) || part_rows.is_some() || pinned_at.is_some() || *keep_ties || sampling.is_some()),
+            (Feature::Fingerprints, rules.is_some() || spec.option_of_version_4().is_some()),
             (Feature::LabelPolicies, labels.is_some()),
             (Feature::OutputFiles, !files.is_empty()),
             (Feature::Revisions, service_revision.is_some()),

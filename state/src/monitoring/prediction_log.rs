@@ -6,6 +6,7 @@
 //! Invariant: the predictions of one flush expire together, so deleting them costs as little as storing them.
 
 pub(crate) mod encoding;
+mod fingerprints;
 mod layout;
 mod parts;
 mod sample;
@@ -23,6 +24,7 @@ use crate::serving::outputs::parse_logged_name;
 use crate::time_span::DAY;
 use crate::value::{DataType, Value};
 
+pub use self::fingerprints::{Fingerprint, LoggedDefinitions};
 pub use self::layout::{LOG_SLOTS, LogLayout, slot_of_prediction};
 pub use self::parts::{FlushPart, LogBatch, LogCommand, LogSpread, LogTable};
 pub use self::sample::{LogSample, SAMPLE_COLUMN};

@@ -60,6 +60,12 @@ pub struct Build {
     /// Keep all rows of the spine view that share an entity and event time, instead of only the last
     #[arg(long, requires = "spine_view")]
     keep_ties: bool,
+    /// Let each example of the spine view also see the earlier events that arrived up to its created time, as a recorded event does
+    #[arg(long, requires = "spine_view", conflicts_with_all = ["timestamp", "period"])]
+    at_arrival: bool,
+    /// Compute the features that a prediction has not logged with the service's definition as of that prediction, instead of leaving them null
+    #[arg(long, requires = "spine_deployment")]
+    recompute: bool,
     #[command(flatten)]
     grid: GridFlags,
     /// Keep only this fraction of the negative examples, and add a weight column. Requires a binary label
@@ -93,6 +99,12 @@ struct GridFlags {
     /// Time after the end of a target period by which all its rows have arrived [default: 0s]
     #[arg(long, value_name = "LENGTH", requires = "period")]
     label_delay: Option<TimeSpan>,
+    /// Leave out the target periods without rows, whose sum and count are otherwise zero
+    #[arg(long, requires = "period")]
+    skip_empty: bool,
+    /// Leave out the target periods after an entity's last row
+    #[arg(long, requires = "period")]
+    skip_inactive: bool,
 }
 
 impl Build {
@@ -104,6 +116,7 @@ impl Build {
                 deployment: self.spine_deployment.unwrap_or_default(),
                 from_micros: self.from.map(Timestamp::micros),
                 until_micros: self.until.map(Timestamp::micros),
+                recompute: self.recompute,
             }),
             (Some(view), _) if self.grid.period.is_some() => Kind::Grid(GridSpine {
                 view,
@@ -119,9 +132,12 @@ impl Build {
                     .name()
                     .to_owned(),
                 delay_micros: self.grid.label_delay.map_or(0, TimeSpan::micros),
+                skip_empty: self.grid.skip_empty,
+                skip_inactive: self.grid.skip_inactive,
             }),
             (Some(view), _) => Kind::View(ViewSpine {
                 keep_ties: self.keep_ties,
+                at_arrival: self.at_arrival,
                 view,
                 timestamp,
                 from_micros: self.from.map_or(i64::MIN, Timestamp::micros),

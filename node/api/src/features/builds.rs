@@ -51,7 +51,11 @@ pub(super) async fn build(
     let mut id = String::new();
     let (manifest, mut warnings) = if job::is_supported(ctx) || no_wait || part_rows > 0 {
         let part_rows = Some(part_rows).filter(|rows| *rows > 0);
-        id = job::submit(ctx, caller, spec, part_rows, &is_hidden).await?;
+        id = tokio::select! {
+            id = job::submit(ctx, caller, spec, part_rows, &is_hidden) => id?,
+            // Counting the examples can take long, and there is no job to cancel yet.
+            () = sender.closed() => return Ok(message("", 0, 0)),
+        };
         if no_wait {
             return Ok(message(&id, 0, 0));
         }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use covey_features::lookup::Times;
 use covey_features::snapshot;
 use covey_http::arrow_table;
 use covey_proto::flight::{TicketRows, TicketSnapshot};
@@ -119,7 +120,7 @@ impl Join {
     ) -> Result<Vec<Vec<Value>>, Failure> {
         let ctx = &session.ctx;
         let times = exchange::row_times(&rows, &self.time_column)?;
-        let features = snapshot::read(ctx, step, &self.plan, &self.indexes, rows, times).await?;
+        let features = snapshot::read(ctx, step, &self.plan, &self.indexes, rows, Times::Each(times)).await?;
         let (mut table, mut packing_bytes) = (Vec::new(), 0);
         for (position, mut values) in features.into_iter().enumerate() {
             let name = &self.plan.names[position];

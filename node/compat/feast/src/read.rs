@@ -226,6 +226,7 @@ fn with_event_times(plan: &ServicePlan) -> ServicePlan {
         views,
         request: plan.request.clone(),
         computed: Vec::new(),
+        fingerprint_column: None,
     };
     plan.computed
         .iter()

@@ -22,6 +22,7 @@ use covey_state::jobs::dataset::{
     DatasetPart, DatasetSpec, GridSpine, HORIZON_COLUMN, LabelFunction, ORIGINS_MAX, Spine, SpinePosition,
     TARGET_TIME_COLUMN,
 };
+use covey_state::time_span::format_time_span;
 use covey_state::topology::split::SlotTable;
 use covey_state::{ClusterFeature, ClusterVersion, DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
@@ -38,11 +39,17 @@ const BATCH_CELLS_MAX: u64 = 65_536;
 /// The first chunk has one origin, and each has at most this many times as many as the previous one, because entities are added.
 const CHUNK_GROWTH_MAX: u64 = 16;
 
+/// The maximum estimated number of examples, and the number of origins that the estimate reads.
+const ROWS_MAX: u64 = 2_000_000_000;
+const SAMPLED_ORIGINS: u64 = 8;
+
 /// The remaining examples of a part.
 pub(super) struct GridExamples {
     pub(super) schema: ExampleSchema,
     /// The query for the origins that were not read yet.
     query: GridQuery,
+    /// Whether the rules of cluster version 4 apply.
+    is_strict: bool,
     log_indexes: Vec<(GroupId, u64)>,
     /// The number of origins in the next chunk.
     chunk_origins: u64,
@@ -130,6 +137,7 @@ impl GridExamples {
             &build.inputs.pinned.log_indexes,
             &catalog.slots,
         )?;
+        examples.is_strict = build.inputs.pinned.follows(ClusterFeature::Fingerprints);
         check_inputs(&examples.schema, &build.inputs.plan)?;
         let [start, end] = ends(part).map(|bound| match bound {
             Some(SpinePosition::Grid(number)) => Some(*number),
@@ -157,13 +165,49 @@ impl GridExamples {
                 after: EntityKey(Vec::new()),
             },
             log_indexes: snapshot::in_namespace(slots, view.span, log_indexes),
+            is_strict: false,
             chunk_origins: 1,
             chunk: Chunk::default(),
         })
     }
 
+    /// Rejects a grid that is too large, judging by a few of its origins.
+    async fn check_size(&mut self, build: Build<'_>) -> Result<(), Failure> {
+        let (origins, horizons) = (self.query.origins.end, self.query.grid.horizons.len() as u64);
+        self.query.origins = origins - 1..origins;
+        self.read_chunk(build.ctx, build.caller).await?;
+        // The last origin knows the most entities.
+        let (entities, mut rows) = (self.chunk.series.len() as u64, 0);
+        if entities.saturating_mul(origins * horizons) > ROWS_MAX {
+            for sample in 0..SAMPLED_ORIGINS {
+                let origin = origins * (2 * sample + 1) / (2 * SAMPLED_ORIGINS);
+                self.query.origins = origin..origin + 1;
+                self.read_chunk(build.ctx, build.caller).await?;
+                rows += self
+                    .chunk
+                    .series
+                    .iter()
+                    .flat_map(|it| &it.cells)
+                    .flatten()
+                    .count() as u64;
+            }
+        }
+        (self.query.origins, self.chunk_origins) = (0..origins, 1);
+        let estimate = rows.saturating_mul(origins) / SAMPLED_ORIGINS;
+        if estimate <= ROWS_MAX {
+            return Ok(());
+        }
+        let reason = format!(
+            "it has about {estimate} examples, from {entities} entities, {origins} origins and {horizons} horizons, but the limit is \
+             {ROWS_MAX}; `every` is {}: lengthen it, or shorten the time range",
+            format_time_span(self.query.grid.every_micros)
+        );
+        Err(Failure::invalid("spine.grid", reason))
+    }
+
     /// Counts all examples. Every origin is a mark.
     pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
+        self.check_size(build).await?;
         let (mut census, grid) = (Census::default(), self.query.grid.clone());
         let (mut newest_event, mut last_target) = (Timestamp::MIN, Timestamp::MIN);
         while !self.query.origins.is_empty() {
@@ -222,9 +266,14 @@ impl GridExamples {
         let (start, horizons) = (self.query.origins.start, self.query.grid.horizons.len());
         let origins = start..self.query.origins.end.min(start + self.chunk_origins);
         self.query.origins.start = origins.end;
-        let query = GridQuery {
+        let query = Box::new(GridQuery {
             origins: origins.clone(),
             ..self.query.clone()
+        });
+        let query = if self.is_strict {
+            BulkQuery::StrictGrid(query, self.query.grid.options)
+        } else {
+            BulkQuery::Grid(query)
         };
         let mut scans = Vec::with_capacity(self.log_indexes.len());
         for pinned in &self.log_indexes {
@@ -290,10 +339,10 @@ async fn scan_group(
     ctx: &Context,
     caller: &Caller,
     pinned: (GroupId, u64),
-    query: GridQuery,
+    query: BulkQuery,
 ) -> Result<Vec<GridSeries>, Failure> {
     let mut series = Vec::new();
-    let mut pages = Pages::new(pinned, Query::Bulk(BulkQuery::Grid(Box::new(query))));
+    let mut pages = Pages::new(pinned, Query::Bulk(query));
     while let Some(reply) = pages.next(ctx, &with_step_deadline(caller)).await? {
         let Reply::Bulk(BulkReply::Grid(page)) = reply else {
             return Err(Failure::internal(
@@ -352,7 +401,7 @@ fn check_inputs(schema: &ExampleSchema, plan: &ServicePlan) -> Result<(), Failur
 
 /// The position of the label column.
 fn label_column(view: &InstalledView, name: &str, function: LabelFunction) -> Result<usize, Failure> {
-    let Some(position) = view.stored().column_position(name) else {
+    let Some((position, _)) = view.column(name) else {
         let reason = format!("view `{}` has no column `{name}`", view.definition.name);
         return Err(Failure::invalid("label", reason));
     };

@@ -84,7 +84,10 @@ impl BuildInputs {
         hidden: MaskPredicate<'_>,
     ) -> Result<Self, Failure> {
         grid_spine::prepare(spec, ctx.control.current().version(), ctx.clock.now())?;
-        check_sampling(spec, ctx.control.current().version())?;
+        check_options(spec, ctx.control.current().version())?;
+        let has_rules = matches!(spec.spine, Spine::Served { .. } | Spine::Grid(_));
+        let rules = Some(ctx.control.current().version())
+            .filter(|it| has_rules && it.supports(ClusterFeature::Fingerprints));
         let (definitions, service_revision) = revisions::pin(ctx, caller, &spec.service).await?;
         let views = definitions.views.into_iter();
         let mut schemas: Schemas = views.map(|(name, view)| (name, Arc::new(view))).collect();
@@ -126,6 +129,7 @@ impl BuildInputs {
             labels,
             part_rows: None,
             pinned_at: service_revision.map(|_| ctx.clock.now()),
+            rules,
         };
         let now = ctx.clock.now();
         retention::set_default_start(&mut spec.spine, &plan, &schemas, now);
@@ -196,7 +200,16 @@ pub(super) async fn definitions(
     Ok((service, schemas))
 }
 
-fn check_sampling(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Failure> {
+fn check_options(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Failure> {
+    if let Some(field) = spec
+        .option_of_version_4()
+        .filter(|_| version.lacks(ClusterFeature::Fingerprints))
+    {
+        return Err(Failure::invalid(
+            field,
+            "it needs cluster version 4: finalize the upgrade first",
+        ));
+    }
     let reason = match spec.sampling {
         Some(_) if spec.label.is_none() => "it needs a binary label, but `label` is not set",
         Some(_) if version.lacks(ClusterFeature::DatasetBuilds) => {
@@ -228,13 +241,13 @@ fn masked(
         }
     }
     let view = spec.spine.view().and_then(|view| schemas.get(view));
-    let (inputs, columns) = (
-        plan.inputs(),
-        view.into_iter().flat_map(|view| &view.definition.columns),
-    );
-    // The other columns are not read, and must not be audited.
-    let columns = columns.filter(|column| inputs.contains(&column.name.as_str()));
-    let names = plan.names.iter().chain(columns.map(|column| &column.name));
+    // The view's other columns are not read, and must not be audited.
+    let inputs = plan
+        .inputs()
+        .into_iter()
+        .filter(|name| view.is_some_and(|view| view.column(name).is_some()));
+    let inputs: Vec<String> = inputs.map(str::to_owned).collect();
+    let names = plan.names.iter().chain(&inputs);
     let owner = Owner::Dataset(spec, provenance);
     let masked: BTreeSet<&String> = names
         .chain(&spec.label)

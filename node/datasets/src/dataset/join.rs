@@ -18,6 +18,7 @@ use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
 use covey_features::group::bulk::{BulkQuery, BulkReply, FeatureRead};
 use covey_features::group::{Query, Reply, ViewRead};
 use covey_features::lookup::{ReadTimes, Times};
+use covey_features::push::CREATED_TIME;
 use covey_features::{arrays, retention};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
@@ -137,7 +138,7 @@ impl Stage<'_> {
             let count = self.slices[index].examples.rows;
             let sampled = (before.next_multiple_of(spacing) - before..count).step_by(spacing);
             before += count;
-            let sample = move |_: ArrayRef, views: Vec<Keys>| -> Vec<Vec<Vec<KeyPart>>> {
+            let sample = move |_: Vec<ArrayRef>, views: Vec<Keys>| -> Vec<Vec<Vec<KeyPart>>> {
                 views
                     .iter()
                     .map(|keys| key_ranges::sample(keys, sampled.clone()))
@@ -166,15 +167,15 @@ impl Stage<'_> {
         }
         for index in slices {
             let ranges = Arc::clone(ranges);
-            let assign = move |at: ArrayRef, views: Vec<Keys>| {
-                let rows = arrays::micros(&at).len();
+            let assign = move |times: Vec<ArrayRef>, views: Vec<Keys>| {
+                let rows = arrays::micros(&times[0]).len();
                 let addresses = (0..rows).map(|row| address(index, row));
                 let addresses: ArrayRef = Arc::new(UInt64Array::from_iter_values(addresses));
                 let mut assigned: Vec<(Vec<ArrayRef>, Vec<u32>)> = Vec::new();
                 for (keys, ranges) in views.into_iter().zip(ranges.iter()) {
                     let targets = ranges.assign(&keys, rows);
                     let mut columns: Vec<ArrayRef> = keys.into_iter().map(|(column, _)| column).collect();
-                    columns.extend([Arc::clone(&at), Arc::clone(&addresses)]);
+                    columns.extend(times.iter().chain([&addresses]).cloned());
                     assigned.push((columns, targets));
                 }
                 assigned
@@ -191,15 +192,22 @@ impl Stage<'_> {
         Ok(buckets)
     }
 
-    /// Applies `work` to the times of a slice and to its keys for each view, in the compute pool.
+    /// Applies `work` to the times of a slice, followed by its arrival times if it has any, and to its keys for each view, in the
+    /// compute pool.
     async fn with_keys<T: Send + 'static>(
         &self,
         index: usize,
-        work: impl FnOnce(ArrayRef, Vec<Keys>) -> T + Send + 'static,
+        work: impl FnOnce(Vec<ArrayRef>, Vec<Keys>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let (slice, inputs) = (self.slices[index].clone(), self.build.inputs);
         let (plan, pinned_at) = (Arc::clone(&inputs.plan), inputs.pinned.pinned_at);
         let (schema, views, bytes) = (self.schema.clone(), self.views.clone(), slice.bytes());
+        let arrival = self
+            .build
+            .spec
+            .at_arrival
+            .then(|| schema.find(CREATED_TIME))
+            .transpose()?;
         let load = move || -> Result<T, Failure> {
             let (examples, features) = slice.load(&plan, pinned_at)?;
             let mut keys = Vec::with_capacity(views.len());
@@ -212,7 +220,11 @@ impl Stage<'_> {
                     &features,
                 )?);
             }
-            Ok(work(Arc::clone(examples.column(0)), keys))
+            let times = [0].into_iter().chain(arrival.map(|(position, _)| position));
+            Ok(work(
+                times.map(|it| Arc::clone(examples.column(it))).collect(),
+                keys,
+            ))
         };
         self.memory.charge(bytes)?;
         let result = self.build.ctx.compute.run(load).await;
@@ -338,9 +350,13 @@ fn group(
     slots: &SlotTable,
 ) -> Result<(Grouping, Vec<u64>, Timestamp), Failure> {
     let all = load_all(keys)?;
-    let (at, addresses) = (all.column(key_types.len()), all.column(key_types.len() + 1));
+    let (at, addresses) = (all.column(key_types.len()), all.column(all.num_columns() - 1));
+    let arrivals = (all.num_columns() > key_types.len() + 2).then(|| all.column(key_types.len() + 1));
     let keys: Keys = all.columns().iter().cloned().zip(key_types).collect();
-    let (grouping, order) = Grouping::new(view, &keys, Arc::clone(at), slots)?;
+    let (mut grouping, order) = Grouping::new(view, &keys, Arc::clone(at), slots)?;
+    if let Some(arrivals) = arrivals.map(arrays::micros) {
+        grouping.arrivals = order.iter().map(|row| arrivals[*row as usize]).collect();
+    }
     let addresses = addresses.as_primitive::<UInt64Type>().values();
     let addresses = order.into_iter().map(|row| addresses[row as usize]).collect();
     let earliest = arrays::micros(at).iter().copied().min();

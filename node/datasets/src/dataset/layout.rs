@@ -219,6 +219,7 @@ mod tests {
                 data_type: DataType::String,
                 pii: false,
             }],
+            fingerprint_column: None,
         })
     }
 

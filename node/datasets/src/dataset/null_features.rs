@@ -119,7 +119,7 @@ fn cause(dataset: &DatasetManifest, plan: &ServicePlan, position: usize) -> Stri
             .to_owned();
     }
     if let Spine::Served { deployment, .. } = &dataset.spec.spine {
-        return format!("deployment `{deployment}` logged no value in this time range");
+        return format!("deployment `{deployment}` logged no value with this definition in this time range");
     }
     for read in &plan.views {
         if let Some(source) = position

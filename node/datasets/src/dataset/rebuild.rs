@@ -223,6 +223,7 @@ async fn recorded_inputs(
         labels: dataset.labels.clone(),
         part_rows: dataset.part_rows,
         pinned_at: dataset.pinned_at,
+        rules: dataset.rules,
         ..PinnedInputs::default()
     };
     let (service, schemas) = definitions(ctx, caller, &pinned, service).await?;

@@ -43,6 +43,7 @@ pub(super) fn manifest(
         pinned_at: pinned.pinned_at,
         files: OutputFiles::default(),
         rewritten: None,
+        rules: pinned.rules,
     }
 }
 

@@ -1,36 +1,41 @@
-//! Examples from the prediction log of a deployment, which includes the features exactly as they were served.
+//! Examples from the prediction log of a deployment, which includes the features exactly as they were served. Those that it
+//! lacks, or has with another definition, are null or computed again.
 //!
 //! The log is read twice: first to count the examples, then as they are requested. If the training set has a label, only
 //! mature predictions with a label are examples: before maturity, the labels that arrive first would be overrepresented.
 
-use std::collections::btree_map::Entry;
+mod origins;
+mod recompute;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use covey_cluster::Consistency;
-use covey_features::prediction_log::{LabelledRows, PredictionLogRange, Reader, SAMPLED_LOG_WARNING, layout};
+use covey_features::prediction_log::{
+    LabelledRows, PredictionLogRange, Reader, SAMPLED_LOG_WARNING, UNLOGGED_WARNING, layout,
+};
 use covey_features::push::EVENT_TIME;
 use covey_files::arrow_array;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::catalog::revision::ServiceRef;
 use covey_state::example_hash::ExampleHash;
 use covey_state::jobs::dataset::{DatasetPart, NegativeSampling, Spine, SpinePosition};
 use covey_state::monitoring::prediction_log::ServedRows;
-use covey_state::registry::VersionId;
 use covey_state::serving::labels::{ClassIndex, EffectiveLabel, LabelRule};
 use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
-use covey_state::{DataType, Key, Record, Value};
+use covey_state::{ClusterFeature, DataType, Timestamp, Value};
 
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends, not_binary};
 use super::inputs::Build;
 use super::with_step_deadline;
 
+use self::origins::{Matcher, Origin};
+use self::recompute::{Examples, Gap, Recomputer};
+
 /// The usual minimum number of examples between marks.
 const MARK_SPACING: u64 = 256;
+/// The maximum number of examples whose missing features are computed together.
+const COMPUTED_ROWS_MAX: usize = 2_048;
 
 /// The unread examples.
 pub(super) struct ServedSpine {
@@ -38,12 +43,12 @@ pub(super) struct ServedSpine {
     plan: Arc<ServicePlan>,
     reader: Reader,
     /// Rows that were read but not returned yet.
-    buffered: Option<LabelledRows>,
+    buffered: Option<(LabelledRows, Vec<Origin>)>,
     rule: LabelRule,
     /// The predictions read so far that are not examples because they are not mature.
     immature: usize,
-    /// For each version in the log, the features that it computed with other definitions. They become null.
-    redefined: BTreeMap<VersionId, BTreeSet<String>>,
+    matcher: Matcher,
+    recomputer: Recomputer,
 }
 
 impl ServedSpine {
@@ -102,11 +107,12 @@ impl ServedSpine {
                 has_features: true,
             },
             plan: Arc::clone(&inputs.plan),
-            reader: Reader::new(range).between(start, end),
+            reader: Reader::new(range).with_fingerprints().between(start, end),
             buffered: None,
             rule,
             immature: 0,
-            redefined: BTreeMap::new(),
+            matcher: Matcher::new(deployment, &inputs.plan),
+            recomputer: Recomputer::new(&inputs.plan),
         })
     }
 
@@ -114,7 +120,24 @@ impl ServedSpine {
     pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
         let (mut census, spacing) = (Census::default(), build.mark_spacing(MARK_SPACING));
         let mut shares: Option<(f64, f64)> = None;
-        while let Some(batch) = self.read(build).await? {
+        let mut gaps: BTreeMap<Gap, BTreeSet<usize>> = BTreeMap::new();
+        while let Some((batch, origins)) = self.read(build).await? {
+            // Whether a view has rows for a time changes only at the ends of its history.
+            for at in [batch.rows.at.iter().min(), batch.rows.at.iter().max()]
+                .into_iter()
+                .flatten()
+            {
+                let found = self
+                    .recomputer
+                    .gaps(build, &batch.rows, &origins, *at)
+                    .into_iter();
+                for (gap, position) in found
+                    .zip(0..)
+                    .filter_map(|(gap, position)| Some((gap?, position)))
+                {
+                    gaps.entry(gap).or_default().insert(position);
+                }
+            }
             for row in 0..batch.rows.len() {
                 let share = batch.rows.sample_share(row).unwrap_or(1.0);
                 let (lowest, highest) = shares.unwrap_or((share, share));
@@ -136,11 +159,15 @@ impl ServedSpine {
             );
             return Err(Failure::invalid("spine.served", reason));
         }
-        let warnings = [self.redefinition_warning(), self.maturity_warning()];
-        let warnings: Vec<String> = warnings.into_iter().flatten().collect();
+        let unlogged = gaps.remove_entry(&Gap::Unlogged);
+        let warnings = gaps.into_iter().map(|it| self.gap_warning(build, it));
+        let warnings: Vec<String> = warnings.chain(self.maturity_warning()).collect();
         census
             .warnings
             .extend((!warnings.is_empty()).then(|| warnings.join("; ")));
+        census
+            .warnings
+            .extend(unlogged.map(|it| self.gap_warning(build, it)));
         census.warnings.extend(shares.and_then(sample_warning));
         Ok(census)
     }
@@ -154,28 +181,41 @@ impl ServedSpine {
         })
     }
 
-    fn redefinition_warning(&self) -> Option<String> {
-        let is_redefined = |name: &&String| self.redefined.values().any(|features| features.contains(*name));
-        let names: Vec<&str> = self
-            .plan
-            .names
-            .iter()
-            .filter(is_redefined)
-            .map(String::as_str)
-            .collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "`{}` is null in examples that were served with another definition of it",
-                names.join("`, `")
-            )
-        })
+    /// Says why the features at these positions are null.
+    fn gap_warning(&self, build: Build<'_>, (gap, positions): (Gap, BTreeSet<usize>)) -> String {
+        let names: Vec<&str> = positions.iter().map(|it| self.plan.names[*it].as_str()).collect();
+        let verb = if names.len() == 1 { "is" } else { "are" };
+        let can_recompute =
+            !build.spec.recompute && build.inputs.pinned.follows(ClusterFeature::Fingerprints);
+        let (names, hint) = (
+            names.join("`, `"),
+            if can_recompute {
+                " (set `recompute` in the spine to compute the values)"
+            } else {
+                ""
+            },
+        );
+        match gap {
+            Gap::Redefined => {
+                format!("`{names}` {verb} null in examples that were served with another definition{hint}")
+            }
+            Gap::Unlogged => {
+                format!(
+                    "{UNLOGGED_WARNING}: `{names}` {verb} null in examples that did not log a value{hint}"
+                )
+            }
+            Gap::Input => format!(
+                "`{names}` {verb} null in examples whose request lacked a join key or request feature"
+            ),
+            Gap::Rows => format!(
+                "`{names}` {verb} null in examples for whose time the view's rows have expired, or are in the future"
+            ),
+        }
     }
 
-    /// Reads the next record of the log that contains examples, and determines the features that its version has redefined.
-    async fn read(&mut self, build: Build<'_>) -> Result<Option<LabelledRows>, Failure> {
-        let Build {
-            ctx, spec, inputs, ..
-        } = build;
+    /// Reads the next record of the log that contains examples, with the origin of each feature.
+    async fn read(&mut self, build: Build<'_>) -> Result<Option<(LabelledRows, Vec<Origin>)>, Failure> {
+        let Build { ctx, spec, .. } = build;
         loop {
             let caller = with_step_deadline(build.caller);
             let Some(mut batch) = self.reader.next_labelled(ctx, &caller).await? else {
@@ -198,14 +238,8 @@ impl ServedSpine {
             if batch.rows.is_empty() {
                 continue;
             }
-            if let revision @ Some(_) = inputs.pinned.service_revision
-                && let Entry::Vacant(entry) = self.redefined.entry(batch.rows.version.clone())
-            {
-                let service = ServiceRef::pinned(&spec.service, revision);
-                let features = redefined(ctx, &caller, service, entry.key()).await?;
-                entry.insert(features);
-            }
-            return Ok(Some(batch));
+            let origins = self.matcher.origins(build, &caller, &batch.rows).await?;
+            return Ok(Some((batch, origins)));
         }
     }
 
@@ -215,56 +249,95 @@ impl ServedSpine {
         build: Build<'_>,
         rows: usize,
     ) -> Result<Option<RecordBatch>, Failure> {
-        let read = match self.buffered.take() {
-            Some(read) => Some(read),
-            None => self.read(build).await?,
+        let rows = if build.spec.recompute { rows.min(COMPUTED_ROWS_MAX) } else { rows };
+        let mut examples = Examples {
+            features: vec![Vec::new(); self.plan.names.len()],
+            ..Examples::default()
         };
-        let Some(LabelledRows {
-            rows: mut remaining,
-            mut labels,
-            expires_at,
-        }) = read
-        else {
+        let mut labels = Vec::new();
+        // Records can be small, so several are computed together.
+        while examples.times.is_empty() || build.spec.recompute && examples.times.len() < rows {
+            let read = match self.buffered.take() {
+                Some(read) => Some(read),
+                None => self.read(build).await?,
+            };
+            let Some((mut record, origins)) = read else { break };
+            let first = record.rows.take_first(rows - examples.times.len());
+            labels.extend(self.labels(&first, record.labels.drain(..first.len()).collect())?);
+            self.add(build, &first, &origins, &mut examples)?;
+            self.buffered = (!record.rows.is_empty()).then_some((record, origins));
+        }
+        if examples.times.is_empty() {
             return Ok(None);
-        };
-        let first = remaining.take_first(rows);
-        let remaining_labels = labels.split_off(first.len());
-        self.buffered = (!remaining.is_empty()).then_some(LabelledRows {
-            rows: remaining,
-            labels: remaining_labels,
-            expires_at,
-        });
-        self.examples(&first, labels).map(Some)
+        }
+        let at: Vec<Timestamp> = examples.times.iter().map(|(at, _)| *at).collect();
+        let mut columns: Vec<Vec<Value>> = self
+            .schema
+            .keys
+            .iter()
+            .map(|key| examples.keys[key].clone())
+            .collect();
+        columns.push(labels);
+        let features = self.recomputer.complete(build, examples).await?;
+        let typed = self.plan.names.iter().zip(&self.plan.data_types).zip(features);
+        let features = typed.map(|((name, data_type), values)| arrow_array(name, *data_type, &values));
+        self.schema
+            .batch(&at, &columns, features.collect::<Result<_, _>>()?)
+            .map(Some)
     }
 
-    fn examples(
+    /// The values of the label column; none in a set without labels.
+    fn labels(&self, rows: &ServedRows, labels: Vec<Option<EffectiveLabel>>) -> Result<Vec<Value>, Failure> {
+        let number =
+            |label: Option<EffectiveLabel>| label.map_or(Value::Null, |it| Value::Float64(it.number));
+        match self
+            .schema
+            .columns
+            .get(self.schema.keys.len())
+            .map(|label| label.data_type)
+        {
+            None => Ok(Vec::new()),
+            Some(DataType::String) => class_names(rows, labels, self.reader.classes(&rows.version)),
+            Some(_) => Ok(labels.into_iter().map(number).collect()),
+        }
+    }
+
+    /// Adds the times, join keys and logged features of some predictions.
+    fn add(
         &self,
+        build: Build<'_>,
         rows: &ServedRows,
-        labels: Vec<Option<EffectiveLabel>>,
-    ) -> Result<RecordBatch, Failure> {
-        let (keys, label) = self.schema.columns.split_at(self.schema.keys.len());
-        let mut columns: Vec<Vec<Value>> = Vec::new();
-        for key in keys {
-            columns.push(column(rows, &key.name, key.data_type)?);
+        origins: &[Origin],
+        examples: &mut Examples,
+    ) -> Result<(), Failure> {
+        for key in &self.schema.columns[..self.schema.keys.len()] {
+            let values = column(rows, &key.name, key.data_type)?;
+            examples.keys.entry(key.name.clone()).or_default().extend(values);
         }
-        if let Some(label) = label.first() {
-            let number =
-                |label: Option<EffectiveLabel>| label.map_or(Value::Null, |it| Value::Float64(it.number));
-            columns.push(match label.data_type {
-                DataType::String => class_names(rows, labels, self.reader.classes(&rows.version))?,
-                _ => labels.into_iter().map(number).collect(),
-            });
+        let mut unlogged = Vec::new();
+        for (position, (origin, values)) in origins.iter().zip(&mut examples.features).enumerate() {
+            match origin {
+                Origin::Logged(name) => values.extend(
+                    column(rows, name, self.plan.data_types[position])?
+                        .into_iter()
+                        .map(Some),
+                ),
+                Origin::Redefined | Origin::Absent if build.spec.recompute => unlogged.push(position),
+                Origin::Redefined | Origin::Absent => {
+                    values.resize(values.len() + rows.len(), Some(Value::Null))
+                }
+            }
         }
-        let (redefined, mut features) = (self.redefined.get(&rows.version), Vec::new());
-        for (name, data_type) in self.plan.names.iter().zip(&self.plan.data_types) {
-            let values = if redefined.is_some_and(|names| names.contains(name)) {
-                vec![Value::Null; rows.len()]
-            } else {
-                column(rows, name, *data_type)?
-            };
-            features.push(arrow_array(name, *data_type, &values)?);
+        for (row, at) in rows.at.iter().enumerate() {
+            examples.times.push((*at, rows.arrival(row).unwrap_or(*at)));
+            if !unlogged.is_empty() {
+                let gaps = self.recomputer.gaps(build, rows, origins, *at);
+                for position in &unlogged {
+                    examples.features[*position].push(gaps[*position].map(|_| Value::Null));
+                }
+            }
         }
-        self.schema.batch(&rows.at, &columns, features)
+        Ok(())
     }
 }
 
@@ -357,49 +430,4 @@ fn column(rows: &ServedRows, name: &str, data_type: DataType) -> Result<Vec<Valu
         })
     });
     converted.collect()
-}
-
-/// The features that a version logged with a definition other than that of `service`.
-async fn redefined(
-    ctx: &Context,
-    caller: &Caller,
-    service: ServiceRef<'_>,
-    version: &VersionId,
-) -> Result<BTreeSet<String>, Failure> {
-    let (group, key) = (
-        ctx.groups.group_of_name(&version.model),
-        Key::ModelVersion(version.model.clone(), version.number),
-    );
-    let (record, catalog) = (
-        ctx.groups
-            .get(caller, group, key, Consistency::Linearizable)
-            .await?,
-        ctx.control.current(),
-    );
-    let served: Vec<_> = match &record {
-        Some(Record::ModelVersion(version)) if version.spec.service.is_some() => version
-            .spec
-            .pinned_service()
-            .into_iter()
-            .filter(|it| it.name == service.name)
-            .collect(),
-        // A deleted version, or one with its deployment's service, may have used any revision.
-        _ => catalog
-            .revisions_of(service.name)
-            .map(|(number, _)| ServiceRef::pinned(service.name, Some(number)))
-            .collect(),
-    };
-    let (wanted, mut features) = (catalog.definitions(service)?, BTreeSet::new());
-    for served in served {
-        let served = catalog.definitions(served)?;
-        let changed = served.changed_features(&wanted);
-        features.extend(
-            served
-                .features()
-                .into_iter()
-                .map(|it| it.name)
-                .filter(|name| changed.contains(name)),
-        );
-    }
-    Ok(features)
 }

@@ -13,7 +13,8 @@ use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 use covey_features::group::bulk::{BulkQuery, BulkReply, ExampleOutput, ExamplePage, ExampleQuery};
 use covey_features::group::{Pages, Query, Reply, SpinePage};
-use covey_features::push::EVENT_TIME;
+use covey_features::push::{CREATED_TIME, EVENT_TIME};
+use covey_features::scan::CREATED_TIME_POSITION;
 use covey_features::{arrays, snapshot};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
@@ -66,7 +67,9 @@ impl ViewSpine {
             .schemas
             .get(name)
             .ok_or_else(|| Failure::not_found("view", name))?;
-        let columns = required_columns(view, &inputs.plan, spec.label.as_deref())?;
+        let mut named = required_columns(view, &inputs.plan, spec.label.as_deref())?;
+        named.extend(spec.at_arrival.then_some((CREATED_TIME, CREATED_TIME_POSITION)));
+        let columns: Vec<usize> = named.iter().map(|(_, position)| *position).collect();
         let time = timestamp
             .as_ref()
             .map(|name| time_column(view, name))
@@ -76,8 +79,12 @@ impl ViewSpine {
             .as_ref()
             .map(|name| label_column(view, name))
             .transpose()?;
+        if let Some(name) = spec.label.as_ref().filter(|_| label == time) {
+            let reason = format!("`{name}` is also an input, which would cause label leakage");
+            return Err(Failure::invalid("label", reason));
+        }
         let schema = ExampleSchema {
-            columns: example_columns(view, &columns),
+            columns: example_columns(view, &named),
             keys: view.join_keys.iter().map(|key| key.name.clone()).collect(),
             timestamp: timestamp.clone().unwrap_or_else(|| EVENT_TIME.to_owned()),
             label: spec.label.clone(),
@@ -88,7 +95,7 @@ impl ViewSpine {
             key_types: view.join_keys.iter().map(|key| key.data_type).collect(),
             column_types: columns
                 .iter()
-                .map(|position| view.stored().columns[*position].data_type)
+                .map(|position| column_type(view, *position))
                 .collect(),
             label: label.filter(|position| columns.contains(position)),
             page: SpinePage {
@@ -371,13 +378,14 @@ fn compare_keys(key: &ArrayRef, one: usize, other: usize) -> Ordering {
 }
 
 /// The join keys, then the columns at these positions, then the event time.
-fn example_columns(view: &InstalledView, positions: &[usize]) -> Vec<ExampleColumn> {
+fn example_columns(view: &InstalledView, named: &[(&str, usize)]) -> Vec<ExampleColumn> {
     let keys = view
         .join_keys
         .iter()
         .map(|key| (key.name.as_str(), key.data_type));
-    let stored = positions.iter().map(|position| &view.stored().columns[*position]);
-    let stored = stored.map(|column| (column.name.as_str(), column.data_type));
+    let stored = named
+        .iter()
+        .map(|(name, position)| (*name, column_type(view, *position)));
     let all = keys.chain(stored).chain([(EVENT_TIME, DataType::Timestamp)]);
     all.map(|(name, data_type)| ExampleColumn {
         name: name.to_owned(),
@@ -386,18 +394,25 @@ fn example_columns(view: &InstalledView, positions: &[usize]) -> Vec<ExampleColu
     .collect()
 }
 
-/// The positions of the columns with the service's inputs and the label.
-fn required_columns(
+fn column_type(view: &InstalledView, position: usize) -> DataType {
+    match position {
+        CREATED_TIME_POSITION => DataType::Timestamp,
+        position => view.stored().columns[position].data_type,
+    }
+}
+
+/// The service's inputs and the label, each with the position of its column.
+fn required_columns<'a>(
     view: &InstalledView,
-    plan: &ServicePlan,
-    label: Option<&str>,
-) -> Result<Vec<usize>, Failure> {
-    let mut columns = Vec::new();
+    plan: &'a ServicePlan,
+    label: Option<&'a str>,
+) -> Result<Vec<(&'a str, usize)>, Failure> {
+    let mut columns: Vec<(&str, usize)> = Vec::new();
     for name in plan.inputs().into_iter().chain(label) {
         if name == EVENT_TIME || view.join_keys.iter().any(|key| key.name == name) {
             continue;
         }
-        let position = view.stored().column_position(name).ok_or_else(|| {
+        let (position, _) = view.column(name).ok_or_else(|| {
             let known: Vec<&str> = view
                 .definition
                 .columns
@@ -410,19 +425,26 @@ fn required_columns(
             );
             Failure::invalid("spine.view", reason)
         })?;
-        if !columns.contains(&position) {
-            columns.push(position);
+        match columns.iter().find(|(_, known)| *known == position) {
+            None => columns.push((name, position)),
+            Some((other, _)) if *other == name => {}
+            Some((other, _)) => {
+                let reason = format!(
+                    "`{name}` and `{other}` name the same column of view `{}`; use one of them",
+                    view.definition.name
+                );
+                return Err(Failure::invalid("spine.view", reason));
+            }
         }
     }
     Ok(columns)
 }
 
 fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
-    let known = &view.stored().columns;
-    let is_match = |column: &covey_state::catalog::Column| {
-        column.name == name && !column.is_dropped() && column.data_type == DataType::Timestamp
-    };
-    known.iter().position(is_match).ok_or_else(|| {
+    let found = view
+        .column(name)
+        .filter(|(_, column)| column.data_type == DataType::Timestamp);
+    found.map(|(position, _)| position).ok_or_else(|| {
         let reason = format!("view `{}` has no timestamp column `{name}`", view.definition.name);
         Failure::invalid("spine.view.timestamp", reason)
     })
@@ -430,7 +452,7 @@ fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
 
 /// The position of the label column.
 fn label_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
-    view.stored().column_position(name).ok_or_else(|| {
+    view.column(name).map(|(position, _)| position).ok_or_else(|| {
         Failure::invalid(
             "label",
             format!("view `{}` has no column `{name}`", view.definition.name),

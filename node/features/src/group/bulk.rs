@@ -13,6 +13,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::FeatureSource;
 use covey_runtime::{group_client, memory};
 use covey_state::entity::EntityKey;
+use covey_state::jobs::dataset::GridOptions;
 use covey_state::rows::read::ReadTime;
 use covey_state::{DataType, Fault, Record, StateReader, ViewId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -34,6 +35,8 @@ pub enum BulkQuery {
     Features(FeatureRead),
     /// A page of the examples in a grid.
     Grid(Box<GridQuery>),
+    /// Since cluster version 4: like [`Self::Grid`], but a period with only null labels has no sum.
+    StrictGrid(Box<GridQuery>, GridOptions),
 }
 
 /// The reply to a [`BulkQuery`].
@@ -61,14 +64,14 @@ impl BulkQuery {
         match self {
             Self::Examples(query) => query.page.view,
             Self::Features(features) => features.read.view.id,
-            Self::Grid(query) => query.view,
+            Self::Grid(query) | Self::StrictGrid(query, _) => query.view,
         }
     }
 
     /// An upper bound on the reply's memory, excluding the strings of features.
     pub(super) fn reply_bytes(&self) -> u64 {
         match self {
-            Self::Examples(_) | Self::Grid(_) => spine::PAGE_BYTES_MAX as u64,
+            Self::Examples(_) | Self::Grid(_) | Self::StrictGrid(..) => spine::PAGE_BYTES_MAX as u64,
             Self::Features(FeatureRead { read, .. }) => {
                 memory::estimate_table(read.rows.len(), read.sources.len())
             }
@@ -85,7 +88,10 @@ impl BulkQuery {
         Ok(match self {
             Self::Examples(query) => BulkReply::Examples(Box::new(query.scan(group, through)?)),
             Self::Features(read) => BulkReply::Features(read.execute(group, through, reserve)?),
-            Self::Grid(query) => BulkReply::Grid(query.scan(group, through, reserve)?),
+            Self::Grid(query) => BulkReply::Grid(query.scan(group, None, through, reserve)?),
+            Self::StrictGrid(query, options) => {
+                BulkReply::Grid(query.scan(group, Some(*options), through, reserve)?)
+            }
         })
     }
 }

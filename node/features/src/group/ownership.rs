@@ -36,7 +36,7 @@ pub(super) fn has_moved(
         | Query::Current(_)
         | Query::Nearest(_)
         | Query::FilteredNearest(_)
-        | Query::Bulk(BulkQuery::Examples(_) | BulkQuery::Grid(_)) => true,
+        | Query::Bulk(BulkQuery::Examples(_) | BulkQuery::Grid(_) | BulkQuery::StrictGrid(..)) => true,
     })
 }
 

@@ -140,7 +140,10 @@ fn turn_page(query: &mut Query, reply: &Reply) -> bool {
             query.cursor.clone_from(&page.next);
             query.cursor.is_some()
         }
-        (Query::Bulk(BulkQuery::Grid(query)), Reply::Bulk(BulkReply::Grid(page))) => {
+        (
+            Query::Bulk(BulkQuery::Grid(query) | BulkQuery::StrictGrid(query, _)),
+            Reply::Bulk(BulkReply::Grid(page)),
+        ) => {
             let last = page.series.last().filter(|_| page.has_more);
             if let Some(last) = last {
                 query.after.clone_from(&last.entity);

@@ -211,13 +211,18 @@ pub(super) fn newest_schema(group: &dyn StateReader, view: ViewId) -> Result<Opt
     }
 }
 
+/// The value of a requested column.
+pub(super) fn value_at(row: &Row, position: usize) -> Value {
+    match position {
+        crate::scan::CREATED_TIME_POSITION => Value::Timestamp(row.created_time),
+        position => row.values.get(position).cloned().unwrap_or(Value::Null),
+    }
+}
+
 /// The row as an example, if its time is within the requested range.
 fn example(page: &SpinePage, entity: &EntityKey, row: &Row) -> Option<SpineRow> {
     let at = page.time_of(row)?;
-    let value = |position: &usize| match *position {
-        crate::scan::CREATED_TIME_POSITION => Value::Timestamp(row.created_time),
-        position => row.values.get(position).cloned().unwrap_or(Value::Null),
-    };
+    let value = |position: &usize| value_at(row, *position);
     Some(SpineRow {
         at,
         entity: entity.clone(),

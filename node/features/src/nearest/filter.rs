@@ -183,7 +183,7 @@ fn find_input(view: &InstalledView, name: &str) -> Option<(Source, DataType)> {
     if let Some(position) = view.join_keys.iter().position(|key| key.name == name) {
         return Some((Source::Key(position), view.join_keys[position].data_type));
     }
-    let (position, column) = view.columns().find(|(_, column)| column.name == name)?;
+    let (position, column) = view.column(name)?;
     Some((Source::Column(position), column.data_type))
 }
 

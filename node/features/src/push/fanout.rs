@@ -2,7 +2,7 @@
 //!
 //! Invariant: the number of a part depends on its view and on the request, but never on the stream's other views.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_runtime::error::Failure;
@@ -98,28 +98,29 @@ pub(super) fn ignored_columns(stream: &InstalledView, table: &TableRows) -> Warn
     Warnings::from([(message, AffectedRows { count, first: 0 })])
 }
 
-/// Warns about the rows that correct or delete an event in one view, and do not find it in another one that they concern. A view
-/// stores an event under its entity, so such a row has changed or omitted a join key.
-pub(super) fn warn_about_missed_corrections(summaries: &mut [PushSummary], concerned: &[bool]) {
-    let known = summaries.iter().flat_map(|summary| &summary.known);
-    let corrections: BTreeSet<u64> = known
-        .filter_map(|(row, corrects)| corrects.then_some(*row))
-        .collect();
-    for (summary, is_concerned) in summaries.iter_mut().zip(concerned) {
-        let known = std::mem::take(&mut summary.known);
-        let is_rejected = |row: &u64| {
-            summary
-                .rejected
-                .binary_search_by_key(row, |(row, _)| *row)
-                .is_ok()
+/// Warns about the rows whose event one view has, and another does not have under the row's join key. A view stores an event under its
+/// entity, so such a row may have changed or omitted that key. `lacks_key` has each view's [`super::ViewWrite::lacks_key`].
+pub(super) fn warn_about_missed_corrections(summaries: &mut [PushSummary], lacks_key: &[Option<Vec<bool>>]) {
+    let mut known_anywhere: BTreeMap<u64, bool> = BTreeMap::new();
+    for (row, corrects) in summaries.iter().flat_map(|summary| &summary.known) {
+        *known_anywhere.entry(*row).or_default() |= corrects;
+    }
+    for (summary, lacks_key) in summaries.iter_mut().zip(lacks_key) {
+        let (known, rejected) = (std::mem::take(&mut summary.known), &summary.rejected);
+        let Some((lacks_key, view)) = lacks_key.as_ref().zip(summary.views.keys().next()) else {
+            continue;
         };
-        let mut missed = corrections
-            .iter()
-            .filter(|row| !known.contains_key(row) && !is_rejected(row));
-        if let (true, Some(view), Some(&first)) = (is_concerned, summary.views.keys().next(), missed.next()) {
+        let is_missed = |(row, corrects): &(&u64, &bool)| {
+            let is_repeat_without_key = !**corrects && lacks_key.get(**row as usize) == Some(&true);
+            !known.contains_key(row)
+                && !is_repeat_without_key
+                && rejected.binary_search_by_key(*row, |(row, _)| *row).is_err()
+        };
+        let mut missed = known_anywhere.iter().filter(is_missed);
+        if let Some((&first, _)) = missed.next() {
             let message = format!(
-                "corrects or deletes an event that view `{view}` does not have under the row's join key, so an earlier version may \
-                 remain there; to remove it, push a deletion with its earlier join key to that view"
+                "another view of the stream has the event, but view `{view}` does not have it under the row's join key; if it had \
+                 another key there, that version remains until you push a deletion with that key to the view"
             );
             let count = 1 + missed.count() as u64;
             summary.warnings.insert(message, AffectedRows { count, first });

@@ -27,8 +27,8 @@ pub struct ViewWrite {
     pub(super) view: Arc<InstalledView>,
     pub(super) parts: Vec<Part>,
     pub(super) metadata: RowMetadata,
-    /// False if the view takes nothing from a partial push.
-    pub(super) is_concerned: bool,
+    /// For a view of a stream with an event key, whether each row lacks its join key. `None` if it takes nothing from a partial push.
+    pub(super) lacks_key: Option<Vec<bool>>,
     /// Whether the parts of a group must be written one at a time.
     is_ordered: bool,
     /// Whether the cluster has a suppression list.
@@ -103,10 +103,13 @@ impl ViewWrite {
             skipped: input
                 .skipped
                 .map(|rows| rows.iter().filter(|it| **it).count() as u64),
+            lacks_key: input
+                .skipped
+                .filter(|_| !view.definition.event_key.is_empty())
+                .map(<[bool]>::to_vec),
             view,
             parts,
             metadata,
-            is_concerned: true,
             is_ordered,
             may_be_suppressed: catalog.has_suppressions,
         })
@@ -143,7 +146,7 @@ impl ViewWrite {
             view,
             parts: Vec::new(),
             metadata: RowMetadata::new(ctx.control.current().version()),
-            is_concerned,
+            lacks_key: is_concerned.then(|| vec![true; rows]),
             is_ordered: false,
             may_be_suppressed: false,
             reasons: BTreeMap::new(),

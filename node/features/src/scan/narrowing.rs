@@ -10,7 +10,7 @@ use super::Scan;
 use crate::push::CREATED_TIME;
 
 /// The position in [`crate::group::SpinePage::columns`] that selects a row's created time. It needs cluster version 3.
-pub(crate) const CREATED_TIME_POSITION: usize = usize::MAX - 1;
+pub const CREATED_TIME_POSITION: usize = usize::MAX - 1;
 
 impl Scan {
     /// The schema that the scan reads.

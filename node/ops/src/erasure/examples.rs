@@ -85,7 +85,7 @@ pub(super) async fn search(
     }
     let page = SpinePage {
         view: view.id,
-        timestamp: timestamp.and_then(|name| view.stored().column_position(name)),
+        timestamp: timestamp.and_then(|name| Some(view.column(name)?.0)),
         from,
         until,
         columns,
@@ -140,7 +140,7 @@ fn sources(view: &InstalledView, names: &[String]) -> Option<(Vec<Source>, Vec<u
         if let Some(position) = view.join_keys.iter().position(|key| key.name == *name) {
             return Some(Source::Key(position));
         }
-        columns.push(view.stored().column_position(name)?);
+        columns.push(view.column(name)?.0);
         Some(Source::Column(columns.len() - 1))
     };
     let sources = names.iter().map(source).collect::<Option<_>>()?;

@@ -113,7 +113,9 @@ impl KeyColumns {
             if is_key(name) {
                 return Some(key_name(name));
             }
-            view.definition.column_position(name)?;
+            // A spine also provides a column under its previous name.
+            view.column(name)
+                .filter(|(_, column)| selection.is_none() || column.name == *name)?;
             Some(selection.map_or_else(|| name.clone(), |selection| selection.name_of(name)))
         };
         if is_own_project {

@@ -92,6 +92,8 @@ mod tests {
             spine,
             label: Some("late".to_owned()),
             keep_ties: false,
+            recompute: false,
+            at_arrival: false,
         }
     }
 

@@ -6,6 +6,7 @@
 
 use covey_auth::Authorizer;
 use covey_auth::work::{RUN_AUTHOR, RunAccess};
+use covey_features::prediction_log::{SAMPLED_LOG_WARNING, UNLOGGED_WARNING};
 use covey_registry::registry::{self, AliasChange};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -192,9 +193,11 @@ impl RunExecutor {
         let spec = ranges::holdout(&run.pipeline, &training.spec)?;
         let access = RunAccess::authorize(&self.authorizer, &run.pipeline, Some(&spec)).await?;
         let (holdout, warnings) = self.build_set(&access, caller, spec).await?;
-        // Both versions are compared on the same sample.
-        let sampled = covey_features::prediction_log::SAMPLED_LOG_WARNING;
-        let warning = warnings.iter().find(|warning| !warning.starts_with(sampled));
+        // Both versions are compared on the same sample, and a feature that is not logged cannot favor the candidate.
+        let harmless = [SAMPLED_LOG_WARNING, UNLOGGED_WARNING];
+        let warning = warnings
+            .iter()
+            .find(|warning| !harmless.iter().any(|it| warning.starts_with(it)));
         if let (Spine::Served { .. }, Some(warning)) = (&holdout.spec.spine, warning) {
             return Ok(failed_step(&format!(
                 "the versions cannot be compared on the prediction log: {warning}"

@@ -15,6 +15,8 @@ pub(super) struct GridDefinition {
     every: Option<TimeSpan>,
     function: Option<String>,
     delay: Option<TimeSpan>,
+    skip_empty: Option<bool>,
+    skip_inactive: Option<bool>,
 }
 
 impl GridDefinition {
@@ -31,6 +33,8 @@ impl GridDefinition {
                 .function
                 .unwrap_or_else(|| LabelFunction::Sum.name().to_owned()),
             delay_micros: self.delay.map_or(0, TimeSpan::micros),
+            skip_empty: self.skip_empty.unwrap_or_default(),
+            skip_inactive: self.skip_inactive.unwrap_or_default(),
         };
         match dataset::GridSpine::try_from(spine.clone()) {
             Ok(_) => Ok(spine),

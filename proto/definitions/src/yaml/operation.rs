@@ -48,6 +48,10 @@ struct SpineDefinition {
     grid: Option<GridDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     keep_ties: bool,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    recompute: bool,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    at_arrival: bool,
 }
 
 impl TryFrom<SpineDefinition> for spine::Kind {
@@ -59,6 +63,12 @@ impl TryFrom<SpineDefinition> for spine::Kind {
             spine.until.map(|at| at.0.micros()),
         );
         let missing = |field: &str| format!("missing field `{field}` of the spine");
+        if spine.recompute && spine.deployment.is_none() {
+            return Err("only a deployment spine has the field `recompute`".to_owned());
+        }
+        if spine.at_arrival && (spine.deployment.is_some() || spine.grid.is_some()) {
+            return Err("only a view spine without `grid` has the field `at_arrival`".to_owned());
+        }
         if let Some(grid) = spine.grid {
             if spine.deployment.is_some() || spine.timestamp.is_some() || spine.keep_ties {
                 return Err("a spine with `grid` has no `deployment`, `timestamp` or `keep_ties`".to_owned());
@@ -71,6 +81,7 @@ impl TryFrom<SpineDefinition> for spine::Kind {
         match (spine.view, spine.deployment) {
             (Some(view), None) => Ok(Self::View(spine::ViewSpine {
                 keep_ties: spine.keep_ties,
+                at_arrival: spine.at_arrival,
                 view,
                 timestamp: spine.timestamp.unwrap_or_default(),
                 from_micros: from.ok_or_else(|| missing("from"))?,
@@ -87,6 +98,7 @@ impl TryFrom<SpineDefinition> for spine::Kind {
                 deployment,
                 from_micros: from,
                 until_micros: until,
+                recompute: spine.recompute,
             })),
             (None, None) => Err(missing("view")),
             (Some(_), Some(_)) => {

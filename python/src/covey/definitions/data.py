@@ -27,6 +27,10 @@ class Grid(Normalized):
     every: Duration | None = None
     function: Literal["sum", "count", "mean", "min", "max", "last"] = "sum"
     delay: Duration = "0s"
+    # Whether to leave out the periods without rows, whose sum and count are otherwise zero.
+    skip_empty: bool = False
+    # Whether to leave out the periods after an entity's last row.
+    skip_inactive: bool = False
 
     def wire(self, view: str | None, since: int, until: int) -> features.Spine.GridSpine:
         """Converts this definition to its protobuf message, for a view and a range in microseconds."""
@@ -41,6 +45,8 @@ class Grid(Normalized):
             horizons=self.horizons,
             function=self.function,
             delay_micros=duration_micros("delay", self.delay),
+            skip_empty=self.skip_empty,
+            skip_inactive=self.skip_inactive,
         )
 
 
@@ -56,6 +62,10 @@ class Spine(Normalized):
     # Whether all rows of the view that share an entity and event time are examples, instead of only the last.
     keep_ties: bool = False
     grid: Grid | None = None
+    # Whether to compute the features that a prediction has not logged with the service's definition.
+    recompute: bool = False
+    # Whether a row of the view also sees the earlier events that arrived up to its `created_time`.
+    at_arrival: bool = False
 
     def wire(self) -> features.Spine:
         """Converts this definition to its protobuf message."""
@@ -63,6 +73,10 @@ class Spine(Normalized):
         until = None if self.until is None else timestamp_micros("until", self.until)
         if (self.view is None) == (self.deployment is None):
             raise InvalidError("a spine requires either `view` or `deployment`", "specify exactly one")
+        if self.recompute and self.deployment is None:
+            raise InvalidError("only a deployment spine accepts `recompute`", "omit it")
+        if self.at_arrival and (self.deployment or self.grid):
+            raise InvalidError("only a view spine without `grid` accepts `at_arrival`", "omit it")
         if self.grid and (self.deployment or self.timestamp or self.keep_ties):
             reason = "a spine with `grid` has no `deployment`, `timestamp` or `keep_ties`"
             raise InvalidError(reason, "omit them")
@@ -73,7 +87,7 @@ class Spine(Normalized):
             if self.keep_ties:
                 raise InvalidError("only a view spine accepts `keep_ties`", "omit it")
             served = features.Spine.ServedSpine(
-                deployment=self.deployment, from_micros=since, until_micros=until
+                deployment=self.deployment, from_micros=since, until_micros=until, recompute=self.recompute
             )
             return features.Spine(served=served)
         if since is None or until is None:
@@ -88,6 +102,7 @@ class Spine(Normalized):
             from_micros=since,
             until_micros=until,
             keep_ties=self.keep_ties,
+            at_arrival=self.at_arrival,
         )
         return features.Spine(view=view_spine)
 

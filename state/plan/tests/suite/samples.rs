@@ -270,6 +270,8 @@ pub(crate) fn dataset() -> DatasetManifest {
             },
             label: Some("present".to_owned()),
             keep_ties: false,
+            recompute: false,
+            at_arrival: false,
         },
         version: 0,
         log_indexes: BTreeMap::new(),
@@ -289,6 +291,7 @@ pub(crate) fn dataset() -> DatasetManifest {
         labels: None,
         part_rows: None,
         rewritten: None,
+        rules: None,
     }
 }
 

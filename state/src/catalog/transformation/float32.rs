@@ -23,10 +23,15 @@ impl Transformation {
     pub fn round_for_columns(&mut self, view: &InstalledView) {
         let mut features = Float32Features::default();
         for (position, column) in view.columns() {
+            let names = view
+                .definition
+                .former_name(column)
+                .into_iter()
+                .chain([column.name.as_str()]);
             if view.holds_float32(position) {
-                features.numbers.insert(column.name.clone());
+                features.numbers.extend(names.map(str::to_owned));
             } else if matches!(column.data_type, DataType::List(it) if it.data_type() == DataType::Float32) {
-                features.lists.insert(column.name.clone());
+                features.lists.extend(names.map(str::to_owned));
             }
         }
         features.resolve(self);

@@ -1,6 +1,6 @@
 //! Follows one column through transformations, selections and spines to the columns that are marked `pii`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Catalog, History, Owner, PiiColumn, Provenance};
 use crate::access::project::{Succession, local_name, project_of, qualify};
@@ -17,6 +17,8 @@ pub(super) struct Trace<'a> {
     found: BTreeSet<PiiColumn>,
     /// The projects that have stored the traced values, if those can outlive their views; `None` for an unknown one.
     holders: BTreeSet<Option<String>>,
+    /// The request features that were reached, each with whether it has been traced through all services of the object.
+    requests: BTreeMap<String, bool>,
 }
 
 /// The kind of object that a provenance describes; see [`Owner`].
@@ -36,6 +38,7 @@ impl<'a> Trace<'a> {
             catalog,
             found: BTreeSet::new(),
             holders: BTreeSet::new(),
+            requests: BTreeMap::new(),
         }
     }
 
@@ -99,6 +102,15 @@ impl<'a> Trace<'a> {
                 is_key |= holder == Holder::Dataset && self.is_join_key(definition, name);
             }
         }
+        // A training set from a prediction log computes one service's transformations from the values that another one has logged.
+        while holder != Holder::Response
+            && provenance.services.len() > 1
+            && let Some((input, is_traced)) = self.requests.iter_mut().find(|(_, is_traced)| !**is_traced)
+        {
+            *is_traced = true;
+            let input = input.clone();
+            self.derived(provenance, &input, holder);
+        }
         let is_certain = !is_lost && !provenance.is_legacy;
         // The other columns of a training set come from its spine.
         if (is_certain && (is_defined || holder == Holder::Dataset)) || (is_key && !is_defined) {
@@ -148,6 +160,7 @@ impl<'a> Trace<'a> {
         if service.request.iter().any(|feature| feature.name == name) {
             if let Some(spines) = spines {
                 self.request_feature(&service.name, name, spines);
+                self.requests.entry(name.to_owned()).or_insert(false);
             }
             return true;
         }

@@ -74,6 +74,26 @@ pub struct GridSpine {
     /// How long after its end a period's rows have all arrived.
     #[n(7)]
     pub delay_micros: i64,
+    #[cbor(n(8), skip_if = "GridOptions::is_default")]
+    #[serde(skip)]
+    pub options: GridOptions,
+}
+
+/// The target periods that a grid with labels leaves out. Since cluster version 4.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct GridOptions {
+    /// Those without rows, whose sum and count are otherwise zero.
+    #[n(0)]
+    pub skip_empty: bool,
+    /// Those after the entity's last row.
+    #[n(1)]
+    pub skip_inactive: bool,
+}
+
+impl GridOptions {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl LabelFunction {
@@ -214,6 +234,7 @@ mod tests {
             horizons: vec![1, 7],
             function: LabelFunction::Sum,
             delay_micros: 0,
+            options: GridOptions::default(),
         }
     }
 

@@ -9,6 +9,7 @@ use crate::entity::EntityKey;
 use crate::id::{GroupId, Timestamp, ViewId};
 use crate::rows::read::Cutoff;
 use crate::serving::labels::LabelRule;
+use crate::{ClusterFeature, ClusterVersion};
 
 /// The maximum number of parts in a training set.
 pub const PARTS_MAX: u64 = 4_096;
@@ -43,6 +44,17 @@ pub struct PinnedInputs {
     /// The time that decides which windows end in the future; `None` before cluster version 3.
     #[n(8)]
     pub pinned_at: Option<Timestamp>,
+    /// The cluster version whose rules select the examples and their values, so that a rebuild has the same bytes. `None` before
+    /// version 4, and for the spines whose rules have not changed since.
+    #[n(9)]
+    pub rules: Option<ClusterVersion>,
+}
+
+impl PinnedInputs {
+    /// Whether the rules of a feature apply.
+    pub fn follows(&self, feature: ClusterFeature) -> bool {
+        self.rules.is_some_and(|version| version.supports(feature))
+    }
 }
 
 /// Consecutive examples of a training set, which become one Parquet file.

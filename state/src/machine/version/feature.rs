@@ -144,6 +144,8 @@ features! {
         ColumnGrants,
         /// Explicit created times, reads with two cutoffs, recorded events that count once, and join keys in event keys.
         EventIdentity,
+        /// Fingerprints in the prediction log, and training sets that tell missing values from others.
+        Fingerprints,
         /// Recovery of single groups, and source checkpoints that name their history.
         GroupRecovery,
         /// Keeping the unreferenced uploads of earlier releases.

@@ -26,6 +26,8 @@ pub(super) struct Grouping {
     entities: Vec<GroupedEntity>,
     /// The time of each grouped row, ascending within an entity.
     times: Vec<i64>,
+    /// The arrival time of each grouped row; empty for reads with one cutoff.
+    pub(super) arrivals: Vec<i64>,
 }
 
 struct GroupedEntity {
@@ -82,6 +84,7 @@ impl Grouping {
                 plan,
                 entities,
                 times,
+                arrivals: Vec::new(),
             },
             order,
         ))
@@ -120,6 +123,13 @@ impl Grouping {
                     .iter()
                     .map(|at| (index, cutoff.as_of(Timestamp::from_micros(*at)))),
             );
+        }
+        for ((_, read_time), arrival) in read
+            .rows
+            .iter_mut()
+            .zip(self.arrivals.get(rows).unwrap_or_default())
+        {
+            *read_time = read_time.arriving_at(Timestamp::from_micros(*arrival));
         }
         read
     }

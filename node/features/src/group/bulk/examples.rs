@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::arrays::{self, WireBatch};
 use crate::group::spine::{self, PAGE_BYTES_MAX, SpinePage, SpineRows};
+use crate::scan::CREATED_TIME_POSITION;
 
 /// The maximum number of rows that a page visits, which bounds its time.
 const SCANNED_ROWS_MAX: usize = 1 << 20;
@@ -95,6 +96,7 @@ impl ExampleQuery {
         let returned = page.columns.iter().filter(|_| self.output == ExampleOutput::Rows);
         let columns: Vec<usize> = returned
             .copied()
+            .filter(|position| *position != CREATED_TIME_POSITION)
             .chain(page.timestamp)
             .chain(self.label)
             .collect();
@@ -238,7 +240,7 @@ impl<'a> PageBuilder<'a> {
             }
             ExampleOutput::Count | ExampleOutput::Positions(_) => {}
             ExampleOutput::Rows => {
-                let value = |column: &usize| row.values.get(*column).cloned().unwrap_or(Value::Null);
+                let value = |column: &usize| spine::value_at(row, *column);
                 self.push(position, query.page.columns.iter().map(value));
             }
         }

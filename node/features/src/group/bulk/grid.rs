@@ -6,7 +6,7 @@ use std::ops::{ControlFlow, Range};
 
 use covey_state::entity::EntityKey;
 use covey_state::exact_sum::ExactSum;
-use covey_state::jobs::dataset::{GridSpine, LabelFunction};
+use covey_state::jobs::dataset::{GridOptions, GridSpine, LabelFunction};
 use covey_state::row::{Columns, RowVersion};
 use covey_state::rows::read::{self, AsOf, ReadTime, Scan};
 use covey_state::{Fault, Row, StateReader, Timestamp, ViewId};
@@ -58,8 +58,8 @@ struct Events {
     oldest: Timestamp,
     /// Origins after this time know one of the rows.
     known_after: Timestamp,
-    /// The label column's values from the first origin on, oldest first.
-    values: Vec<(Timestamp, f64)>,
+    /// The label column's values from the first origin on, oldest first; `None` for null.
+    values: Vec<(Timestamp, Option<f64>)>,
 }
 
 impl GridSeries {
@@ -71,10 +71,11 @@ impl GridSeries {
 }
 
 impl GridQuery {
-    /// Reads a page. Rows after the log index `through` are not visible.
+    /// Reads a page. Rows after the log index `through` are not visible. Without `options`, the rules of cluster version 3 apply.
     pub(super) fn scan(
         &self,
         group: &dyn StateReader,
+        options: Option<GridOptions>,
         through: Option<u64>,
         reserve: ReserveMemory<'_>,
     ) -> Result<GridPage, Fault> {
@@ -104,7 +105,7 @@ impl GridQuery {
                 reserve(bytes - reserved)?;
                 reserved = bytes;
             }
-            let series = self.series(group, &scan, events)?;
+            let series = self.series(group, &scan, events, options)?;
             cells += series.cells.len();
             page.series.push(series);
         }
@@ -139,8 +140,8 @@ impl GridQuery {
             if events.known_after < first_origin {
                 return ControlFlow::Break(());
             }
-            if let Some(value) = self.value(row).filter(|_| row.event_time >= first_origin) {
-                events.values.push((row.event_time, value));
+            if self.label.is_some() && row.event_time >= first_origin {
+                events.values.push((row.event_time, self.value(row)));
             }
             ControlFlow::Continue(())
         })?;
@@ -160,8 +161,18 @@ impl GridQuery {
         }
     }
 
-    fn series(&self, group: &dyn StateReader, scan: &Scan<'_>, events: Events) -> Result<GridSeries, Fault> {
-        let mut cells = Vec::new();
+    fn series(
+        &self,
+        group: &dyn StateReader,
+        scan: &Scan<'_>,
+        events: Events,
+        options: Option<GridOptions>,
+    ) -> Result<GridSeries, Fault> {
+        let (mut cells, mut last_target) = (Vec::new(), Timestamp::MAX);
+        if self.label.is_some() && options.is_some_and(|it| it.skip_inactive) {
+            let last = read::latest_row(group, &events.entity, scan.installed, scan.as_of)?;
+            last_target = last.map_or(Timestamp::MIN, |row| row.event_time);
+        }
         for origin in self.origins.clone().map(|number| self.grid.origin(number)) {
             let as_of = AsOf {
                 read_time: ReadTime::Before(origin),
@@ -173,7 +184,8 @@ impl GridQuery {
                     && read::latest_row(group, &events.entity, scan.installed, as_of)?.is_some());
             for horizon in &self.grid.horizons {
                 let target_time = self.grid.target_time(origin, *horizon);
-                cells.push(if is_known { self.cell(&events.values, target_time) } else { None });
+                let is_example = is_known && target_time <= last_target;
+                cells.push(if is_example { self.cell(&events.values, target_time, options) } else { None });
             }
         }
         Ok(GridSeries {
@@ -184,7 +196,12 @@ impl GridQuery {
     }
 
     /// The cell of a known entity for the period that starts at `target_time`.
-    fn cell(&self, values: &[(Timestamp, f64)], target_time: Timestamp) -> Option<f64> {
+    fn cell(
+        &self,
+        values: &[(Timestamp, Option<f64>)],
+        target_time: Timestamp,
+        options: Option<GridOptions>,
+    ) -> Option<f64> {
         if self.label.is_none() {
             return Some(0.0);
         }
@@ -193,13 +210,18 @@ impl GridQuery {
         }
         let position = |time: Timestamp| values.partition_point(|(at, _)| *at < time);
         let end = target_time.plus_micros(self.grid.period_micros);
-        aggregate(self.grid.function, &values[position(target_time)..position(end)])
+        let values = &values[position(target_time)..position(end)];
+        let is_missing = |options: GridOptions| match values {
+            [] => options.skip_empty,
+            _ => self.grid.function == LabelFunction::Sum && values.iter().all(|(_, value)| value.is_none()),
+        };
+        aggregate(self.grid.function, values).filter(|_| !options.is_some_and(is_missing))
     }
 }
 
 /// The label for the values of a period, which are in time order.
-fn aggregate(function: LabelFunction, values: &[(Timestamp, f64)]) -> Option<f64> {
-    let numbers = || values.iter().map(|(_, number)| *number);
+fn aggregate(function: LabelFunction, values: &[(Timestamp, Option<f64>)]) -> Option<f64> {
+    let numbers = || values.iter().filter_map(|(_, number)| *number);
     let sum = || {
         let mut sum = ExactSum::default();
         numbers().for_each(|number| sum.add(number));
@@ -207,8 +229,8 @@ fn aggregate(function: LabelFunction, values: &[(Timestamp, f64)]) -> Option<f64
     };
     match function {
         LabelFunction::Sum => Some(sum()),
-        LabelFunction::Count => Some(values.len() as f64),
-        LabelFunction::Mean => (!values.is_empty()).then(|| sum() / values.len() as f64),
+        LabelFunction::Count => Some(numbers().count() as f64),
+        LabelFunction::Mean => numbers().next().map(|_| sum() / numbers().count() as f64),
         LabelFunction::Min => numbers().reduce(f64::min),
         LabelFunction::Max => numbers().reduce(f64::max),
         LabelFunction::Last => numbers().next_back(),

@@ -9,9 +9,11 @@ use covey_state::access::{
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::governance::audit::{Definition, DefinitionChange, Origin};
 use covey_state::governance::lifecycle::{Declarations, LifecycleCommand};
+use covey_state::jobs::dataset::{DatasetManifest, GridOptions, GridSpine, LabelFunction, Spine};
 use covey_state::jobs::pipeline::{Pipeline, Predict, PredictInput};
 use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertSignal};
 use covey_state::rows::suppression::{SuppressionCommand, SuppressionLevel};
+use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Request};
 
 use super::{Lines, kind};
@@ -57,6 +59,37 @@ fn partial_push() -> Command {
         (*omitted, *partial) = ([4].into(), true);
     }
     command
+}
+
+fn marked_push() -> Command {
+    let mut command = samples::push(vec![samples::payment("c1", 0, 1.0)]);
+    if let Command::PushRows { marks, .. } = &mut command {
+        (marks.timed, marks.is_recorded) = ([0].into(), true);
+    }
+    command
+}
+
+fn dataset(change: impl FnOnce(&mut DatasetManifest)) -> Command {
+    let mut manifest = samples::dataset();
+    change(&mut manifest);
+    Command::PutDataset(manifest)
+}
+
+fn grid() -> GridSpine {
+    GridSpine {
+        view: "payments".to_owned(),
+        from: START,
+        until: START.plus_micros(DAY),
+        every_micros: DAY,
+        period_micros: DAY,
+        horizons: vec![1],
+        function: LabelFunction::Sum,
+        delay_micros: 0,
+        options: GridOptions {
+            skip_empty: true,
+            skip_inactive: true,
+        },
+    }
 }
 
 /// The current row, a block and a dead letter after partial pushes.
@@ -118,6 +151,10 @@ fn commands() -> Vec<(String, Command)> {
         ("InstallSchema.first_id", install(|it| it.first_id = Some(samples::VIEW))),
         ("Project.Revoke", Command::Project(ProjectCommand::Revoke("payments".to_owned(), ["ads".to_owned()].into()))),
         ("PushRows.partial", partial_push()),
+        ("PushRows.marks", marked_push()),
+        ("PutDataset.recompute", dataset(|it| (it.spec.recompute, it.rules) = (true, Some(ClusterVersion::V4)))),
+        ("PutDataset.at_arrival", dataset(|it| it.spec.at_arrival = true)),
+        ("PutDataset.GridOptions", dataset(|it| it.spec.spine = Spine::Grid(grid()))),
         ("Suppress.SetAfter", Command::Suppress(suppress)),
         ("Access.PutRole.Erase", Command::Access(AccessCommand::PutRole(eraser))),
         ("Access.PutProjectBinding", Command::Access(AccessCommand::PutProjectBinding(members()))),
