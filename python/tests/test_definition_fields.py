@@ -65,12 +65,13 @@ EFFECTIVE = {
     "DatasetSpec": "name service spine label negative_sampling",
     "NegativeSampling": "fraction seed",
     "Spine": "view file served grid",
-    "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties",
+    "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties at_arrival",
     "Spine.GridSpine": (
-        "view from_micros until_micros every_micros period_micros horizons function delay_micros"
+        "view from_micros until_micros every_micros period_micros horizons function delay_micros "
+        "skip_empty skip_inactive"
     ),
     "Spine.FileSpine": "artifact timestamp",
-    "Spine.ServedSpine": "deployment from_micros until_micros",
+    "Spine.ServedSpine": "deployment from_micros until_micros recompute",
     "JobSpec": "dataset dataset_version algorithm seed exclude model alias batch text_parameters search run",
     "BatchPrediction": "deployment file raw as_of_column as_of_micros version rows piece_rows to_view",
     "Search": "method trials folds metric ranges group_column",

@@ -121,11 +121,11 @@ def test_a_previous_name_stays_while_a_deployment_searches_by_it(client: covey.C
         )
     )
     client.apply(view("stock", indexed=False, flag="available", renamed_from="on_sale"))
-    with pytest.raises(covey.StateError, match="used by deployment `stock`"):
+    with pytest.raises(covey.Error, match="used by deployment `stock`"):
         client.apply(view("stock", indexed=False, flag="available"))
     reused = view("stock", indexed=False, flag="available")
-    with pytest.raises(covey.StateError, match="`on_sale` in its search is another column"):
+    with pytest.raises(covey.Error, match="`on_sale` in its search is another column"):
         client.apply(
             replace(reused, columns=[*reused.columns, covey.Column("on_sale", "bool", nullable=True)])
         )
-    assert client.recommend("stock", request).items == [1]
+    assert client.recommend("stock", [request]).items == [1]

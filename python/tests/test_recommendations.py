@@ -350,11 +350,12 @@ def test_retrieval_keeps_the_columns_and_request_features_that_it_reads(shop: co
     retrieval = covey.Retrieval(item="item_id", sources=[search], filter="extras__safe", exclude="hidden")
     shop.apply(deployment("extras", model="extras", retrieval=retrieval))
     renamed = covey.Column("style", "vector(4)", renamed_from="look")
-    for columns in [(renamed, listed, safe), (listed, safe), (look, safe), (look, listed)]:
+    for columns in [(listed, safe), (look, safe), (look, listed)]:
         with pytest.raises(covey.Error, match="used by deployment `extras`"):
             shop.apply(extras(*columns))
-    shop.apply(extras(look, listed, safe))
-    assert shop.recommend("extras", [{"user_id": 0, "hidden": [1]}]).items == [2]
+    for vector in (renamed, look):
+        shop.apply(extras(vector, listed, safe))
+        assert shop.recommend("extras", [{"user_id": 0, "hidden": [1]}]).items == [2]
     with pytest.raises(covey.InvalidError, match="`hidden`") as error:
         shop.recommend("extras", {"user_id": 0})
     assert "retrieval" not in str(error.value)

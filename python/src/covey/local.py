@@ -130,7 +130,8 @@ def load_model(
     """
     found = yield from find_version(model, version, alias)
     spec, temporary = found.spec, None
-    if spec.artifacts and not spec.artifacts[0].sha256:
+    # A node lists no files to a caller who may not read them.
+    if found.personal and not spec.artifacts:
         reason = f"the files of `{found.model}@{found.number}` hold personal data that you may not see"
         raise PermissionDeniedError(reason, "ask an admin for `read` on the model's PII columns")
     if directory is None:
