@@ -203,7 +203,7 @@ def test_a_late_event_sees_those_that_arrived_before_it_and_so_do_its_examples(
             for row in sorted(client.dataset(f"{name}_set").to_pylist(), key=lambda it: it["event_time"])
         ]
 
-    rows = {"view": name, "since": START, "until": at(1000)}
+    rows: Row = {"view": name, "since": START, "until": at(1000)}
     assert examples(f"{name}__n", **rows, at_arrival=True) == expected
     assert examples(f"{name}__n", **rows) == [count(it, "event_time") for it in events] != expected
 

@@ -35,7 +35,7 @@ def declare(client: covey.Client, view: str, column: str = "units", renamed_from
 
 
 def labels(client: covey.Client, view: str, days: int = 6, **options: Any) -> dict[tuple[int, int], float]:
-    grid = covey.Grid(**{"period": "1d", "horizons": [1]} | options)
+    grid = covey.Grid(period="1d", horizons=[1], **options)
     spine = covey.Spine(view=view, since=START, until=day(days), grid=grid)
     client.apply(covey.Dataset(name=view, service="horizon", label="units", spine=spine))
     return {

@@ -6,7 +6,7 @@ import random
 import warnings
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta, timezone
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 from launcher import cli, run
@@ -31,7 +31,7 @@ class Definitions:
     service: str
     column: str = "amount"
     renamed_from: str | None = None
-    function: str = "sum"
+    function: Literal["sum", "max"] = "sum"
     factor: int = 1
 
     def apply(self, client: covey.Client) -> None:
