@@ -256,6 +256,10 @@ pub struct InstalledView {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub origins: Vec<crate::access::project::ProjectOrigin>,
+    /// For a view that is derived from a stored [stream], the cluster's history at its creation. Since cluster version 4.
+    #[n(13)]
+    #[serde(skip)]
+    pub derived_in: Option<u128>,
 }
 
 /// A feature supplied by the caller with the request, not read from the store.
@@ -372,12 +376,13 @@ impl InstalledView {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             id: _, schema_version: _, phase: _, join_keys: _, span: _, definition, changed_at: _, kept_since: _, loads: _, storage, succession,
-            first_id, origins,
+            first_id, origins, derived_in,
         } = self;
         let version = needs([
             (Feature::Float32Comparisons, definition.aggregates.iter().any(Aggregate::is_rounded)),
             (Feature::Revisions, storage.is_some()),
             (Feature::ColumnGrants, self.stored().has_grants()),
+            (Feature::StoredStreams, derived_in.is_some()),
             (Feature::ProjectSuccession, succession.is_some() || first_id.is_some() || !origins.is_empty()),
         ]);
         version.max(definition.required_version())
@@ -412,6 +417,7 @@ impl FeatureView {
             (Feature::ExtendedViews, !aggregates.iter().all(Aggregate::is_legacy)),
             (Feature::ExtendedWindows, aggregates.iter().any(Aggregate::needs_v3)),
             (Feature::Streams, stream.is_some()),
+            (Feature::StoredStreams, self.stores_stream()),
             (Feature::Vectors, !indexes.is_empty()),
         ]);
         columns.iter().map(Column::required_version).fold(version, Ord::max)

@@ -371,4 +371,6 @@ pub enum Command {
     #[n(190)] Owner(#[n(0)] crate::access::OwnerCommand),
     /// Control: performs a step of the recovery of lost groups.
     #[n(191)] Recover(#[n(0)] Box<crate::topology::recovery::RecoveryCommand>),
+    /// Performs a step of deriving views from a stored stream.
+    #[n(192)] Stream(#[n(0)] crate::rows::derivation::StreamCommand),
 }

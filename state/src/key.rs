@@ -213,6 +213,12 @@ pub enum Key {
     DeletedVersions(String),
     /// The usage of a view (control) or a model (data), by `KIND/NAME`.
     Usage(String),
+    /// Data: events of a stored stream that its views may lack, by log index. See [`crate::rows::derivation`].
+    Outbox(ViewId, u64),
+    /// Data: the oldest catalog from which a view accepts derived rows, or a stored stream acknowledgments.
+    CatalogFloor(ViewId),
+    /// Data: the position of a pass for a derived view (first ID) over its stream's events or its own (second ID).
+    Derivation(ViewId, ViewId),
 }
 
 impl Key {
@@ -240,6 +246,7 @@ impl Key {
             | Self::Shard | Self::SlotTable | Self::SuppressionList | Self::Suppression(_)
             | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_) | Self::Usage(_)
             | Self::Omissions(_) | Self::LastNumber(_) | Self::DeletedVersions(_) | Self::ProtectedAlias(..)
+            | Self::Outbox(..) | Self::CatalogFloor(_) | Self::Derivation(..)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
@@ -308,6 +315,7 @@ impl Key {
             | Self::NextExperiment | Self::RunIndex(..) | Self::Shard | Self::SlotTable
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
             | Self::SuppressionList | Self::Suppression(_)
+            | Self::Outbox(..) | Self::CatalogFloor(_) | Self::Derivation(..)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => None,
         }
     }

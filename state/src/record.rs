@@ -35,6 +35,7 @@ use crate::registry::{AliasMove, Model, ModelVersion};
 use crate::row::{IncomingRow, Row};
 use crate::rows::block::Block;
 use crate::rows::dead_letter::{LetterCounts, LetterDetail, Receipt};
+use crate::rows::derivation::{DerivationCursor, LogTime, OutboxEntry};
 use crate::rows::event::{Event, Replacement};
 use crate::rows::source::{Mark, SourceRecord};
 use crate::rows::suppression::{Suppression, SuppressionList};
@@ -178,7 +179,7 @@ pub enum Record {
     Producer(#[n(0)] Producer),
     /// See [`crate::Key::Event`].
     #[n(40)]
-    Event(#[cbor(n(0), with = "crate::machine::packed")] Event),
+    Event(#[cbor(n(0), with = "crate::machine::packed::event")] Event),
     /// See [`crate::Key::Replacement`].
     #[n(41)]
     Replacement(#[cbor(n(0), with = "crate::machine::packed")] Replacement),
@@ -293,6 +294,15 @@ pub enum Record {
     /// See [`crate::Key::Usage`].
     #[n(174)]
     Usage(#[n(0)] Usage),
+    /// See [`crate::Key::Outbox`].
+    #[n(175)]
+    Outbox(#[n(0)] OutboxEntry),
+    /// See [`crate::Key::CatalogFloor`].
+    #[n(176)]
+    LogTime(#[n(0)] LogTime),
+    /// See [`crate::Key::Derivation`].
+    #[n(177)]
+    Derivation(#[n(0)] Box<DerivationCursor>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -382,6 +392,8 @@ kinds! {
     ScorePair(ScorePair);
     Suppression(Suppression);
     Usage(Usage);
+    Outbox(OutboxEntry);
+    LogTime(LogTime);
     Omissions(BTreeMap<usize, u64>);
 }
 
@@ -407,6 +419,7 @@ kinds! {
     SlotTable(SlotTable);
     Project(Project);
     Share(Share);
+    Derivation(DerivationCursor);
     SuppressionList(SuppressionList);
 }
 

@@ -9,6 +9,7 @@ pub mod checks;
 pub mod columnar_push;
 pub mod count;
 pub mod dead_letter;
+pub mod derivation;
 pub mod dropped;
 pub mod event;
 pub mod history;

@@ -114,6 +114,9 @@ mod tag {
     pub(super) const PROTECTED_ALIAS: u8 = 137;
     pub(super) const DELETED_VERSIONS: u8 = 138;
     pub(super) const USAGE: u8 = 139;
+    pub(super) const OUTBOX: u8 = 140;
+    pub(super) const CATALOG_FLOOR: u8 = 141;
+    pub(super) const DERIVATION: u8 = 142;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -238,6 +241,9 @@ mod tests {
             Key::ProtectedAlias(text("fraud"), text("champion")),
             Key::DeletedVersions(text("fraud")),
             Key::Usage(text("model/fraud")),
+            Key::Outbox(covey_state::ViewId::new(3), 7),
+            Key::CatalogFloor(covey_state::ViewId::new(3)),
+            Key::Derivation(covey_state::ViewId::new(4), covey_state::ViewId::new(3)),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -115,7 +115,10 @@ const fn is_extensible(record: &Record) -> bool {
             | Record::Time(_)
             | Record::Tile(_)
             | Record::DriftFlush(_)
-            | Record::Event(_)
+            | Record::Event(covey_state::rows::event::Event {
+                derived_from: None,
+                ..
+            })
             | Record::Replacement(_)
     )
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the cluster's automatic steps between two definitions, creating groups and installing views, are treated as done.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
@@ -9,7 +10,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::catalog::{FeatureView, stream};
 use covey_state::governance::audit::target_key;
+use covey_state::governance::lifecycle::{Declarations, LifecycleCommand};
 use covey_state::machine::dry_run::DryRunState;
 use covey_state::machine::output::CommandOutput;
 use covey_state::topology::Placement;
@@ -85,8 +88,21 @@ pub(crate) async fn run(
             .flatten()
             .filter(|key| mode == Mode::Atomic && matches!(key, Key::Service(_)));
         session.dry_run.record(services.cloned().map(Change::Delete));
-        let mut edits = Vec::new();
+        let mut together = stream::declared_together(commands.iter().filter_map(|command| match command {
+            Command::PutView(view) => Some(view),
+            _ => None,
+        }));
+        let (mut edits, mut rejected) = (Vec::new(), BTreeMap::new());
         for (command, key) in commands.into_iter().zip(keys) {
+            if let Command::PutView(view) = &command {
+                if !together.is_empty() {
+                    rejected = session.check_together(std::mem::take(&mut together))?;
+                }
+                if let Some(rejection) = rejected.remove(&view.name) {
+                    edits.push(Err(rejection));
+                    continue;
+                }
+            }
             let read = |state: &dyn StateReader| key.as_ref().map_or(Ok(None), |key| state.get(key));
             edits.push(match session.check(command)? {
                 Some(rejection) => Err(rejection),
@@ -141,6 +157,20 @@ impl DryRunSession<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Declares stored streams with their views. Returns the rejection under the name of each view, if there is one.
+    fn check_together(&mut self, views: Vec<FeatureView>) -> Result<BTreeMap<String, Rejection>, Failure> {
+        let names: Vec<String> = views.iter().map(|it| it.name.clone()).collect();
+        let declared = Declarations {
+            views,
+            ..Declarations::default()
+        };
+        let rejection = self.check(Command::Lifecycle(LifecycleCommand::Apply(declared)))?;
+        Ok(names
+            .into_iter()
+            .filter_map(|name| Some((name, rejection.clone()?)))
+            .collect())
     }
 
     /// The commands that create a namespace's groups.

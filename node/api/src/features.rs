@@ -2,6 +2,7 @@
 
 mod builds;
 mod counts;
+mod derived;
 mod grants;
 mod letters;
 pub(crate) mod pushes;
@@ -100,6 +101,7 @@ impl Features for FeaturesApi {
             &visibility,
             &pii_policy,
         )?;
+        derived::check(&self.ctx.control.current(), &declared, &visibility, &pii_policy)?;
         masking::check_services(&declared.services, &pii_policy)?;
         crate::impact::check_views(&self.ctx, &caller, &declared).await?;
         let applied = if is_atomic || declared.expected_version.is_some() {

@@ -8,6 +8,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Object, ObjectKind};
+use covey_state::catalog::stream;
 use covey_state::catalog::{Entity, FeatureService, InstalledView, Phase, Removable};
 use covey_state::governance::lifecycle::{Declarations, LifecycleCommand};
 use covey_state::machine::output::CommandOutput;
@@ -35,12 +36,14 @@ pub struct AppliedObject {
     pub version: u64,
 }
 
-/// Declares the objects in order, stops at the first rejection, and waits until the views are active.
+/// Declares the objects in order, stops at the first rejection, and waits until the views are active. A stored stream and its views change
+/// together.
 pub async fn apply(
     ctx: &Context,
     caller: &Caller,
     declared: Declarations,
 ) -> Result<Vec<AppliedObject>, Failure> {
+    let mut together = stream::declared_together(declared.views.iter());
     let entities = declared
         .entities
         .into_iter()
@@ -55,6 +58,19 @@ pub async fn apply(
         .map(|it| (ObjectKind::Service, it.name.clone(), Command::PutService(it)));
     let (mut applied, mut through) = (Vec::new(), 0);
     for (kind, name, command) in entities.chain(views).chain(services) {
+        if kind == ObjectKind::View && !together.is_empty() {
+            let declared = Declarations {
+                views: std::mem::take(&mut together),
+                ..Declarations::default()
+            };
+            ctx.groups
+                .propose_unique(
+                    caller,
+                    GroupId::CONTROL,
+                    Command::Lifecycle(LifecycleCommand::Apply(declared)),
+                )
+                .await?;
+        }
         let caller = caller.for_object(Object::named(kind, name.clone()));
         let kind = kind.name();
         let response = ctx.groups.propose_unique(&caller, GroupId::CONTROL, command);
@@ -132,7 +148,24 @@ async fn wait_until_active(
         };
         snapshot.index >= through && wanted.iter().all(is_ready)
     };
-    wait_for_propagation(ctx, caller, applied).await.map(drop)
+    let Err(failure) = wait_for_propagation(ctx, caller, applied).await else {
+        return Ok(());
+    };
+    let catalog = ctx.control.current();
+    let mut views = wanted.iter().filter_map(|it| catalog.views.get(&it.name));
+    match (
+        failure,
+        views.find(|it| it.is_derived() && it.phase == Phase::Installing),
+    ) {
+        (Failure::DeadlineExceeded { .. }, Some(view)) => {
+            let what = format!(
+                "the backfill of view `{}`, which continues (apply again to wait for it)",
+                view.definition.name
+            );
+            Err(Failure::DeadlineExceeded { what })
+        }
+        (failure, _) => Err(failure),
+    }
 }
 
 /// Reads the catalog with linearizable consistency.

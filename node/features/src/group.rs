@@ -9,6 +9,7 @@ pub mod bulk;
 pub mod column_pool;
 mod current;
 mod dead_letters;
+mod events;
 mod hosted;
 mod nearest;
 mod new_rows;
@@ -37,6 +38,7 @@ pub use batch::serve_batch;
 pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
+pub use events::{StoredEvents, StoredVersion};
 pub use nearest::{
     FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbour, Neighbours, SCANNED_ROWS_MAX, TopK,
 };
@@ -46,7 +48,9 @@ use peer::encode_schema;
 pub use peer::serve;
 pub use replicas::{run_queries, run_query};
 pub use spine::{SpinePage, SpineRow, SpineRows};
-pub use traces::{KeyLayout, KeyMatches, KeyScan, Search, TraceMatches, key_text, key_to_string};
+pub use traces::{
+    EventMatches, EventScan, KeyLayout, KeyMatches, KeyScan, Search, TraceMatches, key_text, key_to_string,
+};
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
 use covey_runtime::error::Failure;
@@ -95,6 +99,8 @@ pub enum Query {
     Bulk(bulk::BulkQuery),
     /// Since cluster version 3: like [`Self::Nearest`], with a filter and from an index if possible.
     FilteredNearest(Box<FilteredQuery>),
+    /// Since cluster version 4: all versions of these events in a stored stream.
+    Events(ViewId, Vec<EntityKey>),
 }
 
 /// A group's reply. The variant matches the query.
@@ -128,6 +134,8 @@ pub enum Reply {
     FilteredNearest(FilteredNeighbours),
     /// To any query: the group has given away slots that it needs. [`run_queries`] turns this into an error.
     Moved,
+    /// See [`Query::Events`].
+    Events(StoredEvents),
 }
 
 impl Query {
@@ -153,6 +161,7 @@ impl Query {
             | Self::NewRows(_)
             | Self::Traces(_)
             | Self::Rows(..)
+            | Self::Events(..)
             | Self::Current(_) => 0,
             Self::Bulk(query) => query.reply_bytes(),
             Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
@@ -165,7 +174,7 @@ impl Query {
         match self {
             Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
             Self::Spine(page) | Self::History(page, _) | Self::Newest(page) => vec![page.view],
-            Self::Current(view) | Self::Rows(view, _) => vec![*view],
+            Self::Current(view) | Self::Rows(view, _) | Self::Events(view, _) => vec![*view],
             Self::Bulk(query) => vec![query.view()],
             Self::Nearest(nearest) => vec![nearest.view],
             Self::FilteredNearest(query) => vec![query.nearest.view],
@@ -182,6 +191,7 @@ impl Query {
         match self {
             Self::Point => Some(0),
             Self::Rows(_, rows) => Some(rows.len()),
+            Self::Events(_, ids) => Some(ids.len()),
             Self::Vectors(reads) => Some(reads.iter().map(|read| read.rows.len()).sum()),
             Self::Spine(_)
             | Self::History(..)
@@ -239,6 +249,7 @@ fn execute_query(
                 |(entity, version): &(EntityKey, RowVersion)| history::find(view, (entity, *id), *version);
             Reply::Rows(rows.iter().map(find).collect::<Result<_, _>>()?)
         }
+        Query::Events(stream, ids) => Reply::Events(events::read(view, *stream, ids)?),
         Query::Bulk(query) => Reply::Bulk(query.execute(view, through, reserve)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),

@@ -3,12 +3,14 @@
 //!
 //! Invariant: a view becomes active only after every group of its namespace has its schema in the log. All steps are idempotent.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::periodic::Periodic;
+use covey_state::ViewId;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
 use futures::future::BoxFuture;
@@ -22,45 +24,58 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
         let mut task = ctx
             .periodic("schema installer", POLL_INTERVAL)
             .on_change(&ctx.control);
+        let mut backfilling = BTreeSet::new();
         loop {
             task.tick().await;
             if ctx.groups.leads(GroupId::CONTROL) {
-                install_all(&ctx, &mut task).await;
+                install_all(&ctx, &mut task, &mut backfilling).await;
             }
         }
     })
 }
 
-async fn install_all(ctx: &Context, task: &mut Periodic) {
-    let catalog = ctx.control.current();
+/// `backfilling` has the derived views whose schemas are in their groups. Their [backfill](crate::stream::backfill) activates them.
+async fn install_all(ctx: &Context, task: &mut Periodic, backfilling: &mut BTreeSet<(ViewId, u32)>) {
+    let (catalog, previous) = (ctx.control.current(), std::mem::take(backfilling));
     for view in catalog
         .views
         .values()
         .filter(|view| view.phase == Phase::Installing)
     {
-        let (name, version) = (&view.definition.name, view.schema_version);
-        match install(ctx, view).await {
-            Ok(()) => tracing::info!(view = %name, version, "schema is installed"),
-            // The next check tries again.
-            Err(failure) => {
-                task.fail();
-                tracing::warn!(view = %name, version, %failure, "schema is not installed yet");
-            }
+        let id = (view.id, view.schema_version);
+        let mut result = if previous.contains(&id) { Ok(()) } else { install_schema(ctx, view).await };
+        if result.is_ok() && view.is_derived() {
+            backfilling.insert(id);
+        } else if result.is_ok() {
+            result = activate(ctx, view).await;
+        }
+        // The next check tries again.
+        if let Err(failure) = result {
+            task.fail();
+            tracing::warn!(view = %view.definition.name, version = view.schema_version, %failure, "schema is not installed yet");
         }
     }
 }
 
-async fn install(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
+/// Proposes a view's schema to its groups.
+pub(crate) async fn install_schema(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
     let caller = &Caller::internal("schema-installer");
     crate::suppression::replicate(ctx, caller, view.span.roots().collect()).await?;
-    let command = Command::InstallSchema(view.clone());
-    ctx.groups.broadcast(caller, view.span, &command).await?;
-    let activate = Command::ActivateView {
-        name: view.definition.name.clone(),
-        schema_version: view.schema_version,
+    ctx.groups
+        .broadcast(caller, view.span, &Command::InstallSchema(view.clone()))
+        .await
+}
+
+/// Marks an installed schema as active.
+pub(crate) async fn activate(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
+    let (name, version) = (&view.definition.name, view.schema_version);
+    let command = Command::ActivateView {
+        name: name.clone(),
+        schema_version: version,
     };
     ctx.groups
-        .propose_unique(caller, GroupId::CONTROL, activate)
+        .propose_unique(&Caller::internal("schema-installer"), GroupId::CONTROL, command)
         .await?;
+    tracing::info!(view = %name, version, "schema is installed");
     Ok(())
 }

@@ -25,5 +25,6 @@ pub mod retention;
 pub mod scan;
 pub mod schema;
 pub mod snapshot;
+pub mod stream;
 pub mod suppression;
 mod transform;

@@ -88,9 +88,10 @@ async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(
         .into_iter()
         .filter_map(|(_, record)| SourceRecord::try_from(record).ok());
     let catalog = ctx.control.current();
-    if covey_state::catalog::stream::members(catalog.views.values(), view)
-        .next()
-        .is_some()
+    if !catalog.views.contains_key(view)
+        && covey_state::catalog::stream::members(catalog.views.values(), view)
+            .next()
+            .is_some()
     {
         let reason = format!("`{view}` is a stream; replace the rows of each of its views instead");
         return Err(Failure::invalid("view", reason));

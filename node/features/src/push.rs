@@ -40,6 +40,7 @@ pub use fanout::skipped_rows;
 pub use limit::admit as admit_within_quotas;
 pub use mapping::CREATED_TIME;
 pub use mapping::EVENT_TIME;
+pub(crate) use routing::COMMAND_BYTES_MAX;
 pub use routing::entity_key;
 pub use trace::{SourceTrace, Trace};
 pub use view_write::ViewWrite;
@@ -155,10 +156,9 @@ impl Push {
     /// The memory that is needed while the rows are written, in addition to the push itself.
     fn memory_bytes(&self, ctx: &Context) -> u64 {
         let catalog = ctx.control.current();
-        let views = if catalog.views.contains_key(&self.view) {
-            1
-        } else {
-            stream::members(catalog.views.values(), &self.view).count()
+        let views = match catalog.views.get(&self.view) {
+            Some(view) if !view.definition.stores_stream() => 1,
+            Some(_) | None => stream::members(catalog.views.values(), &self.view).count(),
         };
         memory_bytes(&self.rows) * views as u64
     }
@@ -206,6 +206,8 @@ pub struct PushSummary {
     pub rejected: Vec<(u64, String)>,
     /// Likely mistakes in the rows that were not rejected.
     pub warnings: Warnings,
+    /// Every log entry that has rows of one view.
+    entries: Vec<(GroupId, u64)>,
     /// The log positions of the rows.
     pub positions: BTreeMap<GroupId, u64>,
     /// The counts of each view of a stream; empty for a push to a view.
@@ -463,6 +465,7 @@ impl PushSummary {
             total.count += rows.count;
             total.first = total.first.min(first);
         }
+        self.entries.extend(other.entries);
         for (group, index) in other.positions {
             let newest = self.positions.entry(group).or_default();
             *newest = index.max(*newest);

@@ -47,6 +47,7 @@ impl Destination {
             succession: None,
             origins: Vec::new(),
             first_id: None,
+            derived_in: None,
         });
         Some(Self { schema, members })
     }
@@ -55,7 +56,8 @@ impl Destination {
 /// The view or stream with this name. A view belongs to a stream once every data group has a schema that declares it.
 pub async fn destination(ctx: &Context, caller: &Caller, name: &str) -> Result<Destination, Failure> {
     let catalog = ctx.control.current();
-    if catalog.views.contains_key(name) {
+    if let Some(view) = catalog.views.get(name) {
+        view.check_writable()?;
         return Ok(Destination::view(usable(ctx, caller, name).await?));
     }
     let declared: Vec<&InstalledView> = stream::members(catalog.views.values(), name).collect();
@@ -89,6 +91,9 @@ pub async fn usable(ctx: &Context, caller: &Caller, name: &str) -> Result<Arc<In
         .ok_or_else(|| ctx.control.missing("view", name))?;
     match (view.phase, view.schema_version) {
         (Phase::Active, _) => Ok(Arc::new(view.clone())),
+        (Phase::Installing, 0 | 1) if view.is_derived() => Err(Failure::unavailable(format!(
+            "view `{name}`, which is being backfilled from its stream,"
+        ))),
         (Phase::Installing, 0 | 1) => Err(Failure::unavailable(format!(
             "view `{name}`, whose schema is being installed,"
         ))),

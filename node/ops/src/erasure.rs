@@ -27,6 +27,7 @@ mod records;
 mod related;
 mod report;
 mod rewrite;
+mod streams;
 pub mod suppression;
 mod target;
 mod unsearched;
@@ -189,6 +190,7 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     let mut report = Report::default();
     related::report(run, &mut report).await?;
     // Erase rows first, so that no later prediction or training set uses them.
+    streams::erase(run, &mut report).await?;
     records::erase_rows(run, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;

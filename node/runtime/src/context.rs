@@ -70,6 +70,8 @@ pub struct NodeComponents {
     pub results: ResultCache,
     /// The vector indexes over this node's replicas.
     pub vector_indexes: Extension,
+    /// The outbox entries of stored streams that this node has derived and not acknowledged yet.
+    pub derived_entries: Extension,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// The artifact store of the cluster.

@@ -209,6 +209,7 @@ fn adds_data(command: &Command) -> bool {
                 | Command::AdvanceJob { .. }
                 | Command::FlushDrift { .. }
                 | Command::Log(_)
+                | Command::Stream(covey_state::rows::derivation::StreamCommand::Derive(_))
                 | Command::StartPipeline { .. }
         )
 }

@@ -299,6 +299,7 @@ fn build_context(
         plans: PlanCache::default(),
         results: context::ResultCache::default(),
         vector_indexes: context::Extension::default(),
+        derived_entries: context::Extension::default(),
         peers,
         artifacts,
         liveness: Liveness::new(config.dead_after),

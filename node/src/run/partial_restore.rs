@@ -16,6 +16,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use covey_backup::RestorePoint;
 use covey_cli_core::output::warn;
 use covey_client::Client;
+use covey_features::stream::source_of;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
 use covey_state::access::project::{DEFAULT_PROJECT, Scope, project_of};
@@ -27,6 +28,7 @@ use covey_storage::GroupState;
 use self::interrupt::Interrupt;
 use self::suppression::Inheritance;
 use self::target::Target;
+use super::scratch::streams::{EventIds, erase_derived, erase_listed_events};
 use super::scratch::{Scratch, erase_listed, scan_kind, unapplied};
 use super::{Erasures, RegionCheck, recover_groups, restore_suppression};
 
@@ -224,42 +226,52 @@ impl Origin<'_> {
         target.finish_project(project).await
     }
 
-    /// Creates views under these local names, and copies their rows one group at a time.
+    /// Creates views under these local names, and copies their rows one group at a time. The views of a stored stream that is among them are
+    /// derived again instead.
     async fn copy_views(
         &self,
         target: &mut Target<'_>,
         views: &[(&InstalledView, String)],
         report: &mut Report,
     ) -> anyhow::Result<()> {
+        let has_stream = |view: &InstalledView| {
+            source_of(&self.catalog, view)
+                .is_some_and(|stream| views.iter().any(|(it, _)| it.id == stream.id))
+        };
+        let (derived, views): (Vec<_>, Vec<_>) =
+            views.iter().cloned().partition(|(view, _)| has_stream(view));
+        let views = views.as_slice();
         let (mut groups, mut definitions) = (BTreeSet::<GroupId>::new(), Vec::new());
         for (view, name) in views {
-            let entity = self.ensure_entity(target, &view.definition.entity).await?;
-            let mut definition = v1::FeatureView {
-                name: name.clone(),
-                entity,
-                ..view.definition.clone().into()
-            };
-            definition
-                .columns
-                .iter_mut()
-                .for_each(|column| column.renamed_from.clear());
-            if matches!(views, [(view, _)] if self.local(&view.definition.name) != *name)
-                && !definition.stream.is_empty()
-            {
+            let mut definition = self.definition(target, view, name).await?;
+            let is_renamed = matches!(views, [(view, _)] if self.local(&view.definition.name) != *name);
+            if view.definition.stores_stream() {
+                definition.stream.clone_from(name);
+            } else if (is_renamed || view.is_derived()) && !definition.stream.is_empty() {
                 report.left_out.push(format!(
                     "its membership in stream `{}`",
-                    self.local(&std::mem::take(&mut definition.stream))
+                    std::mem::take(&mut definition.stream)
                 ));
             }
-            definition.stream = self.local(&definition.stream);
             target.create_view(&definition, view).await?;
             groups.extend(self.catalog.slots.groups(view.span));
             definitions.push(definition);
         }
         let (mut rows, mut erased) = (BTreeMap::<ViewId, u64>::new(), BTreeMap::<ViewId, u64>::new());
+        let erased_events = self.erased_events(views)?;
         for group in groups {
             let scratch = Scratch::new()?;
             let state = scratch.restore(self.point, group, &self.catalog.slots)?;
+            for (stream, ids) in erase_listed_events(&state, &self.catalog, &self.list)? {
+                *erased.entry(stream).or_default() += ids.len() as u64;
+            }
+            for (view, _) in views {
+                if let Some(stream) = source_of(&self.catalog, view)
+                    && let Some(ids) = erased_events.get(&stream.id)
+                {
+                    erase_derived(&state, stream, view, ids)?;
+                }
+            }
             erase_listed(&state, &self.list)?
                 .into_iter()
                 .for_each(|(id, count)| *erased.entry(id).or_default() += count);
@@ -280,7 +292,54 @@ impl Origin<'_> {
                 erased: Some(erased.get(&view.id).copied().unwrap_or(0)),
             });
         }
+        for (view, name) in derived {
+            let definition = self.definition(target, view, &name).await?;
+            match target.create_derived_view(definition).await? {
+                Ok(()) => report.add("view", name, None),
+                Err(reason) => report.left_out.push(format!("view `{name}`: {reason}")),
+            }
+        }
         Ok(())
+    }
+
+    /// The declaration of a view under a new name. Creates its entity.
+    async fn definition(
+        &self,
+        target: &mut Target<'_>,
+        view: &InstalledView,
+        name: &str,
+    ) -> anyhow::Result<v1::FeatureView> {
+        let entity = self.ensure_entity(target, &view.definition.entity).await?;
+        let mut definition = v1::FeatureView {
+            name: name.to_owned(),
+            entity,
+            ..view.definition.clone().into()
+        };
+        definition
+            .columns
+            .iter_mut()
+            .for_each(|column| column.renamed_from.clear());
+        definition.stream = self.local(&definition.stream);
+        Ok(definition)
+    }
+
+    /// The events that were erased since the backup, in the streams that these views are derived from.
+    fn erased_events(&self, views: &[(&InstalledView, String)]) -> anyhow::Result<EventIds> {
+        let streams = views
+            .iter()
+            .filter_map(|(view, _)| source_of(&self.catalog, view));
+        let mut erased = EventIds::new();
+        for group in streams
+            .filter(|_| !self.list.entries.is_empty())
+            .flat_map(|it| self.catalog.slots.groups(it.span))
+        {
+            let scratch = Scratch::new()?;
+            let state = scratch.restore(self.point, group, &self.catalog.slots)?;
+            for (stream, ids) in erase_listed_events(&state, &self.catalog, &self.list)? {
+                erased.entry(stream).or_default().extend(ids);
+            }
+        }
+        Ok(erased)
     }
 
     /// Creates an entity unless the target has it, and returns its local name.

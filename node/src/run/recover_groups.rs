@@ -22,6 +22,7 @@ use futures::channel::mpsc;
 use futures::{SinkExt as _, StreamExt as _};
 
 use super::restore::check_version;
+use super::scratch::streams::erase_listed_events;
 use super::scratch::{Scratch, erase_listed, unapplied};
 
 /// The number of parts that wait to be sent.
@@ -161,8 +162,11 @@ pub(crate) async fn load(
     let scratch = Scratch::new()?;
     let state = match point {
         Some(point) => {
-            let (state, (_, applied)) = (scratch.restore(point, group, slots)?, scratch.catalog(point)?);
-            erase_listed(&state, &unapplied(suppression_list(client).await?, &applied))?;
+            let (state, (catalog, applied)) =
+                (scratch.restore(point, group, slots)?, scratch.catalog(point)?);
+            let list = unapplied(suppression_list(client).await?, &applied);
+            erase_listed_events(&state, &catalog, &list)?;
+            erase_listed(&state, &list)?;
             state
         }
         None => scratch.empty(group, slots)?,

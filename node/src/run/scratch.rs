@@ -2,6 +2,8 @@
 //!
 //! Invariant: the store is encrypted with a key that exists only in memory.
 
+pub(super) mod streams;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -150,9 +152,15 @@ pub(super) fn erase_listed(state: &GroupState, list: &ListFile) -> anyhow::Resul
     for from in [Key::Latest(empty(), first), Key::Event(empty(), first, empty())] {
         scan_kind(&view, &from, &mut |key, _| {
             if let Key::Latest(entity, id) | Key::Event(entity, id, _) = key
-                && let Some(until) = schemas
-                    .get(&id)
-                    .and_then(|schema| erased_until(list, schema, &entity))
+                && let Some(until) = schemas.get(&id).and_then(|schema| {
+                    let names: Vec<String> = schema.join_keys.iter().map(|key| key.name.clone()).collect();
+                    erased_until(
+                        list,
+                        schema,
+                        &names,
+                        &entity.0.iter().map(Value::from).collect::<Vec<_>>(),
+                    )
+                })
             {
                 found.insert((id, entity), until);
             }
@@ -161,26 +169,31 @@ pub(super) fn erase_listed(state: &GroupState, list: &ListFile) -> anyhow::Resul
     let mut counts = BTreeMap::new();
     for ((view, entity), until) in found {
         *counts.entry(view).or_default() += 1;
-        local_command::apply(
-            state,
-            ClusterVersion::CURRENT,
-            Command::Erase(Erasure::RowsUntil { view, entity, until }),
-        )?;
+        apply(state, Erasure::RowsUntil { view, entity, until })?;
     }
     Ok(counts)
 }
 
-fn erased_until(list: &ListFile, view: &InstalledView, entity: &EntityKey) -> Option<Timestamp> {
+fn apply(state: &GroupState, erasure: Erasure) -> anyhow::Result<()> {
+    local_command::apply(state, ClusterVersion::CURRENT, Command::Erase(erasure))?;
+    Ok(())
+}
+
+/// The last erasure of the entity with these join keys, in the project of a view.
+fn erased_until(
+    list: &ListFile,
+    view: &InstalledView,
+    names: &[String],
+    values: &[Value],
+) -> Option<Timestamp> {
     let floor = match view.succession {
         Some(Succession::Successor(floor)) => Some(floor),
         Some(Succession::Predecessor) | None => None,
     };
-    let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
-    let values: Vec<Value> = entity.0.iter().map(Value::from).collect();
     let hashes = list
         .keys
         .iter()
-        .map(|key| key.hash(project_of(&view.definition.entity), &names, &values));
+        .map(|key| key.hash(project_of(&view.definition.entity), names, values));
     let entries = hashes.filter_map(|hash| list.entries.get(&hash));
     entries
         .filter(|entry| entry.is_after(floor))

@@ -17,7 +17,7 @@ use tonic::service::Routes;
 /// A background loop. It is restarted after a panic, and dropped when the node stops.
 type Loop = fn(Context) -> BoxFuture<'static, ()>;
 
-const LOOPS: [(&str, Loop); 25] = [
+const LOOPS: [(&str, Loop); 28] = [
     ("alertmanager refresh", alerts::run_alertmanager_refresh),
     ("alerts", alerts::run_alerting),
     ("artifact repair", durability::run_replication_monitor),
@@ -38,6 +38,9 @@ const LOOPS: [(&str, Loop); 25] = [
     ("runs of jobs", covey_tracking::work::sync_runs),
     ("schema installer", covey_features::installer::run),
     ("sources", |it| Box::pin(covey_ingest::sources::run_readers(it))),
+    ("stream backfill", covey_features::stream::backfill::run),
+    ("stream expiry", covey_features::stream::expiry::run),
+    ("stream outboxes", covey_features::stream::outbox::run),
     ("surplus artifacts", covey_ops::surplus::run),
     ("upgrade", upgrade::auto_finalize),
     ("usage", covey_ops::cost::run_flusher),

@@ -139,7 +139,16 @@ impl Call<'_> {
         {
             return Err(during(&status, "checking that the server supports --atomic"));
         }
-        let size = if atomic { self.pending.len() } else { OBJECTS_PER_REQUEST };
+        // A stored stream and its views must be in one request.
+        let has_stream = self
+            .pending
+            .iter()
+            .any(|(_, it)| matches!(it, Object::FeatureView(view) if view.stream == view.name));
+        let size = if atomic || has_stream && kind == Kind::FeatureView {
+            self.pending.len()
+        } else {
+            OBJECTS_PER_REQUEST
+        };
         let next = self
             .pending
             .iter()

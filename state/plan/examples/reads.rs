@@ -248,5 +248,6 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
         succession: None,
         origins: Vec::new(),
         first_id: None,
+        derived_in: None,
     }
 }

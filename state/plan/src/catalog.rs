@@ -9,6 +9,7 @@ mod feature_view;
 pub(crate) mod lineage;
 mod lookups;
 pub(crate) mod revisions;
+pub(crate) mod stored_stream;
 mod stream;
 mod transformations;
 mod vector_index;
@@ -111,6 +112,16 @@ pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
 
 /// Declares a view, or a new schema version of it.
 pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanResult {
+    let view = declare_view(draft, definition)?;
+    stored_stream::check_agreement(draft, &view)?;
+    Ok(CommandOutput::View(view.id, view.schema_version))
+}
+
+/// Like [`put_view`], without [`stored_stream::check_agreement`]. Returns the stored view.
+pub(crate) fn declare_view(
+    draft: &mut Draft<'_>,
+    definition: &FeatureView,
+) -> Result<InstalledView, PlanError> {
     let mut cluster = draft.cluster()?;
     check_object_name(draft.version, "name", &definition.name)?;
     let entity: Entity = draft.require(
@@ -131,15 +142,13 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     } else {
         definition.clone()
     };
-    let kept_since = existing.as_ref().and_then(|it| it.retained_since(draft.now));
+    let (kept_since, derived_in) = stored_stream::origin(draft, definition, existing.as_ref())?;
     let mut loads = existing.as_ref().map(|it| it.loads.clone()).unwrap_or_default();
     // An open load's rows follow the previous declaration.
     loads.abandon(draft.now);
     let mut storage = None;
     let (id, schema_version, first_id) = match existing {
-        Some(existing) if existing.definition == *definition => {
-            return Ok(CommandOutput::View(existing.id, existing.schema_version));
-        }
+        Some(existing) if existing.definition == *definition => return Ok(existing),
         Some(existing) => {
             if draft.version.supports(ClusterFeature::Revisions) {
                 storage = Some(Box::new(evolution::evolve(&existing, definition)?));
@@ -174,9 +183,10 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
         succession,
         first_id,
         origins,
+        derived_in,
     };
-    draft.put(key, view);
-    Ok(CommandOutput::View(id, schema_version))
+    draft.put(key, view.clone());
+    Ok(view)
 }
 
 /// Checks that only PII columns are granted to models, and only to those of existing projects.

@@ -129,6 +129,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Alert(command) => alerting::decide(draft, command),
         Command::Backup(command) => backup::decide(draft, command),
         Command::Source(command) => source::decide(draft, command),
+        Command::Stream(command) => rows::derivation::decide(draft, &request.id, command),
         Command::Load(command) => load::decide(draft, command),
         Command::Split(command) => split::decide(draft, *command),
         Command::Lifecycle(command) => lifecycle::decide(draft, command),

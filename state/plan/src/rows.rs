@@ -10,6 +10,7 @@ pub(crate) mod backfill;
 pub(crate) mod clearing;
 mod dedup;
 mod dense_tiles;
+pub(crate) mod derivation;
 mod events;
 mod identity;
 pub(crate) mod key_ranges;
@@ -157,7 +158,8 @@ fn store(
     load::check_open(draft, &schema)?;
     let head = newer_schema(draft, view, schema_version)?;
     let head = head.as_ref().unwrap_or(&schema);
-    let suppressed = suppression::find(draft, &schema, incoming.rows, provenance)?;
+    head.check_writable()?;
+    let suppressed = suppression::find(draft, &schema, incoming, provenance)?;
     let (mut batch, mut rejected) = partition_rows(draft, &schema, head, incoming, &suppressed);
     let latest = |entity: &EntityKey| Key::Latest(entity.clone(), view);
     let keys: Vec<Key> = batch.entities.iter().map(latest).collect();
@@ -191,10 +193,15 @@ fn store(
     if draft.version.lacks(ClusterFeature::DeadLetterDetails) {
         event_changes.warnings.clear();
     }
-    draft.reserve(3 * batch.entities.len());
-    let newest: Vec<_> = current.iter().map(|row| row.as_ref().map(Row::version)).collect();
-    put_current(draft, head, keys, current, &batch, &event_changes)?;
-    put_history(draft, head, batch, &newest, &event_changes)?;
+    if head.definition.stores_stream() {
+        derivation::enqueue(
+            draft,
+            view,
+            batch.entities.clone(),
+            std::mem::take(&mut event_changes.dropped),
+        );
+    }
+    put_rows(draft, head, keys, current, batch, &event_changes)?;
     if has_new_letters {
         let letters = Expiry::DeadLetters(view, draft.position.index);
         draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
@@ -210,6 +217,21 @@ fn store(
         known: event_changes.known,
     };
     Ok(output.within(shard))
+}
+
+/// Writes the batch. `keys` and `current` have each entity's current row before the command.
+fn put_rows(
+    draft: &mut Draft<'_>,
+    head: &InstalledView,
+    keys: Vec<Key>,
+    current: Vec<Option<Row>>,
+    batch: Batch,
+    events: &EventChanges,
+) -> Result<(), PlanError> {
+    draft.reserve(3 * batch.entities.len());
+    let newest: Vec<_> = current.iter().map(|row| row.as_ref().map(Row::version)).collect();
+    put_current(draft, head, keys, current, &batch, events)?;
+    put_history(draft, head, batch, &newest, events)
 }
 
 /// Writes the batch to history and tiles. `newest` has each entity's newest row before the command.

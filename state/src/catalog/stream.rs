@@ -1,16 +1,140 @@
 //! Streams: a name that several feature views share, so that one push or source feeds them all.
 //!
-//! A stream has no record of its own. It exists while a view declares it.
+//! A stream has no record of its own. It exists while a view declares it. A view that has its stream's name *stores* the stream, with
+//! the event ID as its join key. The other views are then [derived](crate::rows::derivation) from it.
 
-use crate::catalog::{Column, FeatureView, InstalledView};
-use crate::entity::JoinKey;
+use std::collections::BTreeSet;
+
+use crate::access::project::project_of;
+use crate::catalog::{Column, Entity, FeatureView, InstalledView};
+use crate::entity::{EntityKey, JoinKey};
+use crate::machine::rejection::Rejection;
+use crate::machine::validation::ensure;
 use crate::row::DELETED;
-use crate::value::DataType;
+use crate::value::{DataType, Value};
 
 /// The maximum number of views per stream.
 pub const STREAM_VIEWS_MAX: usize = 32;
 
+/// Where the rows of a view have a field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Field {
+    /// The join key at this position.
+    Key(usize),
+    /// The stored column at this position.
+    Column(usize),
+}
+
+impl Field {
+    /// Its value in a row with these join keys and columns.
+    pub fn value<'a>(self, key: &'a [Value], values: &'a [Value]) -> &'a Value {
+        let value = match self {
+            Self::Key(position) => key.get(position),
+            Self::Column(position) => values.get(position),
+        };
+        value.unwrap_or(&Value::Null)
+    }
+}
+
+impl InstalledView {
+    /// Whether its rows come from a stored stream.
+    pub const fn is_derived(&self) -> bool {
+        self.derived_in.is_some()
+    }
+
+    /// Rejects rows for a derived view.
+    ///
+    /// # Errors
+    /// Names the stream that takes them.
+    pub fn check_writable(&self) -> Result<(), Rejection> {
+        let (name, stream) = (
+            &self.definition.name,
+            self.definition.stream.as_deref().unwrap_or_default(),
+        );
+        ensure(!self.is_derived(), "view", || {
+            format!("`{name}` is derived from the stored stream `{stream}`; write to `{stream}` instead")
+        })
+    }
+
+    /// The join key or declared column with this current or former name, and its type.
+    pub fn field(&self, name: &str) -> Option<(Field, DataType)> {
+        let key = self
+            .join_keys
+            .iter()
+            .enumerate()
+            .find(|(_, key)| key.name == name);
+        let key = key.map(|(position, key)| (Field::Key(position), key.data_type));
+        key.or_else(|| {
+            self.column(name)
+                .map(|(position, column)| (Field::Column(position), column.data_type))
+        })
+    }
+
+    /// The field of this stored stream that a column of a derived view takes.
+    pub fn source_of(&self, view: &FeatureView, column: &Column) -> Option<(Field, DataType)> {
+        self.field(&column.name)
+            .or_else(|| self.field(view.former_name(column)?))
+    }
+
+    /// The ID in this stored stream of the event that a derived view has under an entity and an [event key](crate::Key::Event).
+    pub fn event_id(&self, view: &Self, entity: &EntityKey, event: &EntityKey) -> Option<EntityKey> {
+        let names = view
+            .join_keys
+            .iter()
+            .map(|key| &key.name)
+            .chain(view.definition.event_columns());
+        let parts: Vec<_> = names.zip(entity.0.iter().chain(&event.0)).collect();
+        let part = |key: &JoinKey| {
+            parts
+                .iter()
+                .find(|(name, _)| **name == key.name)
+                .map(|(_, part)| (*part).clone())
+        };
+        self.join_keys
+            .iter()
+            .map(part)
+            .collect::<Option<_>>()
+            .map(EntityKey)
+    }
+
+    /// The join key names of the other entities that the events of this stored stream refer to.
+    pub fn entity_keys<'a>(&self, entities: impl IntoIterator<Item = &'a Entity>) -> Vec<Vec<String>> {
+        let project = project_of(&self.definition.entity);
+        let others = entities
+            .into_iter()
+            .filter(|it| project_of(&it.name) == project && it.join_keys != self.join_keys);
+        let names = others.map(|it| {
+            it.join_keys
+                .iter()
+                .map(|key| key.name.clone())
+                .collect::<Vec<_>>()
+        });
+        let names: BTreeSet<Vec<String>> = names.filter(|it| self.key_fields(it).is_some()).collect();
+        names.into_iter().collect()
+    }
+
+    /// The fields of a stored stream that have or had these names, which are the join keys of an entity. `None` if one is missing.
+    pub fn key_fields(&self, names: &[String]) -> Option<Vec<Field>> {
+        let former = |name: &String| {
+            let features = self.storage.as_ref().and_then(|it| it.former_features.get(name));
+            let dropped = self
+                .stored()
+                .columns
+                .iter()
+                .rposition(|it| it.last_name() == name);
+            dropped.or_else(|| features?.first().copied()).map(Field::Column)
+        };
+        let find = |name: &String| self.field(name).map(|(field, _)| field).or_else(|| former(name));
+        names.iter().map(find).collect()
+    }
+}
+
 impl FeatureView {
+    /// Whether it stores the events of its stream.
+    pub fn stores_stream(&self) -> bool {
+        self.stream.as_ref() == Some(&self.name)
+    }
+
     /// Whether a push or source with this destination writes to the view.
     pub fn is_fed_by(&self, destination: &str) -> bool {
         self.name == destination || self.stream.as_deref() == Some(destination)
@@ -44,6 +168,14 @@ pub fn members<'a>(
 ) -> impl Iterator<Item = &'a InstalledView> {
     let views = views.into_iter();
     views.filter(move |view| view.definition.stream.as_deref() == Some(stream))
+}
+
+/// Those of `views` that are derived from a stored stream.
+pub fn derived<'a>(
+    views: impl IntoIterator<Item = &'a InstalledView>,
+    stream: &str,
+) -> impl Iterator<Item = &'a InstalledView> {
+    members(views, stream).filter(|view| view.is_derived())
 }
 
 /// The type in which a field is decoded for two views; `None` if no type serves both.
@@ -91,4 +223,22 @@ pub fn combine(stream: &str, views: &[(&[JoinKey], &FeatureView)]) -> Option<(Ve
         }
     }
     Some((keys, combined))
+}
+
+/// Those of `views` that must be declared in one command: each stored stream with its views, which are checked against each other.
+pub fn declared_together<'a>(views: impl Iterator<Item = &'a FeatureView> + Clone) -> Vec<FeatureView> {
+    let stored: BTreeSet<&String> = views
+        .clone()
+        .filter(|it| it.stores_stream())
+        .map(|it| &it.name)
+        .collect();
+    let derived = views
+        .clone()
+        .filter(|it| !it.stores_stream())
+        .filter_map(|it| it.stream.as_ref());
+    let streams: BTreeSet<&String> = derived.filter(|it| stored.contains(it)).collect();
+    views
+        .filter(|it| it.stream.as_ref().is_some_and(|it| streams.contains(it)))
+        .cloned()
+        .collect()
 }

@@ -122,6 +122,7 @@ impl Command {
             Self::PushColumns(rows) => columnar_push(rows),
             Self::PushTraced(rows) => traced_push(rows),
             Self::UpdateLetters(_) => facts(DeadLetterDetails.since(), alter("update dead letters"), Nothing),
+            Self::Stream(_) => facts(StoredStreams.since(), INTERNAL, Nothing),
             Self::Load(command) => nested::load(command),
             Self::Source(command) => nested::source(command),
             Self::Erase(erasure) => nested::erasure(erasure),

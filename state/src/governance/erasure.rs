@@ -5,7 +5,7 @@
 
 pub mod files;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::jobs::dataset::DatasetManifest;
 use crate::key::Key;
+use crate::row::RowVersion;
 
 /// Maximum number of records listed in one command.
 pub const ERASURE_BATCH_MAX: usize = 10_000;
@@ -102,6 +103,24 @@ pub enum Erasure {
         /// The latest event time that is erased.
         #[n(2)]
         until: Timestamp,
+    },
+    /// All versions of events, in a stored stream or a view that is derived from one. Needs cluster version 4.
+    #[n(21)]
+    Events {
+        #[n(0)]
+        view: ViewId,
+        /// Each event's entity and [event key](Key::Event).
+        #[cbor(n(1), with = "crate::machine::packed")]
+        events: BTreeSet<(EntityKey, EntityKey)>,
+    },
+    /// Replaced versions of events in a stored stream. Needs cluster version 4.
+    #[n(22)]
+    Versions {
+        #[n(0)]
+        view: ViewId,
+        /// The versions, by event ID.
+        #[cbor(n(1), with = "crate::machine::packed")]
+        versions: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
     },
 }
 

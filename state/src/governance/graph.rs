@@ -235,11 +235,14 @@ impl Graph {
         let columns = columns.map(|column| column.last_name().to_owned());
         self.columns.insert(definition.name.clone(), columns.collect());
         let vertex = Kind::View.named(&definition.name);
-        if let Some(stream) = &definition.stream {
-            self.streams
+        match &definition.stream {
+            Some(stream) if view.is_derived() => self.link(vertex.clone(), [Kind::View.named(stream)]),
+            Some(stream) => self
+                .streams
                 .entry(stream.clone())
                 .or_default()
-                .push(vertex.clone());
+                .push(vertex.clone()),
+            None => {}
         }
         self.link(vertex, [Kind::Entity.named(&definition.entity)]);
     }

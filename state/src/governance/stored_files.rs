@@ -32,7 +32,7 @@ impl Record {
             | Self::Step(_) | Self::Experiment(_) | Self::Run(_) | Self::Point(_)
             | Self::DatasetInput(_) | Self::AlertRule(_) | Self::Source(_) | Self::SourceMark(_)
             | Self::Revision(_) | Self::Backfill(_) | Self::Block(_) | Self::Omissions(_)
-            | Self::SuppressionList(_) | Self::Suppression(_)
+            | Self::SuppressionList(_) | Self::Suppression(_) | Self::Outbox(_) | Self::LogTime(_) | Self::Derivation(_)
             | Self::PairSet(_) | Self::ScorePair(_) | Self::Provenance(_) | Self::Notes(_) => Vec::new(),
         }
     }

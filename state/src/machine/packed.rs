@@ -33,6 +33,41 @@ pub(crate) fn decode<'b, C, T: DeserializeOwned>(
     }
 }
 
+/// The encoding of events, which has a further format for an event of a derived view.
+pub(crate) mod event {
+    use minicbor::decode::{self, Decoder};
+    use minicbor::encode::{self, Encoder, Write};
+
+    use crate::rows::event::Event;
+
+    /// The postcard-encoded event, followed by its [`Event::derived_from`].
+    const DERIVED: u8 = 2;
+
+    /// Writes an event as one byte string.
+    pub(crate) fn encode<C, W: Write>(
+        event: &Event,
+        encoder: &mut Encoder<W>,
+        context: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        let Some(state) = event.derived_from else {
+            return super::encode(event, encoder, context);
+        };
+        let bytes = postcard::to_extend(&(event, state), vec![DERIVED]);
+        encoder.bytes(&bytes.map_err(encode::Error::message)?)?.ok()
+    }
+
+    /// Reads an event in either format.
+    pub(crate) fn decode<C>(decoder: &mut Decoder<'_>, context: &mut C) -> Result<Event, decode::Error> {
+        let Some((&DERIVED, body)) = decoder.probe().bytes()?.split_first() else {
+            return super::decode(decoder, context);
+        };
+        let (mut event, state): (Event, _) = postcard::from_bytes(body).map_err(decode::Error::message)?;
+        event.derived_from = Some(state);
+        decoder.skip()?;
+        Ok(event)
+    }
+}
+
 /// The encoding of rows, which has further formats for a row with a producer and for a partial row.
 pub(crate) mod row {
     use minicbor::decode::{self, Decoder};

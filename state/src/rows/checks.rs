@@ -91,6 +91,17 @@ impl<'a> RowChecker<'a> {
         }
     }
 
+    /// Accepts any event time and created time, for rows that their stream has accepted.
+    #[must_use]
+    pub fn at_any_time(self) -> Self {
+        Self {
+            latest: Timestamp::MAX,
+            latest_created: Timestamp::MAX,
+            earliest: None,
+            ..self
+        }
+    }
+
     /// The row's entity and values as they are stored, or why the row is rejected.
     ///
     /// A deletion has to name its event; its other columns are not checked.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
 use crate::row::RowVersion;
+use crate::rows::derivation::LogTime;
 use crate::rows::read::RowVisibility;
 
 /// Maximum retained versions per event; older ones are dropped.
@@ -22,7 +23,12 @@ pub struct EventVersion {
 
 /// The versions of one event, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Event(Vec<EventVersion>);
+pub struct Event {
+    versions: Vec<EventVersion>,
+    /// In a [derived](crate::rows::derivation) view, the state of the stream's event that it follows.
+    #[serde(skip)]
+    pub derived_from: Option<LogTime>,
+}
 
 /// When an entity's event in a view was last replaced. Reads as of a later time need only history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,32 +49,34 @@ impl EventVersion {
 impl Event {
     #[inline]
     pub fn versions(&self) -> &[EventVersion] {
-        &self.0
+        &self.versions
     }
 
     #[inline]
     pub fn current(&self) -> Option<&EventVersion> {
-        self.0.last()
+        self.versions.last()
     }
 
     /// Whether a version has an event time of at least `oldest`. If not, some replicas may have deleted the event.
     pub fn is_retained(&self, oldest: Timestamp) -> bool {
-        self.0.iter().any(|version| version.row.event_time >= oldest)
+        self.versions
+            .iter()
+            .any(|version| version.row.event_time >= oldest)
     }
 
     /// The version that was current as of a read.
     pub(crate) fn current_as_of(&self, visibility: &RowVisibility) -> Option<&EventVersion> {
-        let mut newest_first = self.0.iter().rev();
+        let mut newest_first = self.versions.iter().rev();
         newest_first.find(|version| visibility.is_visible(version.row.created_time, version.row.log_index))
     }
 
     /// Adds a version. Returns the oldest version if it had to be dropped because of [`VERSIONS_MAX`].
     pub fn insert(&mut self, version: EventVersion) -> Option<EventVersion> {
         let index = self
-            .0
+            .versions
             .partition_point(|existing| existing.rank() < version.rank());
-        self.0.insert(index, version);
-        (self.0.len() > VERSIONS_MAX).then(|| self.0.remove(0))
+        self.versions.insert(index, version);
+        (self.versions.len() > VERSIONS_MAX).then(|| self.versions.remove(0))
     }
 }
 

@@ -16,11 +16,15 @@ pub struct RowMarks {
     /// Whether a prediction records the rows. They are then compared with the stored rows that were not recorded.
     #[n(1)]
     pub is_recorded: bool,
+    /// For a stored stream, the join key names of each entity that its events refer to. The suppression list applies to them too.
+    #[n(2)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub entity_keys: Vec<Vec<String>>,
 }
 
 impl RowMarks {
     pub fn is_empty(&self) -> bool {
-        self.timed.is_empty() && !self.is_recorded
+        self.timed.is_empty() && !self.is_recorded && self.entity_keys.is_empty()
     }
 
     /// Whether a row of the command has a created time of its own. Without one, it follows all versions of its event.

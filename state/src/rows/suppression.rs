@@ -191,12 +191,14 @@ impl ListFile {
 /// The key at which a scan of the entries begins.
 pub const FIRST_ENTRY: Key = Key::Suppression(Digest::new([0; 32]));
 
-/// The positions of the rows that a group's list suppresses, in a write that needs at least this level to be suppressed.
+/// The positions of the rows that a group's list suppresses, in a write that needs at least this level to be suppressed. For
+/// `entity_keys`, see [`crate::rows::marks::RowMarks::entity_keys`].
 pub fn suppressed_rows(
     group: &dyn StateReader,
     view: &InstalledView,
     rows: &[IncomingRow],
     level: SuppressionLevel,
+    entity_keys: &[Vec<String>],
 ) -> Result<BTreeSet<u32>, Fault> {
     let (list, mut suppressed) = (SuppressionList::read(group)?.unwrap_or_default(), BTreeSet::new());
     let newest = match level {
@@ -219,6 +221,21 @@ pub fn suppressed_rows(
             runs.push((start, run));
         }
         start += u32::try_from(run.len()).unwrap_or(u32::MAX);
+    }
+    for names in entity_keys {
+        let Some(fields) = view.key_fields(names) else {
+            continue;
+        };
+        for (ordinal, row) in (0..).zip(rows).filter(|(_, row)| row.event_time <= newest) {
+            let values: Vec<Value> = fields
+                .iter()
+                .map(|it| it.value(&row.key, &row.values).clone())
+                .collect();
+            if !values.iter().any(Value::is_null) {
+                keys.extend(scope.entry_keys(&list, names, &values));
+                runs.push((ordinal, std::slice::from_ref(row)));
+            }
+        }
     }
     let found = group.get_many(&keys)?;
     for ((start, run), records) in runs.into_iter().zip(found.chunks(scope.key_count(&list))) {

@@ -140,7 +140,7 @@ impl Shard {
                 key,
                 Key::Clock | Key::Request(_) | Key::RequestAge(..) | Key::Response(..) | Key::ProducerFloor(_)
                     | Key::Schema(..) | Key::SchemaHead(_) | Key::Retired(_) | Key::Backfill(_)
-                    | Key::Omissions(_) | Key::Columnar(_) | Key::Receipt(..)
+                    | Key::Omissions(_) | Key::Columnar(_) | Key::Receipt(..) | Key::CatalogFloor(_) | Key::Derivation(..)
                     | Key::SuppressionList | Key::Suppression(_)
                     | Key::Due(_, Expiry::Responses(_) | Expiry::EarlyResponses | Expiry::Producer(_) | Expiry::Receipts(_))
             ),

@@ -89,7 +89,9 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         }
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
         tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
-        tag @ (tag::COLUMNAR | tag::SHARD..=tag::SUPPRESSION) => layout(tag, reader)?,
+        tag @ (tag::COLUMNAR | tag::SHARD..=tag::SUPPRESSION | tag::OUTBOX..=tag::DERIVATION) => {
+            layout(tag, reader)?
+        }
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
@@ -100,6 +102,9 @@ fn layout(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::SLOT_TABLE => Key::SlotTable,
         tag::SUPPRESSION_LIST => Key::SuppressionList,
         tag::SUPPRESSION => Key::Suppression(digest(reader)?),
+        tag::OUTBOX => Key::Outbox(view(reader)?, reader.u64()?),
+        tag::CATALOG_FLOOR => Key::CatalogFloor(view(reader)?),
+        tag::DERIVATION => Key::Derivation(view(reader)?, view(reader)?),
         _ => Key::Columnar(view(reader)?),
     })
 }

@@ -170,6 +170,7 @@ mod tests {
             succession: None,
             origins: Vec::new(),
             first_id: None,
+            derived_in: None,
         }
     }
 

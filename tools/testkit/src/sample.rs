@@ -49,5 +49,6 @@ pub fn weather() -> InstalledView {
         succession: None,
         origins: Vec::new(),
         first_id: None,
+        derived_in: None,
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Join keys are compared as strings, because a row may have been rejected for the type of its key.
 
+mod events;
 mod raw_keys;
 mod suppressed;
 
@@ -9,6 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
 use covey_state::machine::output::CommandOutput;
@@ -19,6 +21,7 @@ use covey_state::serving::retrieval::POSITION_COLUMN;
 use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
+pub use self::events::{EventMatches, EventScan};
 pub use self::suppressed::{KeyLayout, KeyMatches, KeyScan};
 
 /// The number of predictions scanned per reply.
@@ -90,6 +93,16 @@ pub enum Search {
     Count(Box<Search>),
     /// The stored join keys that have an entry in the suppression list. Needs cluster version 3.
     Suppressed(Box<KeyScan>),
+    /// The rows of a stored stream that refer to some entities. Needs cluster version 4.
+    Events(Box<EventScan>),
+    /// The dead letters that have the keys in these fields, or in their raw event. Needs cluster version 4.
+    EventLetters {
+        view: ViewId,
+        fields: Vec<Field>,
+        /// The names of the fields.
+        names: Vec<String>,
+        keys: KeyStrings,
+    },
 }
 
 /// A search result. The variant matches the search.
@@ -117,6 +130,8 @@ pub enum TraceMatches {
     },
     /// See [`Search::Suppressed`].
     Suppressed(Box<KeyMatches>),
+    /// See [`Search::Events`].
+    Events(EventMatches),
 }
 
 /// The string form in which a join key value is compared.
@@ -171,6 +186,16 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
             dead_letters(group, *view, usize::MAX, is_unmatched).map(into_count)
         }
         Search::Suppressed(scan) => Ok(TraceMatches::Suppressed(Box::new(scan.run(group)?))),
+        Search::Events(scan) => scan.run(group).map(TraceMatches::Events),
+        Search::EventLetters {
+            view,
+            fields,
+            names,
+            keys,
+        } => dead_letters(group, *view, limit, |letter| {
+            events::texts(fields, &letter.row.key, &letter.row.values).is_some_and(|it| keys.contains(&it))
+                || raw_keys::event_has(letter, names, keys)
+        }),
         Search::Count(search) => find_up_to(group, search, usize::MAX).map(into_count),
     }
 }
@@ -182,6 +207,7 @@ fn into_count(found: TraceMatches) -> TraceMatches {
         TraceMatches::Rows(_)
         | TraceMatches::Predictions { .. }
         | TraceMatches::Receipts { .. }
+        | TraceMatches::Events(_)
         | TraceMatches::Suppressed(_) => found,
     }
 }

@@ -88,6 +88,7 @@ impl UsageRecorder {
             | Query::NewRows(_)
             | Query::Traces(_)
             | Query::Rows(..)
+            | Query::Events(..)
             | Query::Current(_) => {
                 return None;
             }

@@ -62,6 +62,8 @@ pub(super) struct RowMetadata {
     timed: Vec<bool>,
     /// Likewise, see [`Push::is_recorded`].
     is_recorded: bool,
+    /// See [`RowMarks::entity_keys`].
+    pub(super) entity_keys: Vec<Vec<String>>,
     /// The group that stores the rows without a valid join key.
     pub(super) keyless: Option<GroupId>,
     pub(super) version: ClusterVersion,
@@ -78,6 +80,7 @@ impl RowMetadata {
             partial: false,
             timed: Vec::new(),
             is_recorded: false,
+            entity_keys: Vec::new(),
             keyless: None,
             version,
         }
@@ -208,6 +211,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
     let marks = RowMarks {
         timed: (0..).zip(&part.origins).filter_map(is_timed).collect(),
         is_recorded: metadata.is_recorded,
+        entity_keys: metadata.entity_keys.clone(),
     };
     let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
     let (view, schema_version) = (view.id, view.schema_version);

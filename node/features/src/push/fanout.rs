@@ -99,7 +99,7 @@ pub(super) fn ignored_columns(stream: &InstalledView, table: &TableRows) -> Warn
 }
 
 /// Warns about the rows whose event one view has, and another does not have under the row's join key. A view stores an event under its
-/// entity, so such a row may have changed or omitted that key. `lacks_key` has each view's [`super::ViewWrite::lacks_key`].
+/// entity, so such a row may have changed or omitted that key. `lacks_key` has each view's `ViewWrite::lacks_key`.
 pub(super) fn warn_about_missed_corrections(summaries: &mut [PushSummary], lacks_key: &[Option<Vec<bool>>]) {
     let mut known_anywhere: BTreeMap<u64, bool> = BTreeMap::new();
     for (row, corrects) in summaries.iter().flat_map(|summary| &summary.known) {

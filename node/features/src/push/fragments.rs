@@ -195,6 +195,7 @@ fn pick<T: Clone>(items: &[T], positions: &[usize]) -> Vec<T> {
 fn position_of(applied: &AppliedCommand) -> PushSummary {
     PushSummary {
         positions: BTreeMap::from([(applied.position.group, applied.position.index)]),
+        entries: vec![(applied.position.group, applied.position.index)],
         ..PushSummary::default()
     }
 }

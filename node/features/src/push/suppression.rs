@@ -21,9 +21,10 @@ pub(super) async fn filter(
     ctx: &Context,
     caller: &Caller,
     view: &InstalledView,
+    entity_keys: &[Vec<String>],
     parts: &mut [Part],
 ) -> Option<AffectedRows> {
-    if !has_any(ctx, view, parts) {
+    if !has_any(ctx, view, entity_keys, parts) {
         return None;
     }
     // This node's replica may lack the removal of an entry.
@@ -33,7 +34,7 @@ pub(super) async fn filter(
     let (control, _) = fresh.await.ok()?;
     let mut removed = Vec::new();
     for part in parts {
-        let suppressed = find(&control, view, part).unwrap_or_default();
+        let suppressed = find(&control, view, entity_keys, part).unwrap_or_default();
         if !suppressed.is_empty() {
             removed.extend(remove(part, &suppressed));
         }
@@ -45,24 +46,29 @@ pub(super) async fn filter(
 }
 
 /// Whether this node's replica of the list suppresses a row.
-fn has_any(ctx: &Context, view: &InstalledView, parts: &[Part]) -> bool {
+fn has_any(ctx: &Context, view: &InstalledView, entity_keys: &[Vec<String>], parts: &[Part]) -> bool {
     let control = ctx.groups.statedb().group(GroupId::CONTROL).read();
-    let has_rows = |part: &Part| find(&control, view, part).is_ok_and(|rows| !rows.is_empty());
+    let has_rows = |part: &Part| find(&control, view, entity_keys, part).is_ok_and(|rows| !rows.is_empty());
     parts.iter().any(has_rows)
 }
 
 /// The positions of a part's suppressed rows.
-fn find(control: &dyn StateReader, view: &InstalledView, part: &Part) -> Result<BTreeSet<u32>, Fault> {
+fn find(
+    control: &dyn StateReader,
+    view: &InstalledView,
+    entity_keys: &[Vec<String>],
+    part: &Part,
+) -> Result<BTreeSet<u32>, Fault> {
     let level = SuppressionLevel::of(part.provenance.as_ref());
     let Some(packed) = &part.packed else {
-        return suppressed_rows(control, view, &part.rows, level);
+        return suppressed_rows(control, view, &part.rows, level, entity_keys);
     };
     // Only pushes are packed.
     if SuppressionList::read(control)?.is_none_or(|list| list.newest_for_pushes.is_none()) {
         return Ok(BTreeSet::new());
     }
     match packed.unpack() {
-        Ok((rows, _)) => suppressed_rows(control, view, &rows, level),
+        Ok((rows, _)) => suppressed_rows(control, view, &rows, level, entity_keys),
         Err(_) => Ok(BTreeSet::new()),
     }
 }

@@ -12,12 +12,14 @@ use covey_runtime::rows::TableRows;
 use covey_state::ClusterFeature;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
 use futures::stream::{self, StreamExt};
 
 use super::commands::{RowMetadata, ViewRows, split_into_parts};
 use super::routing::{self, Part};
 use super::warnings::{AffectedRows, PendingWarnings, SUPPRESSED, Warnings};
 use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout, fragments, partial, suppression};
+use crate::stream::outbox;
 
 /// The maximum number of in-flight commands per request and view.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
@@ -90,7 +92,11 @@ impl ViewWrite {
         }
         let catalog = ctx.control.current();
         let version = catalog.version();
-        let (parts, metadata) = split_into_parts((version, ctx.clock.now()), &view, input, trace)?;
+        view.check_writable()?;
+        let (parts, mut metadata) = split_into_parts((version, ctx.clock.now()), &view, input, trace)?;
+        if view.definition.stores_stream() {
+            metadata.entity_keys = view.entity_keys(catalog.entities.values());
+        }
         // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
         // Of two versions of an event, the later one wins. An entity's rows are cheapest to write in order.
         let is_ordered = input.bulk
@@ -193,7 +199,25 @@ impl ViewWrite {
         account.record_values(columns.flat_map(|(_, values)| values));
     }
 
-    /// Proposes the commands. Returns what was written, and the first failure.
+    /// The distinct valid join keys of the rows, which in a stored stream are the IDs of their events.
+    fn event_ids(&self) -> Vec<EntityKey> {
+        let mut ids = Vec::new();
+        for part in &self.parts {
+            let unpacked = part.packed.as_ref().and_then(|it| it.unpack().ok());
+            let rows = unpacked.as_ref().map_or(&part.rows, |(rows, _)| rows);
+            ids.extend(rows.iter().filter_map(|row| {
+                routing::entity_key(
+                    row.key.iter(),
+                    self.view.join_keys.iter().map(|key| key.data_type),
+                )
+            }));
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    /// Proposes the commands, and derives the views of a stored stream. Returns what was written, and the first failure.
     pub(super) async fn commit(
         mut self,
         ctx: &Context,
@@ -201,10 +225,18 @@ impl ViewWrite {
         id: &PushId,
     ) -> (PushSummary, Option<Failure>) {
         let suppressed = if self.may_be_suppressed {
-            Box::pin(suppression::filter(ctx, caller, &self.view, &mut self.parts)).await
+            Box::pin(suppression::filter(
+                ctx,
+                caller,
+                &self.view,
+                &self.metadata.entity_keys,
+                &mut self.parts,
+            ))
+            .await
         } else {
             None
         };
+        let events = self.view.definition.stores_stream().then(|| self.event_ids());
         let (view, metadata) = (&*self.view, &self.metadata);
         let name = &view.definition.name;
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
@@ -213,13 +245,7 @@ impl ViewWrite {
                 .map(|parts| propose_in_order(ctx, caller, (view, metadata), id, parts))
                 .buffer_unordered(PARTS_IN_FLIGHT_MAX)
         );
-        let mut summary = PushSummary {
-            compared: !metadata.copies.is_empty(),
-            supports_bulk: metadata.version.supports(ClusterFeature::ColumnarHistory),
-            supports_partial: metadata.version.supports(ClusterFeature::PartialUpdates),
-            supports_created_times: metadata.version.supports(ClusterFeature::EventIdentity),
-            ..PushSummary::default()
-        };
+        let mut summary = empty_summary(metadata);
         summary
             .warnings
             .extend(suppressed.map(|rows| (SUPPRESSED.to_owned(), rows)));
@@ -227,6 +253,19 @@ impl ViewWrite {
         while let Some((written, failure)) = results.next().await {
             summary.add(written, 0);
             first_error = first_error.or(failure);
+        }
+        let entries = std::mem::take(&mut summary.entries);
+        if let Some(ids) = events.filter(|_| first_error.is_none()) {
+            match Box::pin(outbox::derive_written(ctx, caller, view.id, &ids, &entries)).await {
+                Ok(positions) => summary.add(
+                    PushSummary {
+                        positions,
+                        ..PushSummary::default()
+                    },
+                    0,
+                ),
+                Err(failure) => first_error = Some(failure),
+            }
         }
         summary.rejected.sort_unstable();
         for (row, reason) in &mut summary.rejected {
@@ -268,4 +307,15 @@ async fn propose_in_order(
         }
     }
     (summary, None)
+}
+
+/// The result of a write before any group has responded.
+fn empty_summary(metadata: &RowMetadata) -> PushSummary {
+    PushSummary {
+        compared: !metadata.copies.is_empty(),
+        supports_bulk: metadata.version.supports(ClusterFeature::ColumnarHistory),
+        supports_partial: metadata.version.supports(ClusterFeature::PartialUpdates),
+        supports_created_times: metadata.version.supports(ClusterFeature::EventIdentity),
+        ..PushSummary::default()
+    }
 }

@@ -175,6 +175,9 @@ impl IngestSession {
     /// Fails with a conflict if a view has joined or left the stream since the poll began.
     fn check_members(&self) -> Result<(), Failure> {
         let (catalog, name) = (self.context.control.current(), &self.record.source.view);
+        if catalog.views.contains_key(name) && self.members.is_empty() {
+            return Ok(());
+        }
         let mut remaining = self.members.len();
         let mut has_joined = false;
         for view in covey_state::catalog::stream::members(catalog.views.values(), name) {

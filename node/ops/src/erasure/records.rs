@@ -16,6 +16,7 @@ use covey_state::{GroupId, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
 use super::report::Subject;
+use super::streams;
 use super::target::{KeyStrings, key_strings};
 use super::{Report, Run};
 
@@ -27,7 +28,9 @@ pub(super) async fn erase_rows(run: &Run<'_>, report: &mut Report) -> Result<(),
         for id in ids {
             for entity in keys {
                 let rows = erase_entity(run, view, id, entity, report).await?;
-                report.record(run, "rows", (ObjectKind::View, &view.definition.name), rows);
+                if !(view.definition.stores_stream() && streams::covers(run, view)) {
+                    report.record(run, "rows", (ObjectKind::View, &view.definition.name), rows);
+                }
             }
             let search = Search::DeadLetters {
                 view: id,
@@ -91,6 +94,7 @@ async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
     for view in run.catalog.views.values() {
         let stream = &view.definition.stream;
         let is_sibling = stream.is_some()
+            && !streams::covers(run, view)
             && target.views.iter().any(|(it, _)| it.definition.stream == *stream)
             && target.views.iter().all(|(it, _)| it.id != view.id);
         if is_sibling {
@@ -106,7 +110,7 @@ async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
 }
 
 /// Erases the dead letters that a search finds under one of a view's ids. A row without a usable key may be in any group.
-async fn erase_dead_letters(
+pub(super) async fn erase_dead_letters(
     run: &Run<'_>,
     view: &InstalledView,
     id: ViewId,

@@ -14,6 +14,7 @@ use covey_state::rows::source::SourceRecord;
 use covey_state::{Key, Record};
 
 use super::lineage::selection_of;
+use super::streams;
 use super::{Report, Run};
 
 /// Adds them to the report.
@@ -86,7 +87,10 @@ pub(super) fn reports_views(run: &Run<'_>) -> bool {
 
 fn report_views(run: &Run<'_>, report: &mut Report) {
     for view in run.catalog.views.values() {
-        let columns = key_columns(run, view);
+        let mut columns = key_columns(run, view);
+        if streams::covers(run, view) {
+            columns.retain(|column| run.target.names.iter().all(|name| name != column));
+        }
         if !columns.is_empty() {
             let names: Vec<&String> = view.join_keys.iter().map(|key| &key.name).collect();
             report

@@ -187,6 +187,8 @@ fn listed(erasure: &Erasure) -> usize {
         Erasure::Predictions { ids, .. } => ids.len(),
         Erasure::Outcomes { outcomes, .. } => outcomes.len(),
         Erasure::Receipts { receipts } => receipts.len(),
+        Erasure::Events { events, .. } => events.len(),
+        Erasure::Versions { versions, .. } => versions.len(),
         Erasure::Rewrite { versions, .. } => versions.len(),
         Erasure::Rows { .. } | Erasure::RowsUntil { .. } | Erasure::Dataset { .. } | Erasure::Job { .. } => 1,
     }

@@ -56,6 +56,7 @@ impl ControlState {
                     let clock = view
                         .get(key)?
                         .and_then(|record| GroupClock::try_from(record).ok());
+                    self.time = clock.map(|clock| clock.now).unwrap_or_default();
                     self.is_fenced = clock.is_some_and(|clock| clock.is_fenced);
                     self.has_suppressions = clock.is_some_and(|clock| clock.has_suppressions);
                 }

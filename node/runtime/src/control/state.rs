@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use covey_state::Command;
 use covey_state::catalog::revision::ServiceRevision;
 use covey_state::catalog::{Entity, FeatureService, InstalledView};
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::machine::clock::GroupClock;
 use covey_state::monitoring::monitor::Monitor;
+use covey_state::rows::derivation::LogTime;
 use covey_state::rows::dropped::Dropped;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::topology::namespace::Namespace;
 use covey_state::topology::split::SlotTable;
 use covey_state::topology::{Cluster, Node, Placement};
-use covey_state::{ClusterVersion, Fault, GroupId, Key, NodeId, Record, StateReader};
+use covey_state::{ClusterVersion, Command, Fault, GroupId, Key, NodeId, Record, StateReader, Timestamp};
 
 use super::AccessState;
 
@@ -57,9 +57,19 @@ pub struct ControlState {
     pub has_suppressions: bool,
     /// The log index of group 0 that the copy includes; it may include later entries.
     pub index: u64,
+    /// The clock of group 0.
+    pub time: Timestamp,
 }
 
 impl ControlState {
+    /// The age of this copy, for comparisons with other nodes' copies.
+    pub const fn log_time(&self) -> LogTime {
+        LogTime {
+            time: self.time,
+            index: self.index,
+        }
+    }
+
     /// The groups that have been created, including the control group.
     pub fn created_groups(&self) -> impl Iterator<Item = GroupId> {
         let created = self
@@ -97,6 +107,7 @@ impl ControlState {
             is_fenced: clock.is_some_and(|clock| clock.is_fenced),
             has_suppressions: clock.is_some_and(|clock| clock.has_suppressions),
             index,
+            time: clock.map(|clock| clock.now).unwrap_or_default(),
             ..Self::default()
         };
         view.scan(&Key::Cluster, &mut |key, record| {

@@ -34,6 +34,11 @@ impl GroupWalk {
         Self(VecDeque::from([root]))
     }
 
+    /// A walk over all groups of a namespace.
+    pub fn of_span(span: Span) -> Self {
+        Self(span.roots().collect())
+    }
+
     /// The group to work on; `None` at the end.
     pub fn current(&self) -> Option<GroupId> {
         self.0.front().copied()

@@ -196,6 +196,31 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Declares a view of a stored stream, and waits for its backfill. Returns the reason if it is rejected.
+    pub(super) async fn create_derived_view(
+        &mut self,
+        view: v1::FeatureView,
+    ) -> anyhow::Result<Result<(), String>> {
+        self.created.push(Created::View(view.name.clone()));
+        let request = v1::ApplyCatalogRequest {
+            views: vec![view],
+            ..Default::default()
+        };
+        loop {
+            self.interrupt.check()?;
+            match self.client.features().apply_catalog(request.clone()).await {
+                Err(status) if status.code() == Code::DeadlineExceeded => {}
+                result => {
+                    let result = rejection(result.map(drop))?;
+                    if result.is_err() {
+                        self.created.pop();
+                    }
+                    return Ok(result);
+                }
+            }
+        }
+    }
+
     pub(super) async fn finish_view(&self, view: v1::FeatureView) -> anyhow::Result<()> {
         self.interrupt.check()?;
         let what = format!("declaring view `{}`", view.name);

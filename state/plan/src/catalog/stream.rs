@@ -8,6 +8,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, check_object_name, ensure};
 use covey_state::machine::version::ClusterFeature;
 
+use super::stored_stream;
 use crate::draft::{Draft, PlanError};
 
 /// Checks the declaration of a view with these join keys. `previous` is its current declaration.
@@ -17,6 +18,11 @@ pub(super) fn check(
     view: &FeatureView,
     previous: Option<&FeatureView>,
 ) -> Result<(), PlanError> {
+    if draft.version.supports(ClusterFeature::StoredStreams)
+        && stored_stream::concerns(draft, view, previous)?
+    {
+        return stored_stream::check_declaration(draft, keys, view);
+    }
     if draft.version.lacks(ClusterFeature::Streams) || view.stream.is_none() && previous.is_some() {
         return Ok(());
     }

@@ -29,6 +29,10 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::RowsUntil { view, entity, until } => {
             crate::governance::erase_until::rows(draft, *view, entity, *until)?
         }
+        Erasure::Events { view, events } => crate::rows::derivation::erase_events(draft, *view, events)?,
+        Erasure::Versions { view, versions } => {
+            crate::rows::derivation::erase_versions(draft, *view, versions)?
+        }
         Erasure::DeadLetters { view, letters } => dead_letters(draft, *view, letters)?,
         Erasure::Predictions { place: position, ids } => predictions(draft, position, ids)?,
         Erasure::Outcomes { deployment, outcomes } => self::outcomes(draft, deployment, outcomes)?,

@@ -83,9 +83,16 @@ fn apply(draft: &mut Draft<'_>, declared: &Declarations) -> PlanResult {
             catalog::put_entity(draft, it)
         })?;
     }
-    for it in &declared.views {
+    let (streams, views): (Vec<_>, Vec<_>) = declared.views.iter().partition(|it| it.stores_stream());
+    for it in streams.into_iter().chain(views) {
         run(format!("view `{}`", it.name), &|draft| {
-            catalog::put_view(draft, it)
+            catalog::declare_view(draft, it).map(|_| CommandOutput::Done)
+        })?;
+    }
+    for it in declared.views.iter().filter(|it| it.stream.is_some()) {
+        run(format!("view `{}`", it.name), &|draft| {
+            let view = draft.require(&Key::View(it.name.clone()), "feature view", &it.name)?;
+            catalog::stored_stream::check_agreement(draft, &view).map(|()| CommandOutput::Done)
         })?;
     }
     for it in &declared.services {

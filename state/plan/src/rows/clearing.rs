@@ -29,10 +29,14 @@ pub(crate) fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
         Record::Revision(revision) => Some(&**revision),
         _ => None,
     });
-    let dropped = Dropped::of(&view, revisions);
+    let (dropped, is_filled) = (
+        Dropped::of(&view, revisions),
+        crate::catalog::stored_stream::check_filled(&view),
+    );
     let Some(storage) = view.storage.as_mut().filter(|_| dropped.count() > 0) else {
         return Ok(CommandOutput::Number(0));
     };
+    is_filled?;
     if view.loads.open.is_some() {
         return Err(wrong_state(
             "feature view",

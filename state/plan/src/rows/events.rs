@@ -3,6 +3,7 @@
 //! An event's current version is stored in history, and the others separately (see [`covey_state::rows::event`]). Rows are processed event by
 //! event, then each key is written once.
 
+pub(super) mod derived;
 mod kept;
 
 use std::cmp::Reverse;
@@ -21,6 +22,7 @@ use covey_state::rows::dead_letter::LetterPosition;
 use covey_state::rows::event::{Event, EventVersion, Replacement};
 use covey_state::rows::history;
 use covey_state::rows::read::event_of;
+use covey_state::value::Value;
 
 use super::identity::{Relation, RowIdentity, fill};
 use crate::draft::{Draft, PlanError};
@@ -41,6 +43,8 @@ pub(super) struct EventChanges {
     pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
     /// Likewise.
     pub(super) known: KnownEvents,
+    /// The values of the versions that exceeded [`covey_state::rows::event::VERSIONS_MAX`], with their entities.
+    pub(super) dropped: Vec<(EntityKey, Vec<Value>)>,
 }
 
 impl EventChanges {
@@ -112,8 +116,9 @@ pub(super) fn resolve_versions(
     let Some(positions) = schema.stored().event_positions() else {
         return Ok(EventChanges::default());
     };
-    let reports_known =
-        head.definition.stream.is_some() && draft.version.supports(ClusterFeature::EventIdentity);
+    let reports_known = head.definition.stream.is_some()
+        && !head.definition.stores_stream()
+        && draft.version.supports(ClusterFeature::EventIdentity);
     let mut changes = EventChanges::default();
     let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
@@ -143,25 +148,38 @@ pub(super) fn resolve_versions(
     for ordinal in pending.values().filter_map(|pending| pending.superseded) {
         changes.warn(RowWarning::Superseded, ordinal);
     }
+    let unused_ordinal = u32::try_from(incoming.rows.len()).unwrap_or(u32::MAX);
+    write_events(draft, schema.id, pending, unused_ordinal, batch, &mut changes)?;
+    Ok(changes)
+}
+
+/// Writes the events that have new versions. `unused_ordinal` is the first one that no row of the log entry has.
+fn write_events(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    pending: Events,
+    mut unused_ordinal: u32,
+    batch: &mut Batch,
+    changes: &mut EventChanges,
+) -> Result<(), PlanError> {
     let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
-    let mut unused_ordinal = u32::try_from(incoming.rows.len()).unwrap_or(u32::MAX);
     for mut pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
         let entity = pending.entity;
         pending.add_refilled(draft.position.index, &mut unused_ordinal);
-        if let Some(replacement) = pending.write(draft, schema.id, batch, &mut changes) {
+        if let Some(replacement) = pending.write(draft, view, batch, changes) {
             let last = replacements.entry(entity).or_insert(replacement);
             *last = last.fieldwise_max(replacement);
         }
     }
     for (entity, replacement) in replacements {
-        let key = Key::Replacement(batch.entities[entity].clone(), schema.id);
+        let key = Key::Replacement(batch.entities[entity].clone(), view);
         let last = draft.get::<Replacement>(&key)?;
         draft.put(
             key,
             last.map_or(replacement, |last| last.fieldwise_max(replacement)),
         );
     }
-    Ok(changes)
+    Ok(())
 }
 
 type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
@@ -359,6 +377,9 @@ impl EventUpdate {
                 Some(row.version()) == self.previous_current,
                 version(&row).is_some(),
             );
+            if !is_retained {
+                changes.dropped.push((entity.clone(), row.values.clone()));
+            }
             if was_current && row.version() != current {
                 draft.delete(row_key(&entity, view, row.version(), was_current));
                 changes.removed.entry(index).or_default().insert(row.version());

@@ -79,6 +79,16 @@ fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     if view.phase != Phase::Active {
         return Err(wrong_state("feature view", name, "being installed", "try again in a moment").into());
     }
+    if view.is_derived() || view.definition.stores_stream() {
+        let hint = "push corrections and deletions to the stream instead";
+        return Err(wrong_state(
+            "feature view",
+            name,
+            "a part of a stored stream, so its rows cannot be replaced",
+            hint,
+        )
+        .into());
+    }
     view.loads.abandon(draft.now);
     let waiting = "earlier loads of a view whose rows are being cleared away";
     check_limit(view.loads.retired.len() + 1, RETIRED_MAX, waiting)?;
@@ -164,6 +174,7 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
                     draft.delete(key);
                 }
             }
+            crate::rows::derivation::forget(draft, id)?;
             stored_rows::delete_view_counts(draft, id, Timestamp::MAX)?;
             draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
         }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_state::catalog::InstalledView;
 use covey_state::machine::output::RowWarning;
 use covey_state::machine::state_reader::Fault;
-use covey_state::row::IncomingRow;
 use covey_state::rows::dead_letter::Provenance;
 use covey_state::rows::suppression::{SuppressionLevel, suppressed_rows};
 
@@ -15,13 +14,19 @@ use crate::draft::Draft;
 pub(super) fn find(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    rows: &[IncomingRow],
+    incoming: &super::PushInput<'_>,
     provenance: Option<&Provenance>,
 ) -> Result<BTreeSet<u32>, Fault> {
     if !draft.has_suppressions {
         return Ok(BTreeSet::new());
     }
-    let suppressed = suppressed_rows(draft.view(), schema, rows, SuppressionLevel::of(provenance))?;
+    let suppressed = suppressed_rows(
+        draft.view(),
+        schema,
+        incoming.rows,
+        SuppressionLevel::of(provenance),
+        &incoming.marks.entity_keys,
+    )?;
     // Nodes filter rows before they propose them. These raced with an erasure, and must be purged from the log.
     if !suppressed.is_empty() {
         draft.mark_erasure();

@@ -71,6 +71,7 @@ fn payments() -> InstalledView {
         succession: None,
         origins: Vec::new(),
         first_id: None,
+        derived_in: None,
     }
 }
 

@@ -131,6 +131,7 @@ pub(crate) fn installed(definition: FeatureView, schema_version: u32) -> Install
         succession: None,
         origins: Vec::new(),
         first_id: None,
+        derived_in: None,
     }
 }
 

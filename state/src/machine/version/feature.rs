@@ -160,6 +160,8 @@ features! {
         ProjectSuccession,
         /// Clearing dropped features, and prompt compaction after deletions.
         Reclaim,
+        /// Streams that store their events, and the views that are derived from them.
+        StoredStreams,
         /// Typed signatures, and logged predictions without a score.
         TypedModels,
         /// Conversion on the nodes, with time conventions and warnings.

@@ -257,5 +257,6 @@ fn view(id: ViewId, name: &str) -> InstalledView {
         succession: None,
         origins: Vec::new(),
         first_id: None,
+        derived_in: None,
     }
 }

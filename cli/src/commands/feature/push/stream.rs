@@ -23,7 +23,8 @@ pub(super) struct ViewTotals(BTreeMap<String, v1::PushedView>);
 /// The declaration of the view with this name, or the combined one of the stream.
 pub(super) fn destination(catalog: &v1::Catalog, name: &str) -> Result<(Declaration, StreamViews), CliError> {
     let views = catalog.views.iter().filter_map(|view| view.definition.as_ref());
-    let members = views.filter(|view| !name.is_empty() && view.stream == name);
+    let is_view = views.clone().any(|view| view.name == name);
+    let members = views.filter(|view| !name.is_empty() && !is_view && view.stream == name);
     let members: Vec<Declaration> = members
         .map(|view| declaration(catalog, view))
         .collect::<Result<_, _>>()?;

@@ -4,10 +4,13 @@
 //! the group stores, and looks the hash up in the list. For example, a backup from before the erasure of `card-7` is restored with a
 //! newer list. The scan finds that the hash of `card-7` has an entry, and returns that key so that the card is erased again.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::ops::ControlFlow;
 
+use covey_state::access::project::project_of;
+use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::PredictionLogPosition;
 use covey_state::monitoring::prediction_log::ServedRows;
@@ -15,10 +18,15 @@ use covey_state::rows::suppression::SuppressionList;
 use covey_state::{Fault, Key, Record, StateReader, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
+use super::events::{self, EventScan};
 use super::key_to_string;
 
 /// The number of records and predictions scanned per reply.
 const ROWS_PER_PAGE: usize = 50_000;
+
+/// The positions of the layouts whose join keys a stored stream has, each with their fields.
+type StreamFields = Vec<(usize, Vec<Field>)>;
+type Streams = BTreeMap<ViewId, StreamFields>;
 
 /// Where the join keys of one kind of entity are stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,10 +60,12 @@ pub struct KeyMatches {
 
 impl KeyScan {
     /// The first key of each kind of record that holds join keys. An entity whose events are all deleted has no current row.
-    pub fn start_keys() -> [Key; 4] {
+    pub fn start_keys() -> [Key; 5] {
         let (first, view) = (|| EntityKey(Vec::new()), ViewId::new(0));
+        let [current, replaced] = EventScan::start_keys();
         [
-            Key::Latest(first(), view),
+            current,
+            replaced,
             Key::Replacement(first(), view),
             Key::DeadLetter(view, 0, 0),
             PredictionLogPosition::first().key(),
@@ -64,6 +74,7 @@ impl KeyScan {
 
     pub(super) fn run(&self, group: &dyn StateReader) -> Result<KeyMatches, Fault> {
         let (mut stored, mut next, mut scanned) = (BTreeSet::new(), None, 0);
+        let streams = self.streams(group)?;
         group.scan_borrowed(&self.from, &mut |key, record| {
             if discriminant(key) != discriminant(&self.from) {
                 return ControlFlow::Break(());
@@ -76,6 +87,13 @@ impl KeyScan {
                 Record::Served(rows) => rows.len(),
                 _ => 1,
             };
+            if let Some((stream, id, values)) = event_in(key, record, &streams) {
+                stored.extend(
+                    stream.iter().filter_map(|(position, fields)| {
+                        Some((*position, events::texts(fields, &id, values)?))
+                    }),
+                );
+            }
             for (position, layout) in self.layouts.iter().enumerate() {
                 stored.extend(
                     layout
@@ -96,6 +114,29 @@ impl KeyScan {
             }
         }
         Ok(KeyMatches { found, next })
+    }
+
+    fn streams(&self, group: &dyn StateReader) -> Result<Streams, Fault> {
+        let mut streams = Streams::new();
+        group.scan_borrowed(&Key::Schema(ViewId::new(0), 0), &mut |key, record| {
+            let (Key::Schema(id, _), Record::View(view)) = (key, record) else {
+                return ControlFlow::Break(());
+            };
+            if view.definition.stores_stream() {
+                let own = self
+                    .layouts
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, it)| it.project == project_of(&view.definition.entity));
+                streams.insert(
+                    *id,
+                    own.filter_map(|(position, it)| Some((position, view.key_fields(&it.names)?)))
+                        .collect(),
+                );
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(streams)
     }
 }
 
@@ -132,4 +173,23 @@ fn served_keys(rows: &ServedRows, names: &[String]) -> Vec<Vec<String>> {
         }
     }
     keys
+}
+
+/// The stream, the ID and the values of a record that holds an event of a stored stream.
+fn event_in<'a>(
+    key: &Key,
+    record: &'a Record,
+    streams: &'a Streams,
+) -> Option<(&'a StreamFields, Vec<Value>, &'a [Value])> {
+    match (key, record) {
+        (Key::Latest(id, view) | Key::Replaced(id, view, _), Record::Row(row)) => Some((
+            streams.get(view)?,
+            id.0.iter().map(Value::from).collect(),
+            &row.values,
+        )),
+        (Key::DeadLetter(view, ..), Record::DeadLetter(letter)) => {
+            Some((streams.get(view)?, letter.row.key.clone(), &letter.row.values))
+        }
+        _ => None,
+    }
 }

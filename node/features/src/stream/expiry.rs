@@ -1,0 +1,96 @@
+//! Deletes the expired events of stored streams. Runs on the leader of each group.
+//!
+//! Compactions drop expired history, but keep each entity's current row. In a stream, that would be one row for every event.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
+use covey_state::entity::EntityKey;
+use covey_state::machine::validation::ROWS_MAX;
+use covey_state::rows::derivation::StreamCommand;
+use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
+use futures::future::BoxFuture;
+
+use super::{internal_caller, propose, stored};
+
+/// How often a node checks for groups that are due.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The shortest time between two scans of a group, as a fraction of the shortest retention, and its upper limit.
+const SCANS_PER_RETENTION: i64 = 4;
+const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
+
+/// Runs as long as the node does.
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut task, mut scanned) = (
+            ctx.periodic("stream expiry", INTERVAL),
+            BTreeMap::<GroupId, Timestamp>::new(),
+        );
+        loop {
+            task.tick().await;
+            let (catalog, now) = (ctx.control.current(), ctx.clock.now());
+            let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Timestamp>>::new();
+            let mut pause = SCAN_MICROS_MAX;
+            for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {
+                let Some(retention) = stream.definition.retention_micros else {
+                    continue;
+                };
+                pause = pause.min(retention / SCANS_PER_RETENTION);
+                for group in catalog
+                    .slots
+                    .groups(stream.span)
+                    .into_iter()
+                    .filter(|it| ctx.groups.leads(*it))
+                {
+                    due.entry(group)
+                        .or_default()
+                        .insert(stream.id, stream.stored_since(now));
+                }
+            }
+            due.retain(|group, _| scanned.get(group).is_none_or(|at| at.plus_micros(pause) <= now));
+            for (group, oldest) in due {
+                match expire(&ctx, group, &oldest).await {
+                    Ok(()) => drop(scanned.insert(group, now)),
+                    Err(failure) => {
+                        task.fail();
+                        tracing::warn!(%group, %failure, "cannot delete expired events yet");
+                    }
+                }
+            }
+        }
+    })
+}
+
+/// `oldest` has the time of each stream's oldest retained event.
+async fn expire(ctx: &Context, group: GroupId, oldest: &BTreeMap<ViewId, Timestamp>) -> Result<(), Failure> {
+    for first in [Key::Latest, Key::Replacement] {
+        let mut next = Some(first(EntityKey(Vec::new()), ViewId::new(0)));
+        while let Some(from) = next {
+            let caller = &internal_caller();
+            let mut page = ctx
+                .groups
+                .scan(caller, group, from, same_kind, ROWS_MAX + 1, Consistency::Local)
+                .await?;
+            next = page.split_off(page.len().min(ROWS_MAX)).pop().map(|(key, _)| key);
+            let mut expired = BTreeMap::<ViewId, Vec<EntityKey>>::new();
+            for (key, record) in page {
+                let (id, stream, time) = match (key, record) {
+                    (Key::Latest(id, stream), Record::Row(row)) => (id, stream, row.event_time),
+                    (Key::Replacement(id, stream), Record::Replacement(it)) => (id, stream, it.created_time),
+                    _ => continue,
+                };
+                if oldest.get(&stream).is_some_and(|oldest| time < *oldest) {
+                    expired.entry(stream).or_default().push(id);
+                }
+            }
+            for (stream, ids) in expired {
+                propose(ctx, caller, group, StreamCommand::Expire(stream, ids)).await?;
+            }
+        }
+    }
+    Ok(())
+}

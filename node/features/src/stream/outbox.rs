@@ -1,0 +1,198 @@
+//! Empties the outboxes of stored streams.
+//!
+//! The node that writes events derives them at once, and acknowledges their entries in batches. A group's leader derives the entries that
+//! remain for too long.
+//!
+//! Invariant: an entry is acknowledged only after every view has its events.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::entity::EntityKey;
+use covey_state::machine::validation::ROWS_MAX;
+use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
+use covey_state::time_span::SECOND;
+use covey_state::{GroupId, Key, Timestamp, ViewId};
+use futures::future::BoxFuture;
+
+use super::{Work, derive, internal_caller, propose, stored};
+
+/// How often entries are acknowledged, and outboxes checked.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long an entry is left to the node that wrote it, in microseconds.
+const GRACE_MICROS: i64 = 10 * SECOND;
+/// The number of entries that are derived at once.
+const PAGE_ENTRIES: usize = 32;
+
+/// The entries that this node has derived, by stream, group and catalog.
+type Finished = BTreeMap<(ViewId, GroupId, LogTime), Vec<u64>>;
+
+/// Derives the events that this node has written in these log entries. Returns the log positions of the views' rows.
+pub(crate) async fn derive_written(
+    ctx: &Context,
+    caller: &Caller,
+    stream: ViewId,
+    ids: &[EntityKey],
+    entries: &[(GroupId, u64)],
+) -> Result<BTreeMap<GroupId, u64>, Failure> {
+    let caller = &internal_caller().restart(caller.deadline);
+    let derived = derive(
+        ctx,
+        caller,
+        &Work {
+            stream,
+            ids,
+            dropped: &[],
+            view: None,
+        },
+    )
+    .await?;
+    let mut finished = finished(ctx);
+    for (group, index) in entries {
+        finished
+            .entry((stream, *group, derived.catalog))
+            .or_default()
+            .push(*index);
+    }
+    Ok(derived.positions)
+}
+
+/// Runs as long as the node does.
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut task = ctx.periodic("stream outboxes", INTERVAL);
+        loop {
+            task.tick().await;
+            let (acknowledged, abandoned) = futures::join!(acknowledge(&ctx), derive_abandoned(&ctx));
+            if let Err(failure) = acknowledged.and(abandoned) {
+                task.fail();
+                tracing::warn!(%failure, "the views of a stream may lack events; retrying");
+            }
+        }
+    })
+}
+
+/// Derives the entries that a group's outbox got before `until`.
+pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId, until: Timestamp) -> Result<(), Failure> {
+    let mut from = 0;
+    loop {
+        let caller = &internal_caller();
+        let page = ctx
+            .groups
+            .scan(
+                caller,
+                group,
+                Key::Outbox(stream, from),
+                same_stream,
+                PAGE_ENTRIES,
+                Consistency::Linearizable,
+            )
+            .await?;
+        let (mut entries, mut ids, mut dropped) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        for (key, record) in page {
+            if let (Key::Outbox(_, index), Ok(entry)) = (key, OutboxEntry::try_from(record))
+                && entry.at < until
+            {
+                entries.insert(index);
+                ids.extend(entry.events);
+                dropped.extend(entry.dropped);
+            }
+        }
+        let Some(last) = entries.last() else { return Ok(()) };
+        from = last + 1;
+        // An acknowledgment needs a catalog that has every view.
+        ctx.groups.sync_catalog(caller).await?;
+        let work = Work {
+            stream,
+            ids: &Vec::from_iter(ids),
+            dropped: &dropped,
+            view: None,
+        };
+        let catalog = derive(ctx, caller, &work).await?.catalog;
+        propose(
+            ctx,
+            caller,
+            group,
+            StreamCommand::Acknowledge {
+                stream,
+                entries,
+                catalog,
+                covers_dropped: true,
+            },
+        )
+        .await?;
+    }
+}
+
+/// After a failure, the leaders derive the entries again.
+async fn acknowledge(ctx: &Context) -> Result<(), Failure> {
+    let finished = std::mem::take(&mut *finished(ctx));
+    let (caller, mut proposals) = (&internal_caller(), Vec::new());
+    for ((stream, group, catalog), entries) in finished {
+        for entries in entries.chunks(ROWS_MAX).map(|it| it.iter().copied().collect()) {
+            proposals.push(propose(
+                ctx,
+                caller,
+                group,
+                StreamCommand::Acknowledge {
+                    stream,
+                    entries,
+                    catalog,
+                    covers_dropped: false,
+                },
+            ));
+        }
+    }
+    futures::future::join_all(proposals)
+        .await
+        .into_iter()
+        .try_for_each(|it| it.map(drop))
+}
+
+async fn derive_abandoned(ctx: &Context) -> Result<(), Failure> {
+    let (catalog, mut result) = (ctx.control.current(), Ok(()));
+    let until = ctx.clock.now().plus_micros(-GRACE_MICROS);
+    for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {
+        for group in catalog
+            .slots
+            .groups(stream.span)
+            .into_iter()
+            .filter(|it| ctx.groups.leads(*it))
+        {
+            let first = ctx
+                .groups
+                .scan(
+                    &internal_caller(),
+                    group,
+                    Key::Outbox(stream.id, 0),
+                    same_stream,
+                    1,
+                    Consistency::Local,
+                )
+                .await?;
+            if first
+                .into_iter()
+                .any(|(_, record)| OutboxEntry::try_from(record).is_ok_and(|it| it.at < until))
+            {
+                result = result.and(drain(ctx, stream.id, group, until).await);
+            }
+        }
+    }
+    result
+}
+
+fn same_stream(from: &Key, key: &Key) -> bool {
+    matches!((from, key), (Key::Outbox(one, _), Key::Outbox(other, _)) if one == other)
+}
+
+fn finished(ctx: &Context) -> MutexGuard<'_, Finished> {
+    ctx.derived_entries
+        .get::<Mutex<Finished>>()
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+}

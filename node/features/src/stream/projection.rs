@@ -1,0 +1,203 @@
+//! Turns events of a stored stream into the commands for one derived view. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_state::GroupId;
+use covey_state::catalog::InstalledView;
+use covey_state::catalog::stream::Field;
+use covey_state::entity::EntityKey;
+use covey_state::machine::validation::ROWS_MAX;
+use covey_state::row::IncomingRow;
+use covey_state::rows::columnar_push::PackedRows;
+use covey_state::rows::derivation::{DerivedRows, LogTime};
+use covey_state::value::Value;
+
+use super::StreamEvent;
+use crate::push::COMMAND_BYTES_MAX;
+
+/// The size of a value apart from its content.
+const VALUE_BYTES: usize = 8;
+
+/// Where a stream has the join keys and the stored columns of a derived view.
+pub struct Projection<'a> {
+    view: &'a InstalledView,
+    keys: Vec<Field>,
+    /// `None` for a dropped column.
+    columns: Vec<Option<Field>>,
+    /// The positions of the columns that identify an event.
+    event_columns: Vec<usize>,
+}
+
+/// The rows of one command.
+#[derive(Default)]
+struct Rows {
+    rows: Vec<IncomingRow>,
+    deleted: BTreeSet<u32>,
+    states: Vec<LogTime>,
+    bytes: usize,
+}
+
+impl<'a> Projection<'a> {
+    pub fn new(stream: &InstalledView, view: &'a InstalledView) -> Result<Self, Failure> {
+        let lacks = |name: &str| {
+            Failure::internal(
+                "deriving a view",
+                format!("stream `{}` lacks `{name}`", stream.definition.name),
+            )
+        };
+        let keys = view.join_keys.iter().map(|key| {
+            stream
+                .field(&key.name)
+                .map(|(field, _)| field)
+                .ok_or_else(|| lacks(&key.name))
+        });
+        let mut columns = vec![None; view.stored().columns.len()];
+        for (position, column) in view.columns() {
+            columns[position] = Some(
+                stream
+                    .source_of(&view.definition, column)
+                    .ok_or_else(|| lacks(&column.name))?
+                    .0,
+            );
+        }
+        let event_columns = view.stored().event_positions().unwrap_or_default();
+        Ok(Self {
+            view,
+            keys: keys.collect::<Result<_, _>>()?,
+            columns,
+            event_columns,
+        })
+    }
+
+    /// The entity that a version of an event belongs to; `None` if a join key is null.
+    pub fn entity(&self, id: &[Value], values: &[Value]) -> Option<EntityKey> {
+        let parts = self.keys.iter().map(|field| field.value(id, values).key_part());
+        parts.collect::<Option<_>>().map(EntityKey)
+    }
+
+    /// The [event key](covey_state::Key::Event) of an event in the view.
+    pub fn event(&self, id: &[Value]) -> EntityKey {
+        let fields = self
+            .event_columns
+            .iter()
+            .filter_map(|position| self.columns[*position]);
+        EntityKey(
+            fields
+                .filter_map(|field| field.value(id, &[]).key_part())
+                .collect(),
+        )
+    }
+
+    /// The commands that give the view these events, with their groups.
+    pub(super) fn commands(
+        &self,
+        catalog: &ControlState,
+        events: &[StreamEvent],
+        dropped: &[(EntityKey, Vec<Value>)],
+    ) -> Result<Vec<(GroupId, DerivedRows)>, Failure> {
+        let mut former = BTreeMap::<&EntityKey, Vec<&Vec<Value>>>::new();
+        for (id, values) in dropped {
+            former.entry(id).or_default().push(values);
+        }
+        let (mut by_entity, mut id) = (BTreeMap::<EntityKey, Vec<&StreamEvent>>::new(), Vec::new());
+        for event in events.iter().filter(|it| !it.versions.is_empty()) {
+            id.clear();
+            id.extend(event.id.0.iter().map(Value::from));
+            let versions = event.versions.iter().filter_map(|(_, values)| values.as_ref());
+            for values in versions.chain(former.get(&event.id).into_iter().flatten().copied()) {
+                if let Some(events) = self
+                    .entity(&id, values)
+                    .map(|entity| by_entity.entry(entity).or_default())
+                    && events.last().is_none_or(|last| last.id != event.id)
+                {
+                    events.push(event);
+                }
+            }
+        }
+        let (mut open, mut commands) = (BTreeMap::<GroupId, Rows>::new(), Vec::new());
+        for (entity, events) in by_entity {
+            let group = catalog.slots.group_of_entity(self.view.span, &entity);
+            let (rows, key) = (
+                open.entry(group).or_default(),
+                entity.0.iter().map(Value::from).collect::<Vec<_>>(),
+            );
+            for event in events {
+                if rows.bytes >= COMMAND_BYTES_MAX || rows.rows.len() + event.versions.len() > ROWS_MAX {
+                    commands.push((group, self.command(catalog, std::mem::take(rows))?));
+                }
+                self.add(rows, &key, event);
+            }
+        }
+        for (group, rows) in open {
+            commands.push((group, self.command(catalog, rows)?));
+        }
+        Ok(commands)
+    }
+
+    /// Adds the last version of each created time. It is a deletion unless it belongs to the entity with this key.
+    fn add(&self, rows: &mut Rows, key: &[Value], event: &StreamEvent) {
+        let id: Vec<Value> = event.id.0.iter().map(Value::from).collect();
+        let index = event
+            .versions
+            .iter()
+            .map(|(it, _)| it.row.log_index)
+            .max()
+            .unwrap_or_default();
+        let has_key = |values: &&[Value]| {
+            self.keys
+                .iter()
+                .zip(key)
+                .all(|(field, part)| field.value(&id, values) == part)
+        };
+        let same_time = event
+            .versions
+            .chunk_by(|(one, _), (other, _)| one.row.created_time == other.row.created_time);
+        for (version, values) in same_time.filter_map(<[_]>::last) {
+            let own = values.as_deref().filter(has_key);
+            if own.is_none() {
+                rows.deleted.extend(u32::try_from(rows.rows.len()).ok());
+            }
+            let value = |field: &Option<Field>| {
+                field.map_or(Value::Null, |it| it.value(&id, own.unwrap_or_default()).clone())
+            };
+            let values: Vec<Value> = self.columns.iter().map(value).collect();
+            rows.bytes += key
+                .iter()
+                .chain(&values)
+                .map(|it| VALUE_BYTES + it.content_bytes())
+                .sum::<usize>();
+            rows.states.push(LogTime {
+                time: event.time,
+                index,
+            });
+            rows.rows.push(IncomingRow {
+                key: key.to_vec(),
+                event_time: version.row.event_time,
+                created_time: version.row.created_time,
+                values,
+            });
+        }
+    }
+
+    fn command(&self, catalog: &ControlState, rows: Rows) -> Result<DerivedRows, Failure> {
+        let too_large = || {
+            Failure::invalid(
+                "rows",
+                format!(
+                    "the versions of an event are too large for view `{}`",
+                    self.view.definition.name
+                ),
+            )
+        };
+        Ok(DerivedRows {
+            view: self.view.id,
+            schema_version: self.view.schema_version,
+            catalog: catalog.log_time(),
+            rows: PackedRows::new(&rows.rows, &[]).ok_or_else(too_large)?,
+            deleted: rows.deleted,
+            states: rows.states,
+        })
+    }
+}

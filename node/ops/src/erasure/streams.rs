@@ -1,0 +1,378 @@
+//! Erases the events of stored streams that refer to the entities, in the stream and in all its views.
+//!
+//! For example, erasing a card also removes its payments from the view of merchants. An event whose current version refers to another card
+//! loses only the earlier versions that refer to this one.
+//!
+//! Invariant: an event leaves the views before it leaves the stream, because a repeated erasure finds it only there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_cluster::Consistency;
+use covey_features::group::{EventScan, Search, TraceMatches};
+use covey_features::stream::{Projection, outbox, read_some, stored};
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::GroupWalk;
+use covey_state::access::ObjectKind;
+use covey_state::access::project::project_of;
+use covey_state::catalog::InstalledView;
+use covey_state::catalog::stream::{Field, derived};
+use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
+use covey_state::machine::clock::GroupClock;
+use covey_state::row::{Row, RowVersion};
+use covey_state::rows::derivation::StreamCommand;
+use covey_state::value::Value;
+use covey_state::{Command, GroupId, Key, Timestamp};
+
+use super::Run;
+use super::records::{erase_dead_letters, find, purge_ancestors, unexpected_response};
+use super::report::Report;
+use super::target::key_strings;
+
+/// Events of a view, each by its entity and its event key.
+type Events = BTreeSet<(EntityKey, EntityKey)>;
+
+/// The rows of a stream that refer to the entities.
+#[derive(Default)]
+struct Found {
+    /// The events whose current version does.
+    current: BTreeSet<EntityKey>,
+    /// The replaced versions that do, by event.
+    replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+    /// For each derived view, what it has of all those events.
+    derived: Vec<Events>,
+}
+
+/// Where the events of a stored stream have the entities' join keys; `None` for any other view.
+fn key_fields(run: &Run<'_>, view: &InstalledView) -> Option<Vec<Field>> {
+    let is_searched =
+        view.definition.stores_stream() && run.target.has_project(project_of(&view.definition.entity));
+    is_searched.then(|| view.key_fields(&run.target.names))?
+}
+
+/// Whether a view is a stored stream whose events this step erases, or is derived from one.
+pub(super) fn covers(run: &Run<'_>, view: &InstalledView) -> bool {
+    let stream = view
+        .definition
+        .stream
+        .as_ref()
+        .and_then(|name| run.catalog.views.get(name));
+    stream.is_some_and(|it| key_fields(run, it).is_some())
+}
+
+/// Erases the events in every stored stream. The entities' own rows are left to [`super::records::erase_rows`].
+pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    for stream in stored(run.catalog) {
+        let Some(fields) = key_fields(run, stream) else {
+            continue;
+        };
+        let views: Vec<&InstalledView> =
+            derived(run.catalog.views.values(), &stream.definition.name).collect();
+        drain(run, stream).await?;
+        let found = search(run, stream, &views).await?;
+        erase_letters(run, stream, fields, &views, &found, report).await?;
+        let ids: BTreeSet<&EntityKey> = found.current.iter().chain(found.replaced.keys()).collect();
+        report.record(
+            run,
+            "rows",
+            (ObjectKind::View, &stream.definition.name),
+            ids.len() as u64,
+        );
+        for (view, events) in views.iter().zip(&found.derived) {
+            report.record(
+                run,
+                "rows",
+                (ObjectKind::View, &view.definition.name),
+                events.len() as u64,
+            );
+        }
+        if !ids.is_empty() && !run.options.dry_run {
+            erase_found(run, stream, &views, &found, report).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn erase_found(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    views: &[&InstalledView],
+    found: &Found,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    for (view, events) in views.iter().zip(&found.derived) {
+        erase_events(run, view, events, report).await?;
+    }
+    let current = found
+        .current
+        .iter()
+        .map(|id| (id.clone(), EntityKey(Vec::new())))
+        .collect();
+    erase_events(run, stream, &current, report).await?;
+    erase_versions(run, stream, &found.replaced, report).await?;
+    // A node may have read the events before they were erased. From here on, the views reject what it derives from them.
+    let groups = &run.ctx.groups;
+    groups
+        .propose_unique(
+            run.caller,
+            GroupId::CONTROL,
+            Command::Stream(StreamCommand::Barrier),
+        )
+        .await?;
+    let catalog = groups.sync_catalog(run.caller).await?.log_time();
+    for (view, events) in views.iter().zip(&found.derived) {
+        let mut walk = GroupWalk::of_span(view.span);
+        while let Some(group) = walk.current() {
+            if !run.caller.skips(group) {
+                groups
+                    .propose_unique(
+                        run.caller,
+                        group,
+                        Command::Stream(StreamCommand::RaiseFloor(view.id, catalog)),
+                    )
+                    .await?;
+            }
+            walk.advance(&run.ctx.groups, run.caller).await?;
+        }
+        erase_events(run, view, events, report).await?;
+    }
+    // This lists the remaining events in the outbox again, so that they return to the views.
+    erase_versions(run, stream, &found.replaced, report).await?;
+    drain(run, stream).await
+}
+
+/// Empties a stream's outboxes. That needs every group, so after an erasure without some it is left to their leaders.
+async fn drain(run: &Run<'_>, stream: &InstalledView) -> Result<(), Failure> {
+    if !run.options.dry_run && run.caller.skipped().is_empty() {
+        for group in run.ctx.control.current().slots.groups(stream.span) {
+            let clock = run
+                .ctx
+                .groups
+                .get(run.caller, group, Key::Clock, Consistency::Linearizable)
+                .await?;
+            let now = clock
+                .and_then(|it| GroupClock::try_from(it).ok())
+                .map(|it| it.now)
+                .unwrap_or_default();
+            outbox::drain(run.ctx, stream.id, group, now.plus_micros(1)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView]) -> Result<Found, Failure> {
+    let projections: Vec<Projection<'_>> = views
+        .iter()
+        .map(|view| Projection::new(stream, view))
+        .collect::<Result<_, _>>()?;
+    let mut found = Found {
+        derived: vec![Events::new(); views.len()],
+        ..Found::default()
+    };
+    let add_version = |derived: &mut [Events], id: &EntityKey, values: &[Value]| {
+        let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+        for (projection, events) in projections.iter().zip(derived) {
+            events.extend(
+                projection
+                    .entity(&id, values)
+                    .map(|entity| (entity, projection.event(&id))),
+            );
+        }
+    };
+    for scan in scans(run, stream) {
+        let is_current = matches!(scan.from, Key::Latest(..));
+        for (id, row) in scan_stream(run, stream, scan).await? {
+            add_version(&mut found.derived, &id, &row.values);
+            if is_current {
+                found.current.insert(id);
+            } else {
+                found.replaced.entry(id).or_default().insert(row.version());
+            }
+        }
+    }
+    found.replaced.retain(|id, _| !found.current.contains(id));
+    let mut pending: Vec<EntityKey> = found
+        .current
+        .iter()
+        .chain(found.replaced.keys())
+        .cloned()
+        .collect();
+    while !pending.is_empty() {
+        for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
+            for values in event.versions.iter().filter_map(|(_, values)| values.as_ref()) {
+                add_version(&mut found.derived, &event.id, values);
+            }
+        }
+    }
+    for (view, events) in views.iter().zip(&mut found.derived) {
+        let own = run.target.views.iter().find(|(it, _)| it.id == view.id);
+        events.retain(|(entity, _)| own.is_none_or(|(_, keys)| !keys.contains(entity)));
+    }
+    Ok(found)
+}
+
+/// The first pages of the searches in a stream. The current rows come first, because a correction turns one into a replaced row.
+fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
+    let mut scans = Vec::new();
+    for (entity, keys) in run
+        .target
+        .entities
+        .iter()
+        .filter(|(it, _)| project_of(&it.name) == project_of(&stream.definition.entity))
+    {
+        let names: Vec<String> = entity.join_keys.iter().map(|key| key.name.clone()).collect();
+        let until = |key| {
+            run.target
+                .cutoffs
+                .of(&entity.join_keys, key)
+                .unwrap_or(Timestamp::MAX)
+        };
+        let keys: BTreeMap<_, _> = keys.iter().map(|key| (key_strings(key), until(key))).collect();
+        if let Some(fields) = stream.key_fields(&names) {
+            scans.extend(EventScan::start_keys().map(|from| EventScan {
+                stream: stream.id,
+                fields: fields.clone(),
+                keys: keys.clone(),
+                from,
+            }));
+        }
+    }
+    scans
+}
+
+async fn scan_stream(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    scan: EventScan,
+) -> Result<Vec<(EntityKey, Row)>, Failure> {
+    let (mut rows, mut walk) = (Vec::new(), GroupWalk::of_span(stream.span));
+    while let Some(group) = walk.current() {
+        let mut next = Some(scan.from.clone()).filter(|_| !run.caller.skips(group));
+        while let Some(from) = next {
+            let TraceMatches::Events(page) = find(
+                run,
+                group,
+                Search::Events(Box::new(EventScan { from, ..scan.clone() })),
+            )
+            .await?
+            else {
+                return Err(unexpected_response());
+            };
+            rows.extend(page.found);
+            next = page.next;
+        }
+        walk.advance(&run.ctx.groups, run.caller).await?;
+    }
+    Ok(rows)
+}
+
+/// Erases the stream's dead letters that refer to the entities, and the views' dead letters of the found events.
+async fn erase_letters(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    fields: Vec<Field>,
+    views: &[&InstalledView],
+    found: &Found,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    if !run.target.owns(stream) {
+        let search = Search::EventLetters {
+            view: stream.id,
+            fields,
+            names: run.target.names.clone(),
+            keys: run.target.keys.as_ref().clone(),
+        };
+        erase_dead_letters(run, stream, stream.id, &search, report).await?;
+    }
+    let names: Vec<String> = stream.join_keys.iter().map(|key| key.name.clone()).collect();
+    let keys: BTreeSet<Vec<String>> = found
+        .current
+        .iter()
+        .chain(found.replaced.keys())
+        .map(key_strings)
+        .collect();
+    for view in views.iter().filter(|it| !keys.is_empty() && !run.target.owns(it)) {
+        if let Some(fields) = view.key_fields(&names) {
+            let search = Search::EventLetters {
+                view: view.id,
+                fields,
+                names: names.clone(),
+                keys: keys.clone(),
+            };
+            erase_dead_letters(run, view, view.id, &search, report).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn erase_events(
+    run: &Run<'_>,
+    view: &InstalledView,
+    events: &Events,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let erasure = |events: &[(&EntityKey, &EntityKey)]| Erasure::Events {
+        view: view.id,
+        events: events
+            .iter()
+            .map(|&(entity, event)| (entity.clone(), event.clone()))
+            .collect(),
+    };
+    propose_to_owners(
+        run,
+        view,
+        events.iter().map(|(entity, event)| (entity, event)).collect(),
+        &erasure,
+        report,
+    )
+    .await
+}
+
+async fn erase_versions(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    versions: &BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let erasure = |versions: &[(&EntityKey, &BTreeSet<RowVersion>)]| Erasure::Versions {
+        view: stream.id,
+        versions: versions
+            .iter()
+            .map(|&(id, it)| (id.clone(), it.clone()))
+            .collect(),
+    };
+    propose_to_owners(run, stream, versions.iter().collect(), &erasure, report).await
+}
+
+/// Proposes the erasure of items to the groups that own their entities.
+async fn propose_to_owners<'a, T: Copy + Send + Sync>(
+    run: &Run<'_>,
+    view: &InstalledView,
+    items: Vec<(&'a EntityKey, T)>,
+    erasure: &(impl Fn(&[(&'a EntityKey, T)]) -> Erasure + Sync),
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (subject, mut pending) = ((ObjectKind::View, view.definition.name.as_str()), items);
+    while let Some((first, _)) = pending.first() {
+        let catalog = run.ctx.control.current();
+        let group_of = |entity| catalog.slots.group_of_entity(view.span, entity);
+        let group = group_of(first);
+        let (own, others): (Vec<_>, Vec<_>) =
+            pending.iter().partition(|(entity, _)| group_of(entity) == group);
+        pending = others;
+        purge_ancestors(run, group, subject, erasure(&[]), report).await?;
+        for batch in own.chunks(ERASURE_BATCH_MAX) {
+            let result = report.propose(run, group, subject, erasure(batch)).await;
+            if run
+                .ctx
+                .groups
+                .unless_moved(run.caller, &catalog.slots, result)
+                .await?
+                .is_none()
+            {
+                pending.extend(batch);
+            }
+        }
+    }
+    Ok(())
+}

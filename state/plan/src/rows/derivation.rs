@@ -1,0 +1,355 @@
+//! Handles the commands that derive views from a stored stream, and that erase single events; see [`covey_state::rows::derivation`].
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use covey_state::catalog::InstalledView;
+use covey_state::catalog::load::RetiredState;
+use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::ERASURE_BATCH_MAX;
+use covey_state::id::{Timestamp, ViewId};
+use covey_state::key::Key;
+use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
+use covey_state::machine::output::{CommandOutput, RefusedRow};
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::request::RequestId;
+use covey_state::machine::state_reader::Fault;
+use covey_state::machine::validation::{ROWS_MAX, check_limit, conflict, ensure, invalid};
+use covey_state::machine::version::ClusterFeature;
+use covey_state::row::{IncomingRow, Row, RowVersion};
+use covey_state::rows::checks::RowChecker;
+use covey_state::rows::derivation::{DerivedRows, LogTime, OutboxEntry, StreamCommand};
+use covey_state::rows::event::Event;
+use covey_state::rows::marks::RowMarks;
+use covey_state::rows::read::event_of;
+use covey_state::topology::split::ShardState;
+use covey_state::value::Value;
+
+use super::events::{EventChanges, derived};
+use super::{Batch, PushInput, ValidRow, letters, load, put_rows};
+use crate::catalog::newest_schema;
+use crate::draft::{Draft, PlanError, PlanResult};
+use crate::topology::split;
+
+pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &StreamCommand) -> PlanResult {
+    match command {
+        StreamCommand::Derive(rows) => derive(draft, request, rows)?,
+        StreamCommand::Acknowledge {
+            stream,
+            entries,
+            catalog,
+            covers_dropped,
+        } => {
+            check_limit(entries.len(), ROWS_MAX, "outbox entries of one acknowledgment")?;
+            // The entries of a node that missed a new view remain.
+            let is_current = *catalog >= floor(draft, *stream)?;
+            for key in entries
+                .iter()
+                .filter(|_| is_current)
+                .map(|index| Key::Outbox(*stream, *index))
+            {
+                if draft
+                    .get::<OutboxEntry>(&key)?
+                    .is_some_and(|it| *covers_dropped || it.dropped.is_empty())
+                {
+                    draft.delete(key);
+                }
+            }
+        }
+        StreamCommand::RaiseFloor(view, catalog) => {
+            if *catalog > floor(draft, *view)? && is_open(draft, *view)? {
+                draft.put(Key::CatalogFloor(*view), *catalog);
+            }
+        }
+        StreamCommand::Advance(view, scanned, cursor) => {
+            if is_open(draft, *scanned)? {
+                draft.put(Key::Derivation(*view, *scanned), cursor.clone());
+            }
+        }
+        StreamCommand::Expire(stream, events) => expire(draft, *stream, events)?,
+        StreamCommand::Barrier => {}
+    }
+    Ok(CommandOutput::Done)
+}
+
+/// Lists events of a stored stream in its outbox.
+pub(super) fn enqueue(
+    draft: &mut Draft<'_>,
+    stream: ViewId,
+    events: Vec<EntityKey>,
+    dropped: Vec<(EntityKey, Vec<Value>)>,
+) {
+    if !events.is_empty() {
+        let at = draft.now;
+        draft.put(
+            Key::Outbox(stream, draft.position.index),
+            OutboxEntry { at, events, dropped },
+        );
+    }
+}
+
+/// Deletes the outbox, the floor and the cursors of a deleted view.
+pub(super) fn forget(draft: &mut Draft<'_>, id: ViewId) -> Result<(), Fault> {
+    let mut keys = Vec::new();
+    if draft.version.supports(ClusterFeature::StoredStreams) {
+        draft.scan(&Key::Outbox(id, 0), &mut |key, _| match key {
+            Key::Outbox(view, _) if view == id => {
+                keys.push(key);
+                ControlFlow::Continue(())
+            }
+            _ => ControlFlow::Break(()),
+        })?;
+        let cursors = draft
+            .list(&Key::Derivation(ViewId::new(0), ViewId::new(0)))?
+            .into_iter()
+            .map(|(key, _)| key);
+        keys.extend(
+            cursors.filter(
+                |key| matches!(key, Key::Derivation(view, scanned) if [*view, *scanned].contains(&id)),
+            ),
+        );
+        keys.extend(
+            draft
+                .view()
+                .get(&Key::CatalogFloor(id))?
+                .map(|_| Key::CatalogFloor(id)),
+        );
+    }
+    keys.into_iter().for_each(|key| draft.delete(key));
+    Ok(())
+}
+
+/// Erases all versions of events, and returns the number of those that had a retained one.
+pub(crate) fn erase_events(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    events: &BTreeSet<(EntityKey, EntityKey)>,
+) -> Result<usize, PlanError> {
+    check_limit(events.len(), ERASURE_BATCH_MAX, "events that are erased at once")?;
+    let head = require_head(draft, view)?;
+    check_owned(draft, events.iter().map(|(entity, _)| entity))?;
+    let mut entities: Vec<EntityKey> = events.iter().map(|(entity, _)| entity.clone()).collect();
+    entities.dedup();
+    let keys: Vec<Key> = entities.iter().map(|it| Key::Latest(it.clone(), view)).collect();
+    let (current, positions) = (draft.get_many::<Row>(&keys)?, head.stored().event_positions());
+    let (oldest, mut changes, mut erased) = (head.stored_since(draft.now), EventChanges::default(), 0);
+    for (entity, event) in events {
+        let index = entities.partition_point(|it| it < entity);
+        let key = Key::Event(entity.clone(), view, event.clone());
+        let stored = draft
+            .get::<Event>(&key)?
+            .filter(|it| it.is_retained(oldest))
+            .unwrap_or_default();
+        let latest = current[index]
+            .iter()
+            .filter(|row| event_of(row, positions.as_deref()).as_ref() == Some(event));
+        let in_history = stored.current().filter(|it| !it.deleted).map(|it| it.row);
+        for version in latest.map(Row::version).chain(in_history) {
+            changes.removed.entry(index).or_default().insert(version);
+            draft.delete(Key::History(entity.clone(), view, Reverse(version)));
+        }
+        for version in stored.versions() {
+            draft.delete(Key::Replaced(entity.clone(), view, Reverse(version.row)));
+        }
+        if head.definition.stores_stream() {
+            draft.delete(Key::Replacement(entity.clone(), view));
+        }
+        erased += usize::from(stored.current().is_some());
+        draft.delete(key);
+    }
+    put_rows(
+        draft,
+        &head,
+        keys,
+        current,
+        Batch {
+            entities,
+            rows: Vec::new(),
+        },
+        &changes,
+    )?;
+    Ok(erased)
+}
+
+/// Erases replaced versions of a stored stream's events, and returns the number of these events.
+pub(crate) fn erase_versions(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    versions: &BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+) -> Result<usize, PlanError> {
+    check_limit(
+        versions.len(),
+        ERASURE_BATCH_MAX,
+        "events that are erased at once",
+    )?;
+    let (oldest, mut events) = (require_head(draft, view)?.stored_since(draft.now), Vec::new());
+    check_owned(draft, versions.keys())?;
+    for (id, erased) in versions {
+        let key = Key::Event(id.clone(), view, EntityKey(Vec::new()));
+        let Some(stored) = draft.get::<Event>(&key)?.filter(|it| it.is_retained(oldest)) else {
+            continue;
+        };
+        let mut remaining = Event::default();
+        for version in stored.versions() {
+            if erased.contains(&version.row) && stored.current() != Some(version) {
+                draft.delete(Key::Replaced(id.clone(), view, Reverse(version.row)));
+            } else {
+                remaining.insert(*version);
+            }
+        }
+        draft.put(key, remaining);
+        events.push(id.clone());
+    }
+    let count = events.len();
+    enqueue(draft, view, events, Vec::new());
+    Ok(count)
+}
+
+fn derive(draft: &mut Draft<'_>, request: &RequestId, derived: &DerivedRows) -> Result<(), PlanError> {
+    let (head, unpacked) = (require_head(draft, derived.view)?, derived.rows.unpack());
+    let (rows, _) = unpacked.map_err(|_| invalid("rows", "the columns are malformed or too large"))?;
+    ensure(
+        head.is_derived() && derived.states.len() == rows.len(),
+        "rows",
+        || "they are not those of a derived view".to_owned(),
+    )?;
+    split::check_owned(draft, &head, &rows)?;
+    load::check_open(draft, &head)?;
+    if head.schema_version != derived.schema_version || derived.catalog < floor(draft, head.id)? {
+        return Err(conflict(
+            "feature view",
+            &head.definition.name,
+            "the catalog that the node saw",
+            "another",
+        )
+        .into());
+    }
+    let (mut batch, rejected) = check_rows(draft, &head, &rows, &derived.deleted);
+    let incoming = PushInput {
+        request,
+        rows: &rows,
+        faults: &BTreeMap::new(),
+        copies: &[],
+        deleted: &derived.deleted,
+        omitted: &BTreeSet::new(),
+        is_partial: false,
+        marks: &RowMarks::default(),
+    };
+    if letters::put(draft, &head, &incoming, None, &rejected)?.0 {
+        draft.schedule_deletion(
+            DEAD_LETTER_RETENTION_MICROS,
+            Expiry::DeadLetters(head.id, draft.position.index),
+        );
+    }
+    let deleted = derived
+        .deleted
+        .iter()
+        .copied()
+        .chain(rejected.iter().map(|it| it.ordinal))
+        .collect();
+    let keys: Vec<Key> = batch
+        .entities
+        .iter()
+        .map(|it| Key::Latest(it.clone(), head.id))
+        .collect();
+    let current = draft.get_many::<Row>(&keys)?;
+    let target = derived::Target {
+        deleted: &deleted,
+        states: &derived.states,
+    };
+    let changes = derived::resolve(draft, &head, &mut batch, &current, &target)?;
+    put_rows(draft, &head, keys, current, batch, &changes)
+}
+
+/// The rows as the view stores them, and those that exceed a limit of its keys or aggregates. Such a version counts as a deletion.
+fn check_rows(
+    draft: &Draft<'_>,
+    head: &InstalledView,
+    rows: &[IncomingRow],
+    deleted: &BTreeSet<u32>,
+) -> (Batch, Vec<RefusedRow>) {
+    let checker = RowChecker::new(head, head.stored(), draft.now, draft.version).at_any_time();
+    let (mut batch, mut rejected, mut indexes) = (Batch::default(), Vec::new(), BTreeMap::new());
+    for (ordinal, row) in (0u32..).zip(rows) {
+        let is_deletion = deleted.contains(&ordinal);
+        let checked = checker.check(row, is_deletion).or_else(|reason| {
+            rejected.extend((!is_deletion).then_some(RefusedRow { ordinal, reason }));
+            checker.check(row, true)
+        });
+        let Ok((key, mut values)) = checked else { continue };
+        head.narrow(&mut values);
+        let entity = *indexes.entry(key).or_insert_with_key(|key| {
+            batch.entities.push(key.clone());
+            batch.entities.len() - 1
+        });
+        let row = Row {
+            schema_version: head.schema_version,
+            event_time: row.event_time,
+            created_time: row.created_time,
+            log_index: draft.position.index,
+            ordinal,
+            values,
+            ..Row::default()
+        };
+        batch.rows.push(ValidRow { entity, row });
+    }
+    (batch, rejected)
+}
+
+/// Each event of a stream is its entity's current row, which compactions never drop.
+fn expire(draft: &mut Draft<'_>, stream: ViewId, events: &[EntityKey]) -> Result<(), PlanError> {
+    check_limit(events.len(), ROWS_MAX, "events that expire at once")?;
+    let head = require_head(draft, stream)?;
+    let oldest = if head.definition.stores_stream() {
+        head.stored_since(draft.now)
+    } else {
+        Timestamp::MIN
+    };
+    check_owned(draft, events.iter())?;
+    for id in events {
+        let latest = Key::Latest(id.clone(), stream);
+        if draft
+            .get::<Row>(&latest)?
+            .is_some_and(|row| row.event_time < oldest)
+        {
+            draft.delete(latest);
+        }
+        let event = draft.get::<Event>(&Key::Event(id.clone(), stream, EntityKey(Vec::new())))?;
+        if oldest > Timestamp::MIN && event.is_none_or(|it| !it.is_retained(oldest)) {
+            draft.delete(Key::Replacement(id.clone(), stream));
+        }
+    }
+    Ok(())
+}
+
+fn floor(draft: &Draft<'_>, view: ViewId) -> Result<LogTime, Fault> {
+    Ok(draft.get(&Key::CatalogFloor(view))?.unwrap_or_default())
+}
+
+fn is_open(draft: &Draft<'_>, view: ViewId) -> Result<bool, Fault> {
+    Ok(RetiredState::of(draft.view(), view)?.is_none())
+}
+
+fn require_head(draft: &Draft<'_>, view: ViewId) -> Result<InstalledView, PlanError> {
+    let head = newest_schema(draft, view, draft.get(&Key::SchemaHead(view))?)?;
+    head.ok_or_else(|| {
+        Rejection::NotFound {
+            kind: "view".to_owned(),
+            name: view.to_string(),
+        }
+        .into()
+    })
+}
+
+fn check_owned<'a>(
+    draft: &Draft<'_>,
+    mut entities: impl Iterator<Item = &'a EntityKey>,
+) -> Result<(), PlanError> {
+    match ShardState::read(draft.view())? {
+        Some(state) if entities.any(|it| !state.shard.owns(it)) => {
+            Err(Rejection::Moved(draft.position.group).into())
+        }
+        Some(_) | None => Ok(()),
+    }
+}

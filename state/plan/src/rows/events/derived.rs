@@ -1,0 +1,141 @@
+//! Gives the events of a derived view the versions that they have in the stream; see [`covey_state::rows::derivation`].
+//!
+//! A stored version is never changed, because earlier training sets must rebuild. Where the view differs from the stream, it gets a version
+//! with the same created time, which takes precedence.
+
+use std::collections::BTreeSet;
+
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::id::Timestamp;
+use covey_state::row::Row;
+use covey_state::rows::derivation::LogTime;
+use covey_state::rows::event::EventVersion;
+use covey_state::rows::read::event_of;
+
+use super::{EventChanges, EventUpdate, load_events, write_events};
+use crate::draft::{Draft, PlanError};
+use crate::rows::{Batch, ValidRow};
+
+/// The rows of a command, by their ordinals.
+pub(in crate::rows) struct Target<'a> {
+    pub(in crate::rows) deleted: &'a BTreeSet<u32>,
+    pub(in crate::rows) states: &'a [LogTime],
+}
+
+/// Like [`super::resolve_versions`], for a batch in which the versions of each event are adjacent.
+pub(in crate::rows) fn resolve(
+    draft: &mut Draft<'_>,
+    head: &InstalledView,
+    batch: &mut Batch,
+    current: &[Option<Row>],
+    target: &Target<'_>,
+) -> Result<EventChanges, PlanError> {
+    let positions = head.stored().event_positions().unwrap_or_default();
+    let declared: Vec<usize> = head.columns().map(|(position, _)| position).collect();
+    let mut pending = load_events(draft, head, batch, current, &positions, false)?;
+    let mut ordinal = u32::try_from(target.states.len()).unwrap_or(u32::MAX);
+    let id = |valid: &ValidRow| {
+        (
+            valid.entity,
+            event_of(&valid.row, Some(&positions)).unwrap_or(EntityKey(Vec::new())),
+        )
+    };
+    let mut rows = std::mem::take(&mut batch.rows)
+        .into_iter()
+        .map(|valid| (id(&valid), valid.row))
+        .peekable();
+    while let Some((id, first)) = rows.next() {
+        let (state, mut versions) = (target.states[first.ordinal as usize], vec![first]);
+        while let Some((_, row)) = rows.next_if(|(next, _)| *next == id) {
+            versions.push(row);
+        }
+        let update = pending.get_mut(&id).expect("every row's event was looked up");
+        if update.event.derived_from.is_some_and(|known| known > state) {
+            continue;
+        }
+        let is_later = update
+            .event
+            .derived_from
+            .replace(state)
+            .is_none_or(|known| known.index != state.index);
+        update.follow(versions, target.deleted, &declared, &mut ordinal);
+        if update.new.is_empty() && is_later {
+            draft.put(update.key.clone(), update.event.clone());
+        }
+    }
+    let mut changes = EventChanges::default();
+    write_events(draft, head.id, pending, ordinal, batch, &mut changes)?;
+    Ok(changes)
+}
+
+impl EventUpdate {
+    /// Adds a version at each created time as of which the event differs from `versions` in the `declared` columns.
+    fn follow(
+        &mut self,
+        mut versions: Vec<Row>,
+        deleted: &BTreeSet<u32>,
+        declared: &[usize],
+        ordinal: &mut u32,
+    ) {
+        let oldest = self.oldest;
+        let is_deletion = |row: &Row| deleted.contains(&row.ordinal) || row.event_time < oldest;
+        if let ([], [only]) = (self.event.versions(), versions.as_slice()) {
+            let deleted = is_deletion(only);
+            return self.append(versions.remove(0), deleted);
+        }
+        let stored = self.event.versions().iter().map(|it| it.row.created_time);
+        let times: BTreeSet<Timestamp> = versions.iter().map(|it| it.created_time).chain(stored).collect();
+        for time in times {
+            let Some(wanted) = versions.iter().rfind(|it| it.created_time <= time) else {
+                continue;
+            };
+            let known = self
+                .event
+                .versions()
+                .iter()
+                .rfind(|it| it.row.created_time <= time);
+            let known = known.filter(|it| !it.deleted).map(|it| it.row);
+            let stored = known.filter(|it| it.event_time >= oldest).and_then(|version| {
+                self.new
+                    .iter()
+                    .chain(&self.stored)
+                    .find(|it| it.version() == version)
+            });
+            let is_same = |stored: &Row| {
+                stored.event_time == wanted.event_time
+                    && (wanted.created_time < time || stored.created_time == time)
+                    && declared
+                        .iter()
+                        .all(|it| stored.value(*it).same_bits(wanted.value(*it)))
+            };
+            let deleted = is_deletion(wanted);
+            let differs = if deleted { known.is_some() } else { !stored.is_some_and(is_same) };
+            if differs {
+                let event_time = known
+                    .filter(|_| deleted)
+                    .map_or(wanted.event_time, |it| it.event_time);
+                let row = Row {
+                    event_time,
+                    created_time: time,
+                    ordinal: *ordinal,
+                    ..wanted.clone()
+                };
+                *ordinal += 1;
+                self.append(row, deleted);
+            }
+        }
+        // The record must exist, so that an earlier state cannot arrive later.
+        if let Some(last) = versions.pop().filter(|_| self.event.versions().is_empty()) {
+            self.append(last, true);
+        }
+    }
+
+    fn append(&mut self, row: Row, deleted: bool) {
+        self.event.insert(EventVersion {
+            row: row.version(),
+            deleted,
+        });
+        self.new.push(row);
+    }
+}

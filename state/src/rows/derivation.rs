@@ -1,0 +1,115 @@
+//! Views that are derived from a stored stream (ADR 0080). Since cluster version 4.
+//!
+//! For example, a correction moves a payment to another merchant. The stream's group stores the new version, and lists the payment in its
+//! *outbox*. A node then reads all versions of the payment and sends them to both merchants, each with deletions in place of the other's
+//! versions. Finally it acknowledges the outbox entry. If it fails first, the group's leader derives the entry again.
+//!
+//! Invariant: a view has the versions that the stream had at some time, and never returns to an earlier time. So a derivation may be
+//! repeated, and may overtake another one.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::entity::EntityKey;
+use crate::id::{Timestamp, ViewId};
+use crate::rows::columnar_push::PackedRows;
+use crate::value::Value;
+
+/// A state of a group: its clock and a log index. A restored group repeats indexes, but its clock moves on.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode,
+)]
+pub struct LogTime {
+    #[n(0)]
+    pub time: Timestamp,
+    #[n(1)]
+    pub index: u64,
+}
+
+/// The record under [`crate::Key::Outbox`]: the events that one log entry wrote to a stream.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct OutboxEntry {
+    /// When it was written.
+    #[n(0)]
+    pub at: Timestamp,
+    /// The IDs of the events.
+    #[cbor(n(1), with = "crate::machine::packed")]
+    pub events: Vec<EntityKey>,
+    /// The versions that it dropped because of [`crate::rows::event::VERSIONS_MAX`]. Views may still have the event under their keys.
+    #[cbor(n(2), with = "crate::machine::packed")]
+    pub dropped: Vec<(EntityKey, Vec<Value>)>,
+}
+
+/// The record under [`crate::Key::Derivation`]: a group's position in a pass over the events of a view.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct DerivationCursor {
+    /// The cluster's history, and the number of the derived view's stored columns. The pass begins again if one of them changes.
+    #[n(0)]
+    pub history: u128,
+    #[n(1)]
+    pub columns: u64,
+    /// The next entity, view and event to scan; `None` at the end.
+    #[cbor(n(2), with = "crate::machine::packed")]
+    pub next: Option<(EntityKey, ViewId, EntityKey)>,
+}
+
+/// Events of a stream, as one view takes them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct DerivedRows {
+    #[n(0)]
+    pub view: ViewId,
+    /// The schema version that the values follow. It must be the group's newest.
+    #[n(1)]
+    pub schema_version: u32,
+    /// The catalog that the node had before it read the stream.
+    #[n(2)]
+    pub catalog: LogTime,
+    /// For each entity and event, one row per created time, oldest first.
+    #[n(3)]
+    pub rows: PackedRows,
+    /// The positions of the rows that stand for a deletion, or for a version of another entity.
+    #[n(4)]
+    pub deleted: BTreeSet<u32>,
+    /// For each row, the state of its event in the stream.
+    #[cbor(n(5), with = "crate::machine::packed")]
+    pub states: Vec<LogTime>,
+}
+
+/// A step of a derivation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub enum StreamCommand {
+    /// Data: gives events of a derived view these versions, unless it has a later state of them.
+    #[n(0)]
+    Derive(#[n(0)] Box<DerivedRows>),
+    /// Data: removes outbox entries, whose events are in all views of this catalog.
+    #[n(1)]
+    Acknowledge {
+        #[n(0)]
+        stream: ViewId,
+        /// The log indexes of the entries.
+        #[n(1)]
+        entries: BTreeSet<u64>,
+        #[n(2)]
+        catalog: LogTime,
+        /// Whether the derivation covered [`OutboxEntry::dropped`]. Otherwise the entries that have any remain.
+        #[n(3)]
+        covers_dropped: bool,
+    },
+    /// Data: raises a view's [`crate::Key::CatalogFloor`].
+    #[n(2)]
+    RaiseFloor(#[n(0)] ViewId, #[n(1)] LogTime),
+    /// Data: stores a cursor under [`crate::Key::Derivation`].
+    #[n(3)]
+    Advance(#[n(0)] ViewId, #[n(1)] ViewId, #[n(2)] DerivationCursor),
+    /// Data: deletes the current rows of those of a stream's events that have expired.
+    #[n(4)]
+    Expire(
+        #[n(0)] ViewId,
+        #[cbor(n(1), with = "crate::machine::packed")] Vec<EntityKey>,
+    ),
+    /// Control: changes nothing. A catalog that includes this entry is newer than every earlier write.
+    #[n(5)]
+    Barrier,
+}
