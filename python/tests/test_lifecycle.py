@@ -1,6 +1,7 @@
 """Random lifecycle sequences match a reference model, and known faults do not.
 
-COVEY_LIFECYCLE_SEQUENCES is the number of sequences, and COVEY_LIFECYCLE_SEED the seed of the first one.
+COVEY_LIFECYCLE_SEQUENCES is the number of sequences per state machine, and COVEY_LIFECYCLE_SEED the seed of
+the first one. COVEY_LIFECYCLE_MACHINE selects only `models` or `events`.
 COVEY_LIFECYCLE_SHRINK_SECONDS limits the time spent on minimizing a failure.
 """
 
@@ -9,17 +10,21 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from launcher import Cluster
 from lifecycle.checks import Invariant
+from lifecycle.machines import EVENTS, MACHINES
 from lifecycle.registry import Step
-from lifecycle.runner import Run, explore, replay
+from lifecycle.runner import Run, explore, replay, replay_all
 from lifecycle.shrinking import shrink
 from test_releases import RELEASES, unpack_binary
 
 SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))
 SEED = int(os.environ.get("COVEY_LIFECYCLE_SEED", "0"))
+MACHINE = os.environ.get("COVEY_LIFECYCLE_MACHINE")
 SHRINK_SECONDS = int(os.environ.get("COVEY_LIFECYCLE_SHRINK_SECONDS", "180"))
 
 FAULTY_RELEASE = "338050b"
@@ -50,6 +55,41 @@ FAULTS = {
     ),
 }
 
+RELEASE_WITH_EVENT_FAULTS = "b8b6233"
+# That release has no stored streams.
+FORWARDED, KEYLESS = ([Step("declare", choice), Step("push")] for choice in (1, 2))
+LOGGED = [*FORWARDED, Step("deploy"), Step("predict")]
+EVENT_FAULTS = {
+    "correction-misses-a-view-silently": (Invariant.OUTCOME, [*FORWARDED, Step("move", 1)]),
+    "oldest-version-wins": (Invariant.RECOUNT, [*FORWARDED, Step("push_newest_first")]),
+    "customer-table-is-rejected": (Invariant.OUTCOME, [*FORWARDED, Step("follow_table")]),
+    "recorded-event-counts-twice": (
+        Invariant.RECOUNT,
+        [*KEYLESS, Step("deploy"), Step("record_pushed_event")],
+    ),
+    "late-burst-counts-zero": (Invariant.ARRIVAL, [*FORWARDED, Step("deploy"), Step("record_late_burst")]),
+    "rename-empties-logged-features": (
+        Invariant.LOG,
+        [*LOGGED, Step("rename_column"), Step("build_from_log")],
+    ),
+    "two-services-mix-in-a-column": (
+        Invariant.DEFINITION,
+        [*LOGGED, Step("replace_service"), Step("build_from_log")],
+    ),
+    "recreated-view-mixes-in-a-column": (
+        Invariant.DEFINITION,
+        [*LOGGED, Step("recreate_view"), Step("deploy"), Step("build_from_log")],
+    ),
+    "label-does-not-follow-a-rename": (
+        Invariant.OUTCOME,
+        [*FORWARDED, Step("rename_column"), Step("build_from_events", 1)],
+    ),
+    "rule-keeps-a-definition-silently": (
+        Invariant.OUTCOME,
+        [*FORWARDED, Step("deploy"), Step("redefine_window"), Step("change_rules")],
+    ),
+}
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
@@ -59,17 +99,31 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def faulty_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    binary = unpack_binary(FAULTY_RELEASE, tmp_path_factory.mktemp("faulty"))
-    with Cluster(binary.parent, binary=str(binary)) as cluster:
+    with release_cluster(FAULTY_RELEASE, tmp_path_factory.mktemp("faulty")) as cluster:
+        yield cluster
+
+
+@contextmanager
+def release_cluster(commit: str, directory: Path) -> Iterator[Cluster]:
+    binary = unpack_binary(commit, directory)
+    with Cluster(directory, binary=str(binary)) as cluster:
         yield cluster
     binary.unlink()
+
+
+def replay_event_faults(cluster: Cluster) -> dict[str, Run]:
+    """Each sequence must reach its last step."""
+    sequences = [steps for _, steps in EVENT_FAULTS.values()]
+    runs = replay_all(cluster, sequences, EVENTS)
+    assert [run.steps for run in runs] == sequences, [str(run.violation) for run in runs]
+    return dict(zip(EVENT_FAULTS, runs, strict=True))
 
 
 def minimize(cluster: Cluster, failed: Run) -> list[Step]:
     deadline = time.monotonic() + SHRINK_SECONDS
 
     def fails(steps: list[Step]) -> bool:
-        violation = replay(cluster, steps).violation if time.monotonic() < deadline else None
+        violation = replay(cluster, steps, failed.machine).violation if time.monotonic() < deadline else None
         return bool(violation and failed.violation and violation.invariant == failed.violation.invariant)
 
     return shrink(failed.steps, fails)
@@ -131,17 +185,36 @@ def test_a_restored_source_does_not_read_files_again_with_new_settings(cluster: 
     assert run.steps == steps
 
 
+@pytest.mark.full
+def test_the_known_faults_of_events_are_fixed(cluster: Cluster) -> None:
+    runs = replay_event_faults(cluster)
+    assert not {fault: str(run.violation) for fault, run in runs.items() if run.violation}
+
+
+def test_views_of_a_stored_stream_follow_corrections_erasure_and_recreation(cluster: Cluster) -> None:
+    names = "push move correct delete_event add_view deploy record erase_card recreate_view deploy"
+    builds = "build_from_log recompute_from_log build_at_arrival delete_all"
+    steps = [Step("declare", 5), *map(Step, f"{names} {builds}".split())]
+    run = replay(cluster, steps, EVENTS)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
+@pytest.mark.full
 def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
-    for batch in explore(cluster, range(SEED, SEED + SEQUENCES)):
-        if failed := {seed: run for seed, run in batch.items() if run.violation}:
-            lines = [f"seed {seed}, {run.steps[-1]}: {run.violation}" for seed, run in failed.items()]
-            seed = min(failed, key=lambda each: len(failed[each].steps))
-            lines.append(f"Rerun with COVEY_LIFECYCLE_SEED={seed} COVEY_LIFECYCLE_SEQUENCES=1, or replay:")
+    machines = [MACHINES[MACHINE]] if MACHINE else list(MACHINES.values())
+    for seeds in explore(cluster, machines, range(SEED, SEED + SEQUENCES)):
+        if failed := [run for run in seeds if run.violation]:
+            lines = [f"{run.machine.name} {seeds[run]}, {run.steps[-1]}: {run.violation}" for run in failed]
+            run = min(failed, key=lambda each: len(each.steps))
+            settings = {"MACHINE": run.machine.name, "SEED": seeds[run], "SEQUENCES": 1}
+            variables = " ".join(f"COVEY_LIFECYCLE_{name}={value}" for name, value in settings.items())
+            lines.append(f"Rerun with {variables}, or replay:")
             try:
-                failed[seed].steps = minimize(cluster, failed[seed])
+                run.steps = minimize(cluster, run)
             finally:
                 # Report the failure even if the cluster breaks during shrinking.
-                pytest.fail("\n".join([*lines, str(failed[seed].steps)]))
+                pytest.fail("\n".join([*lines, str(run.steps)]))
 
 
 @pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
@@ -151,6 +224,14 @@ def test_a_known_fault_is_caught_in_the_release_that_has_it(faulty_cluster: Clus
     run = replay(faulty_cluster, steps)
     assert run.violation
     assert (run.violation.invariant, run.steps) == (invariant, steps), str(run.violation)
+
+
+@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+def test_the_known_faults_of_events_are_caught_in_the_release_that_has_them(tmp_path: Path) -> None:
+    with release_cluster(RELEASE_WITH_EVENT_FAULTS, tmp_path) as cluster:
+        runs = replay_event_faults(cluster)
+    caught = {fault: run.violation and run.violation.invariant for fault, run in runs.items()}
+    assert caught == {fault: invariant for fault, (invariant, _) in EVENT_FAULTS.items()}
 
 
 def test_shrinking_keeps_only_the_steps_and_choices_that_cause_the_failure() -> None:

@@ -23,6 +23,12 @@ class Invariant(Enum):
     DOCTOR = "doctor reports exactly the deployments that cannot serve"
     ROLLBACK = "a rolled-back version stays out"
     DEPLOYMENT = "a deployment serves with the requested versions and settings"
+    ARRIVAL = "a prediction sees the events that arrived before it"
+    RETRY = "a retry returns the first result"
+    RULES = "rules read the features of the serving version"
+    LOG = "the log and its training sets have what was served, with its labels"
+    DEFINITION = "no training set column holds values of two definitions"
+    TABLE = "a followed table reads as it was at the time"
     OUTCOME = "an operation succeeds, warns or is rejected as the reference predicts"
 
 

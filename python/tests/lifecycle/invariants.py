@@ -38,12 +38,12 @@ def cannot_serve(cluster: Cluster) -> set[str]:
     return {each.subject for each in reply.findings if (each.topic, each.severity) == critical}
 
 
-def check_doctor(project: Project, reported: set[str]) -> None:
-    """Follows `check`, which has shown that the deployment serves."""
-    name, detail = project.deployment, "it reports a deployment that serves"
+def check_doctor(cluster: Cluster, name: str, reported: set[str]) -> None:
+    """Follows a machine's `check`, which has shown that the deployment serves."""
+    detail = "it reports a deployment that serves"
     # A busy node counts as unreachable whenever its report takes more than a second.
     if name in reported:
-        eventually(lambda: require(Invariant.DOCTOR, name not in cannot_serve(project.cluster), detail))
+        eventually(lambda: require(Invariant.DOCTOR, name not in cannot_serve(cluster), detail))
 
 
 def _rows(project: Project, points: list[Point]) -> pa.Table:

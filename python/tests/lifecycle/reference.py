@@ -154,12 +154,12 @@ class State:
         for window in definitions.windows:
             start, end = window.span(at)
             values = [each.value(window.slot) for each in known if start <= each.time < end]
-            vector[window.name] = _aggregate(window.function, [each for each in values if each is not None])
+            vector[window.name] = aggregate(window.function, [each for each in values if each is not None])
         vector["scaled"] = known[-1].amount * definitions.factor if is_fresh else None
         return vector | dict.fromkeys(definitions.longer_than(self.history))
 
 
-def _aggregate(function: str, values: list[int]) -> float | None:
+def aggregate(function: str, values: list[int]) -> float | None:
     results: Vector = {"count": len(values), "sum": sum(values), "distinct_count": len(set(values))}
     if values:
         results |= {"min": min(values), "max": max(values), "mean": fmean(values), "last": values[-1]}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from launcher import Cluster
 
@@ -12,7 +12,9 @@ from .project import Project
 from .reference import State
 
 T = TypeVar("T")
-Action = Callable[[Project, int], None]
+# A state machine's project, and its reference state.
+P = TypeVar("P")
+S = TypeVar("S")
 
 
 class Step(NamedTuple):
@@ -22,37 +24,41 @@ class Step(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Operation:
-    run: Action
+class Operation(Generic[P, S]):
+    run: Callable[[P, int], None]
     weight: float
-    is_enabled: Callable[[State], object]
+    is_enabled: Callable[[S], object]
     # Whether the other sequences of a batch wait for it.
     is_exclusive: bool
 
 
-OPERATIONS: dict[str, Operation] = {}
+class Registry(dict[str, Operation[P, S]]):
+    """The operations of one state machine, by name."""
+
+    def __init__(self, default_precondition: Callable[[S], object]) -> None:
+        self._default_precondition = default_precondition
+
+    def register(
+        self, weight: float = 1, when: Callable[[S], object] | None = None, *, exclusive: bool = False
+    ) -> Callable[[Callable[[P, int], None]], Callable[[P, int], None]]:
+        """Registers a function that changes both the cluster and the reference, with its precondition."""
+
+        def add(action: Callable[[P, int], None]) -> Callable[[P, int], None]:
+            assert action.__name__ not in self
+            self[action.__name__] = Operation(action, weight, when or self._default_precondition, exclusive)
+            return action
+
+        return add
+
+
+OPERATIONS = Registry[Project, State](lambda state: state.is_declared)
+operation = OPERATIONS.register
 # These run once for all sequences of a batch, and must not change any expected state.
 CLUSTER_OPERATIONS: dict[str, Callable[[Cluster], None]] = {
     "restart": Cluster.restart,
     "replace_node": Cluster.replace_node,
     "back_up_and_restore": Cluster.back_up_and_restore,
 }
-
-
-def operation(
-    weight: float = 1,
-    when: Callable[[State], object] = lambda state: state.is_declared,
-    *,
-    exclusive: bool = False,
-) -> Callable[[Action], Action]:
-    """Registers a function that changes both the cluster and the reference, with its precondition."""
-
-    def register(action: Action) -> Action:
-        assert action.__name__ not in OPERATIONS
-        OPERATIONS[action.__name__] = Operation(action, weight, when, exclusive)
-        return action
-
-    return register
 
 
 def pick(options: Sequence[T], choice: int) -> T:

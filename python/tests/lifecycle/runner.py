@@ -5,22 +5,22 @@ from __future__ import annotations
 import itertools
 import random
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from launcher import CheckError, Cluster
 
-from . import invariants, operations
+from . import invariants
 from .checks import Invariant, ViolationError, record_warning, succeeds
-from .project import Project
-from .reference import State
-from .registry import CLUSTER_OPERATIONS, OPERATIONS, Step
+from .machines import MODELS, Machine
+from .registry import CLUSTER_OPERATIONS, Step
 
 # Consecutive seeds in blocks of this size have their cluster operations at the same steps.
 BATCH = 25
 _OPENING = ("declare", "push")
-_RANDOM_STEPS = 22
+# The positions among the random steps at which a cluster operation can be.
+_CLUSTER_POSITIONS = range(7, 22)
 _CHOICES = 10_000
 _THREADS = 8
 _numbers = itertools.count()
@@ -29,8 +29,9 @@ _numbers = itertools.count()
 class Run:
     """One sequence, with the steps executed so far and its first violation."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.project = Project(cluster, f"s{next(_numbers)}")
+    def __init__(self, cluster: Cluster, machine: Machine) -> None:
+        self.machine = machine
+        self.project = machine.create(cluster, f"s{next(_numbers)}")
         self.steps: list[Step] = []
         self.violation: ViolationError | None = None
 
@@ -48,54 +49,58 @@ class Run:
         with self.recording():
             if step.operation in CLUSTER_OPERATIONS:
                 self.steps.append(step)
-            elif OPERATIONS[step.operation].is_enabled(self.project.state):
+            elif self.machine.operations[step.operation].is_enabled(self.project.state):
                 self.steps.append(step)
-                OPERATIONS[step.operation].run(self.project, step.choice)
+                self.machine.operations[step.operation].run(self.project, step.choice)
             else:
                 return
-            invariants.check(self.project)
+            self.machine.check(self.project)
+
+    def is_exclusive(self, step: Step) -> bool:
+        operation = self.machine.operations.get(step.operation)
+        return bool(operation and operation.is_exclusive)
 
 
-def explore(cluster: Cluster, seeds: Iterable[int]) -> Iterator[dict[int, Run]]:
-    """Runs one random sequence per seed, and yields each finished batch."""
+def explore(cluster: Cluster, machines: Sequence[Machine], seeds: Iterable[int]) -> Iterator[dict[Run, int]]:
+    """Runs one random sequence per machine and seed, and yields each finished batch with its seeds."""
     for _, batch in itertools.groupby(seeds, lambda seed: seed // BATCH):
-        runs = {seed: Run(cluster) for seed in batch}
-        _run_batch(cluster, {run: _generate(seed, run.project) for seed, run in runs.items()})
+        runs = {Run(cluster, machine): seed for seed in batch for machine in machines}
+        _run_batch(cluster, {run: _generate(seed, run) for run, seed in runs.items()})
         yield runs
 
 
-def replay(cluster: Cluster, steps: Iterable[Step]) -> Run:
+def replay(cluster: Cluster, steps: Iterable[Step], machine: Machine = MODELS) -> Run:
     """Runs a fixed sequence, skipping the steps whose preconditions do not hold."""
-    run = Run(cluster)
-    _run_batch(cluster, {run: iter(steps)})
-    return run
+    return replay_all(cluster, [steps], machine)[0]
 
 
-def _generate(seed: int, project: Project) -> Iterator[Step]:
+def replay_all(cluster: Cluster, sequences: Iterable[Iterable[Step]], machine: Machine) -> list[Run]:
+    """Replays sequences concurrently, in one batch."""
+    sources = {Run(cluster, machine): iter(steps) for steps in sequences}
+    _run_batch(cluster, sources)
+    return list(sources)
+
+
+def _generate(seed: int, run: Run) -> Iterator[Step]:
     """Yields steps lazily, because the enabled operations depend on the reference state."""
     own, shared = random.Random(seed), random.Random(f"batch {seed // BATCH}")  # noqa: S311 (test data)
-    positions = shared.sample(range(_RANDOM_STEPS // 3, _RANDOM_STEPS), len(CLUSTER_OPERATIONS))
+    positions = shared.sample(_CLUSTER_POSITIONS, len(CLUSTER_OPERATIONS))
     schedule = dict(zip(positions, CLUSTER_OPERATIONS, strict=True))
     for name in _OPENING:
         yield Step(name, own.randrange(_CHOICES))
-    for position in range(_RANDOM_STEPS):
-        yield Step(schedule[position]) if position in schedule else _choose(own, project.state)
-    yield Step(operations.training.verify_datasets.__name__)
-    yield Step(operations.deletion.delete_all.__name__)
+    for position in range(run.machine.random_steps):
+        yield Step(schedule[position]) if position in schedule else _choose(own, run)
+    yield from run.machine.closing
 
 
-def _choose(generator: random.Random, state: State) -> Step:
-    weights = {name: each.weight for name, each in sorted(OPERATIONS.items()) if each.is_enabled(state)}
-    # Most invariants need a deployment, so favor the next step toward one.
-    milestone = "build" if not state.datasets else "train" if not state.models else "deploy"
+def _choose(generator: random.Random, run: Run) -> Step:
+    state, operations = run.project.state, sorted(run.machine.operations.items())
+    weights = {name: each.weight for name, each in operations if each.is_enabled(state)}
+    milestone = run.machine.milestone(state)
     if milestone in weights:
         weights[milestone] = sum(weights.values())
     (name,) = generator.choices(list(weights), list(weights.values()))
     return Step(name, generator.randrange(_CHOICES))
-
-
-def _is_exclusive(step: Step) -> bool:
-    return step.operation in OPERATIONS and OPERATIONS[step.operation].is_exclusive
 
 
 def _run_batch(cluster: Cluster, sources: dict[Run, Iterator[Step]]) -> None:
@@ -107,7 +112,7 @@ def _run_batch(cluster: Cluster, sources: dict[Run, Iterator[Step]]) -> None:
         }:
             for name in {step.operation for step in steps.values()} & CLUSTER_OPERATIONS.keys():
                 CLUSTER_OPERATIONS[name](cluster)
-            concurrent = {run: step for run, step in steps.items() if not _is_exclusive(step)}
+            concurrent = {run: step for run, step in steps.items() if not run.is_exclusive(step)}
             list(threads.map(Run.advance, concurrent, concurrent.values()))
             for run, step in steps.items():
                 if run not in concurrent:
@@ -115,4 +120,4 @@ def _run_batch(cluster: Cluster, sources: dict[Run, Iterator[Step]]) -> None:
             reported = invariants.cannot_serve(cluster)
             for run in steps:
                 with run.recording():
-                    invariants.check_doctor(run.project, reported)
+                    invariants.check_doctor(cluster, run.project.deployment, reported)
