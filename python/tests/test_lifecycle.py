@@ -200,6 +200,22 @@ def test_views_of_a_stored_stream_follow_corrections_erasure_and_recreation(clus
     assert run.steps == steps
 
 
+def test_an_erased_version_does_not_bring_back_the_one_before_it(cluster: Cluster) -> None:
+    corrections = [Step("correct", choice) for choice in range(1, 6)]
+    deletions = [Step("delete_event", 3), Step("delete_event", 9), Step("correct", 6)]
+    steps = [
+        Step("declare"),
+        Step("push", 1),
+        *corrections,
+        *deletions,
+        Step("erase_card"),
+        Step("delete_all"),
+    ]
+    run = replay(cluster, steps, EVENTS)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
 @pytest.mark.full
 def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
     machines = [MACHINES[MACHINE]] if MACHINE else list(MACHINES.values())

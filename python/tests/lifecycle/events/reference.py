@@ -6,10 +6,9 @@ Times are minutes after the project's origin.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import Enum
-from itertools import dropwhile
 from typing import NamedTuple
 
 from ..reference import Vector, aggregate
@@ -34,6 +33,8 @@ class Version:
     shop: int | None
     # Unique. Only a deletion has none.
     fee: int | None
+    # Whether it is the deletion that an erasure has left in place of a version.
+    is_erased: bool = False
 
     @property
     def is_deletion(self) -> bool:
@@ -126,23 +127,15 @@ class State:
                 if version not in destination:
                     destination.append(version)
 
-    def is_interim(self, card: int) -> bool:
-        """Whether an event was corrected to this card, and later left it or was deleted."""
-        ordered = _in_order(self.stream)
-        histories = (
-            [each.card for each in ordered if each.id == event] for event in {it.id for it in ordered}
-        )
-        return any(
-            cards[-1] != card and card in dropwhile(lambda each: each == card, cards) for cards in histories
-        )
-
     def erase_card(self, card: int) -> None:
         if self.is_stored:
-            # An event that has left the card keeps the versions since then.
-            ordered = _in_order(self.stream)
-            last = {each.id: index for index, each in enumerate(ordered) if each.card == card}
-            kept = {each for index, each in enumerate(ordered) if index > last.get(each.id, -1)}
-            self.stream = [each for each in self.stream if each in kept]
+            erased = {each.id for each in current(self.stream) if each.card == card}
+            # An event that has left the card counts as deleted for the time in which it had it.
+            self.stream = [
+                replace(each, card=None, shop=None, fee=None, is_erased=True) if each.card == card else each
+                for each in self.stream
+                if each.id not in erased
+            ]
         else:
             self.received[CARD] = [each for each in self.received[CARD] if each.card != card]
         for name in [name for name, each in self.log.items() if each.request.card == card]:

@@ -15,16 +15,11 @@ from ..registry import operation
 from . import catalog, recording, rows
 
 
-def _erasable(state: State) -> list[int]:
-    """The docs do not define the history of an event that had the card only between two other versions."""
-    return [card for card in KEYS if state.stream and not (state.is_stored and state.is_interim(card))]
-
-
 # An erasure withdraws every dataset that is being built, also those of other sequences.
-@operation(1.5, when=_erasable, exclusive=True)
+@operation(1.5, when=lambda state: state.stream, exclusive=True)
 def erase_card(project: Project, choice: int) -> None:
     """Also erases the card's logged predictions, and the results that are kept for retries."""
-    state, card = project.state, pick(_erasable(project.state), choice)
+    state, card = project.state, pick(KEYS, choice)
     erased = [call for call in recording.retriable(state) if any(each.card == card for each in call.events)]
     project.client.erase({project.name(CARD): [card]})
     state.erase_card(card)

@@ -31,10 +31,14 @@ def push(project: Project, choice: int) -> None:
     project.push(versions, pick(project.state.definitions.accepted_names, choice))
 
 
-@operation(2, when=lambda state: state.stream)
+def _delivered(state: State) -> list[Version]:
+    return [each for each in state.stream if not each.is_erased]
+
+
+@operation(2, when=_delivered)
 def push_again(project: Project, choice: int) -> None:
     """Delivers all versions again, including the recorded ones, from the client or from a file."""
-    versions = list(project.state.stream)
+    versions = _delivered(project.state)
     if choice % 2 == 0:
         project.push(versions)
         return
