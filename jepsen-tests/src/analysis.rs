@@ -10,11 +10,13 @@ mod disruption;
 mod follower;
 mod linear;
 mod set;
+mod stream;
 mod window;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::disruption::disruptions;
+pub(crate) use self::stream::views_match_stream;
 use crate::history::{Event, OpResponse, Outcome};
 use crate::workload::WorkloadKind;
 
@@ -100,6 +102,7 @@ pub fn check_workload(kind: WorkloadKind, history: &[Event]) -> Findings {
         WorkloadKind::Artifact => artifact::check(&events, &mut findings),
         WorkloadKind::Set => set::check(&events, &mut findings),
         WorkloadKind::Window => window::check(&events, &mut findings),
+        WorkloadKind::Stream => stream::check(&events, &mut findings),
         WorkloadKind::Bank => bank::check(&events, &mut findings),
         WorkloadKind::Follower | WorkloadKind::Predict => follower::check(&events, &mut findings),
     }

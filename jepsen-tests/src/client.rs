@@ -5,6 +5,7 @@
 
 mod artifacts;
 mod calls;
+mod streams;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,8 +174,18 @@ impl Client {
         &mut self,
         rpc: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T, CallError> {
-        let channel = self.connected().await.inspect_err(|error| self.report(error))?;
-        let result = match tokio::time::timeout(DEADLINE + GRACE, rpc(channel)).await {
+        let result = self.call_within(DEADLINE, rpc).await;
+        result.inspect_err(|error| self.report(error))
+    }
+
+    /// Like [`Self::call`] for a request with this deadline, but does not report errors to the recorder.
+    async fn call_within<T>(
+        &mut self,
+        deadline: Duration,
+        rpc: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, Status>,
+    ) -> Result<T, CallError> {
+        let channel = self.connected().await?;
+        match tokio::time::timeout(deadline + GRACE, rpc(channel)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 if status.code() == Code::Unavailable {
@@ -187,8 +198,7 @@ impl Client {
                 self.channels[self.node - 1] = None;
                 Err(CallError::Unknown("the node did not respond".to_owned()))
             }
-        };
-        result.inspect_err(|error| self.report(error))
+        }
     }
 
     /// Records an error, unless it is a regular result of the request.
@@ -206,8 +216,12 @@ impl Client {
 
     /// A request with the common deadline.
     pub(crate) fn request<T>(message: T) -> Request<T> {
+        Self::request_within(DEADLINE, message)
+    }
+
+    fn request_within<T>(deadline: Duration, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        request.set_timeout(DEADLINE);
+        request.set_timeout(deadline);
         request
     }
 

@@ -4,6 +4,8 @@
 //! microseconds of one monotonic clock, counted from the start of the run. The time of a call is taken before the request is
 //! sent, the time of its end after the response has arrived.
 
+mod stream;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::ops::Range;
@@ -13,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+
+pub use self::stream::{DerivedView, StreamRow, StreamState};
 
 /// Maximum retained client errors.
 const CALL_ERRORS_MAX: usize = 20;
@@ -81,6 +85,19 @@ pub enum Call {
     Download,
     /// Downloads a file that a version references after the cluster has recovered. Retried only if it fails.
     FinalDownload,
+    /// Pushes a version of an event to a stored stream.
+    PushVersion {
+        /// The ID of the event.
+        id: i64,
+        /// Unique among all events. A higher version has a later created time.
+        version: i64,
+        /// `None` for a deletion.
+        row: Option<StreamRow>,
+        /// Whether the deadline is meant to expire during the push.
+        has_short_deadline: bool,
+    },
+    /// Declares a derived view, and waits for its backfill.
+    AddView,
 }
 
 impl Call {
@@ -170,6 +187,8 @@ pub enum OpResponse {
         /// The checksum of the content.
         checksum: u64,
     },
+    /// A stored stream and its derived views.
+    Stream { state: StreamState },
 }
 
 /// Write latency statistics.

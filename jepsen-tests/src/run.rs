@@ -283,7 +283,7 @@ impl ClientPool {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(config.seed);
         let mut clients = Vec::new();
         for kind in &config.workloads {
-            let workload = kind.create(config.clients);
+            let workload = kind.create(config.clients, config.length);
             for number in 0..config.clients {
                 let shared = (fleet.clone(), recorder.clone());
                 let mut client = Client::new(kind.name(), number, rng.r#gen(), shared);

@@ -16,6 +16,7 @@ mod predict;
 mod register;
 mod rows;
 mod set;
+mod stream;
 mod versions;
 mod window;
 
@@ -51,11 +52,13 @@ pub enum WorkloadKind {
     Predict,
     /// Model files: every acknowledged or referenced file downloads intact
     Artifact,
+    /// Corrections and deletions in a stored stream: every derived view equals a recount
+    Stream,
 }
 
 impl WorkloadKind {
     /// All workloads.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Register,
         Self::Append,
         Self::Rows,
@@ -65,6 +68,7 @@ impl WorkloadKind {
         Self::Follower,
         Self::Predict,
         Self::Artifact,
+        Self::Stream,
     ];
 
     /// The name of the workload in histories.
@@ -79,6 +83,7 @@ impl WorkloadKind {
             Self::Follower => "follower",
             Self::Predict => "predict",
             Self::Artifact => "artifact",
+            Self::Stream => "stream",
         }
     }
 
@@ -86,8 +91,8 @@ impl WorkloadKind {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Creates the workload for `clients` clients.
-    pub(crate) fn create(self, clients: usize) -> Arc<dyn Workload> {
+    /// Creates the workload for `clients` clients and a run of this length.
+    pub(crate) fn create(self, clients: usize, length: Duration) -> Arc<dyn Workload> {
         match self {
             Self::Register => Arc::new(register::Registers::default()),
             Self::Append => Arc::new(append::Lists::default()),
@@ -98,6 +103,7 @@ impl WorkloadKind {
             Self::Follower => Arc::new(follower::Followers::new(clients)),
             Self::Predict => Arc::new(predict::Predictions::new(clients)),
             Self::Artifact => Arc::new(artifact::Artifacts::default()),
+            Self::Stream => Arc::new(stream::Payments::new(length)),
         }
     }
 }
@@ -138,6 +144,9 @@ pub(crate) async fn prepare(fleet: &Fleet, kinds: &[WorkloadKind], length: Durat
     }
     if kinds.contains(&WorkloadKind::Predict) {
         predict::deploy(fleet).await?;
+    }
+    if kinds.contains(&WorkloadKind::Stream) {
+        stream::declare(fleet).await?;
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Small histories of each workload: a correct one that passes, and the same with one error that must be found.
 
+mod stream;
+
 use covey_jepsen::analysis::{Findings, check_workload};
 use covey_jepsen::history::{Call, Event, OpResponse, Outcome, ReadConsistency};
 use covey_jepsen::workload::WorkloadKind;

@@ -62,7 +62,7 @@ fn guarantees_hold_while_nodes_are_killed_paused_and_partitioned() {
     }
     let verdict = std::fs::read_to_string(output.join("verdict.json")).unwrap();
     let verdict: Verdict = serde_json::from_str(&verdict).unwrap();
-    assert!(verdict.passed && verdict.findings.len() == 9, "{logs}");
+    assert!(verdict.passed && verdict.findings.len() == 10, "{logs}");
     assert!(
         verdict.findings.iter().all(|findings| findings.checked > 0),
         "{logs}"

@@ -10,7 +10,7 @@ use crate::fleet::{DAY, DAYS_MAX, Fleet};
 use crate::waiting::retry_request;
 
 /// Time limit for the catalog to become active on all nodes.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The window of the view `counted`.
 const WINDOW_MICROS: i64 = 3 * 3_600_000_000;
 
