@@ -80,3 +80,42 @@ def test_a_grid_has_all_of_many_entities_and_a_size_limit(client: covey.Client) 
         covey.InvalidError, match=r"about \d{10,} examples, from 40000 entities, 525600 origins"
     ):
         labels(client, "many", days=365, every="1m")
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_an_example_has_the_plan_for_its_target_day_as_known_at_its_origin(client: covey.Client) -> None:
+    declare(client, "planned")
+    client.apply(
+        covey.Entity(name="store_day", join_keys={"store": "int64", "target_date": "string"}),
+        covey.FeatureView(name="plans", entity="store_day", columns=[covey.Column("discount", "float64")]),
+        covey.FeatureService(name="plans", views=[covey.Selection("plans")]),
+    )
+    client.push("planned", [{"store": 0, "units": 1.0, "event_time": day(n)} for n in range(-1, 6)])
+    # The target day, the day of the decision, and the discount. The plan for day 3 changes.
+    plans = [(1, -3, 0.1), (3, 0, 0.2), (3, 2, 0.3), (4, 4, 0.4)]
+    decided = timedelta(hours=9)
+    client.push(
+        "plans",
+        [
+            {
+                "store": 0,
+                "target_date": f"2025-01-0{target + 1}",
+                "event_time": day(at) + decided,
+                "discount": discount,
+            }
+            for target, at, discount in plans
+        ],
+    )
+    spine = covey.Spine(
+        view="planned", since=START, until=day(5), grid=covey.Grid(period="1d", horizons=[1, 2, 4])
+    )
+    client.apply(covey.Dataset(name="planned", service="plans", label="units", spine=spine))
+    rows = client.dataset("planned").to_pylist()
+    found = {((it["event_time"] - START).days, it["horizon"]): it["plans__discount"] for it in rows}
+    known = {(0, 2): 0.1, (1, 1): 0.1, (2, 2): 0.2, (3, 1): 0.3}
+    assert found == {
+        (origin, horizon): known.get((origin, horizon))
+        for origin in range(5)
+        for horizon in (1, 2, 4)
+        if origin + horizon <= 5
+    }

@@ -1,8 +1,9 @@
-"""A stored stream keeps each event under its ID, and every derived view follows it. DuckDB recounts the events."""
+"""Every view that is derived from a stored stream follows its events, which DuckDB recounts."""
 
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
@@ -12,7 +13,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 import pytest
-from launcher import Cluster, cli, enable_auth, eventually
+from launcher import Cluster, cli, enable_auth, wait_until
 
 import covey
 from covey import Aggregate, Column, FeatureService, FeatureView, Selection
@@ -39,7 +40,11 @@ def day(number: float) -> datetime:
 
 
 def stream(name: str) -> FeatureView:
-    columns = [*(Column(kind, "string") for kind in KINDS), Column("amount", "float64"), Column("fee", "int64")]
+    columns = [
+        *(Column(kind, "string", nullable=True) for kind in KINDS),
+        Column("amount", "float64"),
+        Column("fee", "int64"),
+    ]
     return FeatureView(name=name, entity="payment", stream=name, event_key="payment", columns=columns)
 
 
@@ -55,23 +60,35 @@ def derived(name: str, kind: str) -> FeatureView:
 
 
 def declare(client: covey.Client, name: str, *kinds: str) -> None:
-    services = [FeatureService(name=f"{name}_{it}", views=[Selection(f"{name}_{it}", ["total"])]) for it in kinds]
+    services = [
+        FeatureService(name=f"{name}_{it}", views=[Selection(f"{name}_{it}", ["total"])]) for it in kinds
+    ]
     client.apply(*(derived(name, kind) for kind in kinds), stream(name), *services)
 
 
 def event(payment: int, card: str | None, shop: str | None, amount: float, created: float = 1) -> Event:
     times = {"event_time": day(1), "created_time": day(created)}
-    return {"payment": payment, "card": card, "shop": shop, "amount": amount, "fee": payment, "deleted": False, **times}
+    return {
+        "payment": payment,
+        "card": card,
+        "shop": shop,
+        "amount": amount,
+        "fee": payment,
+        "deleted": False,
+        **times,
+    }
 
 
 def random_versions(seed: int) -> list[Event]:
-    """Five versions each of 40 payments in any order. They change keys, times and amounts, or delete the payment."""
-    chance, versions = random.Random(seed), []
+    """Five versions each of 40 payments, in any order. They change keys, times and amounts, or delete."""
+    chance, versions = random.Random(seed), []  # noqa: S311
     for payment in range(40):
         for created in chance.sample(range(10, 30), 5):
             card, shop = (chance.choice([*KEYS, None]) for _ in KINDS)
             version = event(payment, card, shop, float(chance.randrange(1, 1000)), created)
-            versions.append({**version, "event_time": day(chance.randrange(9)), "deleted": chance.random() < 0.2})
+            versions.append(
+                {**version, "event_time": day(chance.randrange(9)), "deleted": chance.random() < 0.2}
+            )
     chance.shuffle(versions)
     return versions
 
@@ -99,8 +116,12 @@ def check(client: covey.Client, name: str, versions: list[Event]) -> None:
             assert totals(client, name, kind, at) == recount(versions, kind, at), (kind, at)
 
 
-def payments(client: covey.Client, view: str) -> list[int]:
-    return [row["payment"] for row in cli(client, "sql", f"select payment from history.{view} order by 1")]
+def sql(cluster: Cluster, query: str) -> list[dict[str, Any]]:
+    return list(cli(cluster.nodes[0].endpoint, "sql", query))
+
+
+def payments(cluster: Cluster, view: str) -> list[int]:
+    return [row["payment"] for row in sql(cluster, f"select payment from history.{view} order by 1")]
 
 
 def test_corrections_and_deletions_reach_every_view_as_of_any_time(cluster: Cluster) -> None:
@@ -121,10 +142,23 @@ def test_a_later_view_and_a_later_column_are_backfilled(cluster: Cluster) -> Non
     check(client, "late", versions)
     cards = derived("late", "card")
     client.apply(replace(cards, columns=[*cards.columns, Column("fee", "int64")]))
-    rows = cli(client, "sql", "select payment, fee from history.late_card")
+    rows = sql(cluster, "select payment, fee from history.late_card")
     assert rows
     assert all(row["fee"] == row["payment"] for row in rows)
     check(client, "late", versions)
+
+
+def test_a_column_that_is_declared_again_has_the_events_in_between(cluster: Cluster) -> None:
+    client, without = cluster.client, derived("again", "card")
+    with_fee = replace(without, columns=[*without.columns, Column("fee", "int64")])
+    for number, view in enumerate([with_fee, without, with_fee]):
+        client.apply(stream("again"), view)
+        client.push("again", [event(number, "k0", "k1", 10)])
+    assert [row["fee"] for row in sql(cluster, "select fee from history.again_card order by payment")] == [
+        0,
+        1,
+        2,
+    ]
 
 
 def test_a_deletion_needs_only_the_id(cluster: Cluster) -> None:
@@ -150,25 +184,51 @@ def test_an_event_from_a_file_and_a_push_counts_once(cluster: Cluster) -> None:
     lines = [f"{number},k0,k1,10,{number},{day(1).isoformat()}" for number in (1, 2)]
     file = cluster.files / "twice.csv"
     file.write_text("\n".join(["payment,card,shop,amount,fee,event_time", *lines, ""]))
-    cluster.cli("source", "add", "twice", "--view", "twice", "--from", str(file))
-    eventually(lambda: _expect(totals(client, "twice", "shop"), [0, 20, 0, 0, 0]))
-    assert payments(client, "twice_card") == [1, 2]
-
-
-def _expect(found: object, expected: object) -> None:
-    assert found == expected
+    client.apply(covey.Source(name="twice", view="twice", address=str(file)))
+    wait_until(lambda: 2 in payments(cluster, "twice_shop") and 2 in payments(cluster, "twice_card"))
+    assert totals(client, "twice", "shop") == [0, 20, 0, 0, 0]
+    assert payments(cluster, "twice_card") == [1, 2]
 
 
 def test_the_stream_is_a_spine(cluster: Cluster) -> None:
     client = cluster.client
     declare(client, "spine", *KINDS)
-    events = [{**event(n, "k0", f"k{n % 2}", 10.0**n), "event_time": day(n), "created_time": day(n)} for n in range(4)]
+    events = [
+        {**event(n, "k0", f"k{n % 2}", 10.0**n), "event_time": day(n), "created_time": day(n)}
+        for n in range(4)
+    ]
     client.push("spine", events)
     selections = [Selection(f"spine_{kind}", ["total"]) for kind in KINDS]
     client.apply(FeatureService(name="spine", views=selections))
-    client.apply(covey.Dataset(name="spine", service="spine", spine=covey.Spine(view="spine"), label="fee"))
-    rows = client.dataset("spine").table.sort_by("label").to_pydict()
+    client.apply(
+        covey.Dataset(
+            name="spine",
+            service="spine",
+            spine=covey.Spine(view="spine", since=day(0), until=day(9)),
+            label="fee",
+        )
+    )
+    rows = client.dataset("spine").arrow.sort_by("payment").to_pydict()
     assert (rows["spine_card__total"], rows["spine_shop__total"]) == ([0, 1, 11, 111], [0, 0, 1, 10])
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_view_of_pairs_excludes_every_item_that_was_seen(cluster: Cluster) -> None:
+    client, shops = cluster.client, [f"s{number}" for number in range(300)]
+    client.apply(stream("visits"))
+    client.push("visits", [event(number, "k0", shop, 1) for number, shop in enumerate(shops[2:])])
+    times = Aggregate("payment", "count", "lifetime", name="times")
+    client.apply(
+        covey.Entity(name="pair", join_keys=dict.fromkeys(KINDS, "string")),
+        replace(derived("visits", "pair"), name="seen", aggregates=[times]),
+        FeatureService(name="seen", views=[Selection("seen", ["times"])]),
+    )
+    examples = {"card": "k0", "shop": shops[:4], "y": [1.0, 1.0, 2.0, 2.0], "event_time": day(2)}
+    client.build_dataset("seen", examples, service="seen", label="y")
+    client.train("seen", algorithm="linear_regression", model="seen", alias="live")
+    retrieval = covey.Retrieval(item="shop", filter="seen__times = 0")
+    client.apply(covey.Deployment(name="seen", model="seen", alias="live", retrieval=retrieval))
+    assert client.recommend("seen", {"card": "k0"}, candidates=shops).items == ["s0", "s1"]
 
 
 def test_erasing_a_card_erases_its_events_in_every_view(cluster: Cluster) -> None:
@@ -177,14 +237,54 @@ def test_erasing_a_card_erases_its_events_in_every_view(cluster: Cluster) -> Non
     moved_away = [event(2, "erased", "k1", 20), event(2, "k0", "k2", 21, created=2)]
     client.push("gone", [event(1, "erased", "k1", 10), *moved_away, event(3, "k0", "k1", 300)])
     planned = client.erase({"card": ["erased"]}, dry_run=True)
-    assert payments(client, "gone_shop") == [1, 2, 3]
+    assert payments(cluster, "gone_shop") == [1, 2, 3]
     report = client.erase({"card": ["erased"]}, suppress_pushes=True)
     assert report.erased == planned.erased
     assert not [line for line in report.left if "view `" in line]
-    client.push("gone", [event(1, "erased", "k1", 10)])
-    assert [payments(client, view) for view in ("gone", "gone_card", "gone_shop")] == [[2, 3]] * 3
+    with pytest.warns(UserWarning, match="suppressed"):
+        client.push("gone", [event(1, "erased", "k1", 10)])
+    assert [payments(cluster, view) for view in ("gone", "gone_card", "gone_shop")] == [[2, 3]] * 3
     assert totals(client, "gone", "shop") == [0, 300, 21, 0, 0]
     assert totals(client, "gone", "shop", day(1.5)) == [0, 300, 0, 0, 0]
+
+
+def test_an_erased_version_does_not_revive_the_one_before_it(cluster: Cluster) -> None:
+    client = cluster.client
+    declare(client, "middle", *KINDS)
+    cards = {10: "k0", 20: "passing", 30: "k2"}
+    client.push("middle", [event(1, card, "k1", created, created) for created, card in cards.items()])
+    client.erase({"card": ["passing"]})
+    assert [totals(client, "middle", "shop", day(at))[1] for at in (15, 25, 35)] == [10, 0, 30]
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_an_erasure_finds_the_training_sets_with_the_events(cluster: Cluster) -> None:
+    client = cluster.client
+    declare(client, "sets", *KINDS)
+    client.push("sets", [event(1, "trained", "k1", 10), event(2, "k0", "k1", 5)])
+    for view in ("sets", "sets_shop"):
+        spine = covey.Spine(view=view, since=day(0), until=day(9))
+        client.apply(covey.Dataset(name=view, service="sets_shop", spine=spine, label="amount"))
+    report = client.erase({"card": ["trained"]}, rewrite_datasets=True)
+    assert client.dataset("sets")["payment"].to_pylist() == [2]
+    assert any("`sets_shop version 1`" in line for line in report.left)
+
+
+def test_a_stream_cannot_change_what_its_views_have_taken(cluster: Cluster) -> None:
+    client, store, cards = cluster.client, stream("fixed"), derived("fixed", "card")
+    card, shop, amount, fee = store.columns
+    client.apply(store, replace(cards, columns=[*cards.columns, fee]))
+    client.apply(cards)
+    renamed = replace(amount, name="price", renamed_from="amount")
+    for columns, message in [
+        ([replace(card, pii=True), shop, amount, fee], "`card` is PII .* join key of view `fixed_card`"),
+        ([card, shop, amount, replace(fee, pii=True)], "`fee` is PII .* dropped column"),
+    ]:
+        with pytest.raises(covey.InvalidError, match=message):
+            client.apply(replace(store, columns=columns))
+    client.apply(replace(store, columns=[card, shop, renamed, fee]))
+    with pytest.raises(covey.InvalidError, match="`amount` of view `fixed_card` would take another column"):
+        client.apply(replace(store, columns=[card, shop, replace(renamed, renamed_from=None), fee, amount]))
 
 
 def test_erasing_an_event_erases_it_in_every_view(cluster: Cluster) -> None:
@@ -192,15 +292,24 @@ def test_erasing_an_event_erases_it_in_every_view(cluster: Cluster) -> None:
     declare(client, "single", *KINDS)
     client.push("single", [event(901, "k0", "k1", 10), event(902, "k0", "k1", 5)])
     client.erase({"payment": [901]})
-    assert [payments(client, view) for view in ("single", "single_card", "single_shop")] == [[902]] * 3
+    assert [payments(cluster, view) for view in ("single", "single_card", "single_shop")] == [[902]] * 3
 
 
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"columns": [Column("payment", "int64"), Column("tip", "float64")], "aggregates": []}, "`tip`.*not a column"),
-        ({"columns": [Column("payment", "int64"), Column("amount", "int64")]}, "`amount`.*is int64, but float64"),
-        ({"columns": [Column("payment", "int64"), Column("amount", "float64", max=5)]}, "`amount`.*has rules"),
+        (
+            {"columns": [Column("payment", "int64"), Column("tip", "float64")], "aggregates": []},
+            "`tip`.*not a column",
+        ),
+        (
+            {"columns": [Column("payment", "int64"), Column("amount", "int64")]},
+            "`amount`.*is int64, but float64",
+        ),
+        (
+            {"columns": [Column("payment", "int64"), Column("amount", "float64", max=5)]},
+            "`amount`.*has rules",
+        ),
         ({"event_key": ()}, "event_key"),
     ],
 )
@@ -208,9 +317,9 @@ def test_a_view_that_differs_from_its_stream_is_rejected_with_the_stream(
     cluster: Cluster, change: dict[str, Any], message: str
 ) -> None:
     definitions = (stream("wrong"), replace(derived("wrong", "card"), **change))
-    for call in (cluster.client.plan, cluster.client.apply):
-        with pytest.raises(covey.Error, match=message):
-            call(*definitions)
+    assert all(re.search(message, it.rejection) for it in cluster.client.plan(*definitions))
+    with pytest.raises(covey.InvalidError, match=message):
+        cluster.client.apply(*definitions)
     assert "wrong" not in cluster.cli("feature", "list")
 
 
@@ -225,7 +334,7 @@ def test_only_the_stream_takes_rows_and_it_outlives_its_views(cluster: Cluster) 
     client.delete("view", "closed_card")
     client.delete("view", "closed")
     client.apply(stream("closed"), derived("closed", "card"))
-    assert payments(client, "closed_card") == []
+    assert payments(cluster, "closed_card") == []
 
 
 def test_a_stream_and_its_views_change_together(cluster: Cluster) -> None:
@@ -233,10 +342,10 @@ def test_a_stream_and_its_views_change_together(cluster: Cluster) -> None:
     declare(client, "both", "card")
     store, cards, tip = stream("both"), derived("both", "card"), Column("tip", "float64")
     changed = [replace(it, columns=[*it.columns, tip]) for it in (cards, store)]
-    assert [it.change for it in client.plan(*changed)] == ["update", "update"]
+    assert [it.action for it in client.plan(*changed)] == ["update", "update"]
     client.apply(*changed)
     client.push("both", [{**event(1, "k0", "k1", 10), "tip": 2.0}])
-    assert cli(client, "sql", "select tip from history.both_card") == [{"tip": 2.0}]
+    assert sql(cluster, "select tip from history.both_card") == [{"tip": 2.0}]
 
 
 def test_views_follow_the_stream_after_a_restore(tmp_path: Path) -> None:
@@ -255,25 +364,32 @@ def test_a_partial_restore_derives_the_views_without_erased_events(tmp_path: Pat
         client, backup = cluster.client, str(tmp_path / "backup")
         client.apply(*ENTITIES)
         declare(client, "kept", *KINDS)
-        client.push("kept", [event(1, "erased", "k1", 10), event(2, "k0", "k1", 5)])
+        client.push("kept", [event(1, "erased", "k1", 10), event(2, "erased", "k1", 4, created=0.5)])
+        client.push("kept", [event(2, "k0", "k1", 5)])
         cluster.cli("backup", "create", backup)
         client.erase({"card": ["erased"]})
         cluster.cli("restore", backup, "--only", "view/kept_shop", "--as", "alone")
-        assert payments(client, "alone") == [2]
+        assert payments(cluster, "alone") == [2]
         cluster.cli("restore", backup, "--only", "project/default", "--as", "copy")
-        with covey.connect(client.endpoint, project="copy") as copy:
+        with covey.connect(cluster.nodes[0].endpoint, project="copy") as copy:
             copy.push("kept", [event(2, "k0", "k3", 5, created=2)])
             assert totals(copy, "kept", "shop") == [0, 0, 0, 5, 0]
 
 
 def test_a_new_view_needs_permission_to_read_what_it_takes(tmp_path: Path) -> None:
-    secret = replace(stream("secret"), columns=[Column("card", "string"), Column("amount", "float64", pii=True)])
+    secret = replace(
+        stream("secret"), columns=[Column("card", "string"), Column("amount", "float64", pii=True)]
+    )
     plain = replace(derived("secret", "card"), columns=[Column("payment", "int64")], aggregates=[])
     taking = replace(plain, columns=[*plain.columns, Column("amount", "float64", pii=True)])
     with covey.start(tmp_path / "node", timeout=60) as client:
         client.apply(*ENTITIES, secret)
         tokens = enable_auth(client, engineer="engineer")
-        with covey.connect(client.endpoint, token=tokens["engineer"]) as engineer:
+        assert client.node
+        with covey.connect(client.node.endpoint, token=tokens["engineer"]) as engineer:
             engineer.apply(plain)
             with pytest.raises(covey.PermissionDeniedError, match="column/secret__amount"):
                 engineer.apply(taking)
+            renamed = Column("price", "float64", pii=True, renamed_from="amount")
+            with pytest.raises(covey.PermissionDeniedError, match="column/secret__amount"):
+                engineer.apply(replace(secret, columns=[secret.columns[0], renamed]))

@@ -1,7 +1,7 @@
 //! Topology: the cluster, its nodes and namespaces, and the desired placement of its groups.
 //!
 //! A [`namespace`] is a range of data groups with one placement policy. For example, a namespace `eu` with four groups that must survive
-//! the loss of a zone gets three voters per group, each in another zone. [`placement`] computes those members, the control group stores
+//! the loss of a zone gets three voters per group, each in another zone. `covey-placement` computes those members, the control group stores
 //! them, and each group's leader moves towards them. A [`split`] adds a group, and a [`recovery`] rebuilds one that has lost its majority.
 
 pub mod backup;

@@ -1,5 +1,7 @@
 //! Impact analysis: what a changed definition does to datasets and deployments.
 
+mod renames;
+
 use std::collections::BTreeSet;
 
 use covey_auth::Visibility;
@@ -129,6 +131,9 @@ impl Impact<'_> {
             Record::View(view) => {
                 change.backfills = view.backfill().map(|it| it.features.clone()).unwrap_or_default();
                 change.warnings = self.warnings(&view.definition, visibility);
+                change
+                    .warnings
+                    .extend(renames::warnings(self.run, &view.definition.name, visibility));
                 Kind::View.named(&view.definition.name)
             }
             Record::Service(service) => Kind::Service.named(&service.name),

@@ -10,6 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::monitoring::monitor::{DriftReport, Monitor};
 use covey_state::registry::VersionId;
+use covey_state::registry::component;
 use covey_state::{Key, Record, Timestamp};
 
 use super::WINDOW_MICROS_DEFAULT;
@@ -76,11 +77,18 @@ impl<'a> Evaluation<'a> {
             .monitor
             .map_or(WINDOW_MICROS_DEFAULT, |monitor| monitor.window_micros);
         let window_micros = window.window_micros().unwrap_or(configured);
-        let baseline = self.baseline(&profiled, start, window_micros).await?;
+        let features = &profiled.profile.features;
+        let is_input = |name: &str| features.iter().any(|it| component::feature(&it.name) == name);
+        let monitor = self
+            .monitor
+            .map(|it| context.control.current().monitor_for_model(it, is_input));
+        let baseline = self
+            .baseline(&profiled, monitor.as_ref(), start, window_micros)
+            .await?;
         let inputs = Arc::new(Inputs {
             counts: SegmentedCounts::from_log(&profiled.profile, &window)?,
             profiled: Arc::clone(&profiled),
-            monitor: self.monitor.cloned(),
+            monitor,
             baseline,
             window_micros,
         });
@@ -103,10 +111,11 @@ impl<'a> Evaluation<'a> {
     async fn baseline(
         &mut self,
         profiled: &ProfiledVersion,
+        monitor: Option<&Monitor>,
         start: Timestamp,
         window_micros: i64,
     ) -> Result<Arc<Baseline>, Failure> {
-        let reference = self.monitor.and_then(|monitor| monitor.reference);
+        let reference = monitor.and_then(|monitor| monitor.reference);
         let period = reference.map(|reference| reference.period(start, window_micros));
         // A window within the period is left out of it, so its reference is unlike any other.
         let is_shared = period.is_none_or(|(from, until)| !(from..until).contains(&start));
@@ -122,7 +131,7 @@ impl<'a> Evaluation<'a> {
             start,
             window_micros,
             period,
-            columns: self.monitor.map_or(&[][..], |monitor| &monitor.segments[..]),
+            columns: monitor.map_or(&[][..], |monitor| &monitor.segments[..]),
             consistency: Consistency::Local,
         };
         let caller = Caller::internal("drift");

@@ -265,8 +265,11 @@ pub fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
 }
 
 /// The columns by which a deployment's rows are also counted separately.
-pub fn segments_of<'a>(catalog: &'a ControlState, deployment: &str) -> &'a [String] {
-    monitor_of(catalog, deployment).map_or(&[][..], |monitor| &monitor.segments[..])
+pub fn segments_of(catalog: &ControlState, deployment: &str) -> Vec<String> {
+    let monitor = monitor_of(catalog, deployment);
+    monitor
+        .map(|it| catalog.with_other_names(&it.name, &it.segments))
+        .unwrap_or_default()
 }
 
 /// This node's cache of references, which its scorer owns.

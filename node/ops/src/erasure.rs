@@ -189,8 +189,9 @@ async fn erase_listed(
 async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
     let mut report = Report::default();
     related::report(run, &mut report).await?;
+    let (own_streams, other_streams) = streams::covered(run);
+    streams::erase(run, own_streams, &mut report).await?;
     // Erase rows first, so that no later prediction or training set uses them.
-    streams::erase(run, &mut report).await?;
     records::erase_rows(run, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
@@ -199,6 +200,8 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     // Listed before the training sets, so that a build that ends in between is found as one or the other.
     jobs::report_builds(run, &mut report).await?;
     let sets = datasets::erase(run, &mut report).await?;
+    // The search of a training set reads the events of its spine.
+    streams::erase(run, other_streams, &mut report).await?;
     let batches = batches::erase(run, &sets, &mut report).await?;
     exports::report(run, &sets, &batches, &mut report).await?;
     // Likewise listed before the models.

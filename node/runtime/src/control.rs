@@ -8,6 +8,7 @@ mod access;
 mod catch_up;
 mod changes;
 mod homes;
+mod renames;
 mod shares;
 mod state;
 mod updater;

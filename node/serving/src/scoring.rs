@@ -167,7 +167,7 @@ impl ReplicaContext<'_> {
         if self
             .local
             .tally
-            .count(&served, covey_drift::segments_of(&catalog, name))
+            .count(&served, &covey_drift::segments_of(&catalog, name))
         {
             covey_drift::flush_soon(context, name);
         }

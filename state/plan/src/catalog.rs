@@ -185,6 +185,7 @@ pub(crate) fn declare_view(
         origins,
         derived_in,
     };
+    stored_stream::check_sources(draft, &view)?;
     draft.put(key, view.clone());
     Ok(view)
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 use crate::catalog::backfill::BackfillProgress;
+use crate::catalog::window::Aggregate;
 use crate::catalog::{Column, FeatureView, InstalledView};
 use crate::row::DELETED;
 use crate::value::{DataType, Value};
@@ -60,6 +61,33 @@ impl FeatureView {
             .renamed_from
             .as_deref()
             .filter(|name| !column.is_dropped() && self.column_position(name).is_none())
+    }
+
+    /// The previous and the current name of each feature that is named after a renamed column.
+    pub fn renamed_features(&self) -> Vec<[String; 2]> {
+        let mut names = Vec::new();
+        for (column, former) in self
+            .columns
+            .iter()
+            .filter_map(|it| Some((it, self.former_name(it)?)))
+        {
+            names.push([former.to_owned(), column.name.clone()]);
+            for aggregate in self
+                .aggregates
+                .iter()
+                .filter(|it| it.column == column.name && it.title.is_none())
+            {
+                names.push([
+                    Aggregate {
+                        column: former.to_owned(),
+                        ..aggregate.clone()
+                    }
+                    .name(),
+                    aggregate.name(),
+                ]);
+            }
+        }
+        names
     }
 
     /// The columns that a push may have besides its join keys and times. If a name occurs twice, the later entry applies.

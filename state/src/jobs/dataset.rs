@@ -17,7 +17,8 @@ use crate::rows::read::Cutoff;
 use crate::serving::labels::LabelRule;
 
 pub use self::grid::{
-    GridOptions, GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_TIME_COLUMN,
+    GridOptions, GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_DATE_COLUMN,
+    TARGET_TIME_COLUMN,
 };
 pub use self::parts::{DatasetPart, PARTS_MAX, PinnedInputs, SpinePosition, ViewPosition};
 pub use self::sampling::{NegativeSampling, WEIGHT_COLUMN};

@@ -45,7 +45,7 @@ pub struct OutboxEntry {
 /// The record under [`crate::Key::Derivation`]: a group's position in a pass over the events of a view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct DerivationCursor {
-    /// The cluster's history, and the number of the derived view's stored columns. The pass begins again if one of them changes.
+    /// The cluster's history, and a hash of the fields that the view's columns take. The pass begins again if one of them changes.
     #[n(0)]
     pub history: u128,
     #[n(1)]

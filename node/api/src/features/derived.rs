@@ -4,6 +4,7 @@ use covey_auth::{PiiPolicy, Visibility};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::catalog::{Column, FeatureView};
 use covey_state::governance::lifecycle::Declarations;
 
 /// Rejects a view that begins to take a field which the caller may not read in the stream.
@@ -13,23 +14,16 @@ pub(super) fn check(
     visibility: &Visibility,
     pii_policy: &PiiPolicy,
 ) -> Result<(), Failure> {
+    for stream in declared.views.iter().filter(|it| it.stores_stream()) {
+        check_renames(catalog, stream, pii_policy)?;
+    }
     for view in declared.views.iter().filter(|it| !it.stores_stream()) {
         let stream = view.stream.as_ref().and_then(|name| catalog.views.get(name));
         let Some(stream) = stream.filter(|it| it.definition.stores_stream()) else {
             continue;
         };
         let (name, stored) = (&stream.definition.name, catalog.views.get(&view.name));
-        let entity = declared
-            .entities
-            .iter()
-            .find(|it| it.name == view.entity)
-            .or_else(|| catalog.entities.get(&view.entity));
-        let entity = entity.filter(|_| stored.is_none());
-        let mut fields: Vec<&str> = entity
-            .iter()
-            .flat_map(|it| &it.join_keys)
-            .map(|key| key.name.as_str())
-            .collect();
+        let mut fields: Vec<&str> = Vec::new();
         for column in &view.columns {
             let taken = stored.and_then(|it| {
                 Some((
@@ -57,4 +51,37 @@ pub(super) fn check(
         }
     }
     Ok(())
+}
+
+/// Views take a stream's columns by name, so a rename can give them other values.
+fn check_renames(
+    catalog: &ControlState,
+    stream: &FeatureView,
+    pii_policy: &PiiPolicy,
+) -> Result<(), Failure> {
+    let (name, stored) = (
+        &stream.name,
+        catalog.views.get(&stream.name).map(|it| &it.definition),
+    );
+    let is_new = |column: &&Column| {
+        stored.is_some_and(|it| {
+            it.columns
+                .iter()
+                .all(|it| (&it.name, &it.renamed_from) != (&column.name, &column.renamed_from))
+        })
+    };
+    let mut renamed = stream
+        .columns
+        .iter()
+        .filter(is_new)
+        .filter_map(|it| it.renamed_from.as_deref());
+    match renamed.find(|former| pii_policy.hides_in_view(name, former)) {
+        Some(column) => {
+            let reason = format!(
+                "it renames the PII column `{column}`: only users who may read column/{name}__{column} may do so"
+            );
+            Err(pii_policy.deny_change(ObjectKind::View, name, reason))
+        }
+        None => Ok(()),
+    }
 }

@@ -36,6 +36,8 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monit
     let versions = target_versions(audit, &members).await?;
     if let Some(primary) = versions.first() {
         let inputs: Vec<SignatureField> = versions.iter().flat_map(|it| it.spec.signature.clone()).collect();
+        let monitor =
+            &catalog.monitor_for_model(monitor, |name| inputs.iter().any(|it| it.feature() == name));
         found.extend(check_inputs(monitor, &version_id(primary).to_string(), &inputs));
         found.extend(check_reference(audit, monitor, primary).await?);
     }

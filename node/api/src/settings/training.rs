@@ -25,6 +25,7 @@ pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeli
             is_missing.then(|| ineffective("predict.deployment", problem, "apply it, or correct the name"));
         return Ok(found.into_iter().collect());
     }
+    let pipeline = &catalog.pipeline_with_current_names(pipeline);
     let mut found = ignored(&build_job_spec(pipeline, 0), catalog);
     if let Some(problem) = covey_training::pipelines::ineffective_margin(pipeline) {
         found.push(ineffective("gate.margin", problem, "use a margin closer to 0"));

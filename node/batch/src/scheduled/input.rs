@@ -63,7 +63,8 @@ pub(super) async fn build(
             };
             context.control.current().check_shared(name, [&grid.view])?;
             run.authorize(Some(&manifest.spec)).await?;
-            for batch in dataset::grid_rows(context, &caller, grid, run.record.as_of).await? {
+            let inputs: Vec<&str> = manifest.columns.iter().map(String::as_str).collect();
+            for batch in dataset::grid_rows(context, &caller, grid, &inputs, run.record.as_of).await? {
                 file.add(run, batch).await?;
             }
         }

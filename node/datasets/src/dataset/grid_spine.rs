@@ -20,7 +20,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::jobs::dataset::{
     DatasetPart, DatasetSpec, GridSpine, HORIZON_COLUMN, LabelFunction, ORIGINS_MAX, Spine, SpinePosition,
-    TARGET_TIME_COLUMN,
+    TARGET_DATE_COLUMN, TARGET_TIME_COLUMN,
 };
 use covey_state::time_span::format_time_span;
 use covey_state::topology::split::SlotTable;
@@ -50,6 +50,8 @@ pub(super) struct GridExamples {
     query: GridQuery,
     /// Whether the rules of cluster version 4 apply.
     is_strict: bool,
+    /// Whether the examples have [`TARGET_DATE_COLUMN`].
+    has_date: bool,
     log_indexes: Vec<(GroupId, u64)>,
     /// The number of origins in the next chunk.
     chunk_origins: u64,
@@ -68,17 +70,26 @@ struct Chunk {
 
 /// The rows for a forecast at `as_of`: every entity at the grid's latest origin, times its horizons.
 ///
-/// The columns are the join keys, `horizon`, `target_time` and the origin as `event_time`. There is no batch if no entity is known.
+/// The columns are the join keys, `horizon`, `target_time` and the origin as `event_time`, and `target_date` if `inputs` has it.
+/// There is no batch if no entity is known.
 pub async fn grid_rows(
     ctx: &Context,
     caller: &Caller,
     grid: &GridSpine,
+    inputs: &[&str],
     as_of: Timestamp,
 ) -> Result<Vec<RecordBatch>, Failure> {
     let view = schema::usable(ctx, caller, &grid.view).await?;
     let log_indexes = snapshot::pin(ctx, caller, view.span.roots().collect()).await?;
     let grid = grid.at_origin(grid.latest_origin(as_of));
-    let mut examples = GridExamples::new(&grid, &view, None, &log_indexes, &ctx.control.current().slots)?;
+    let mut examples = GridExamples::new(
+        &grid,
+        &view,
+        None,
+        inputs,
+        &log_indexes,
+        &ctx.control.current().slots,
+    )?;
     examples.read_chunk(ctx, caller).await?;
     let mut batches = Vec::new();
     while let Some(batch) = examples.take(usize::MAX)? {
@@ -134,6 +145,7 @@ impl GridExamples {
             grid,
             view,
             label,
+            &build.inputs.plan.inputs(),
             &build.inputs.pinned.log_indexes,
             &catalog.slots,
         )?;
@@ -151,12 +163,17 @@ impl GridExamples {
         grid: &GridSpine,
         view: &InstalledView,
         label: Option<&str>,
+        inputs: &[&str],
         log_indexes: &BTreeMap<GroupId, u64>,
         slots: &SlotTable,
     ) -> Result<Self, Failure> {
         let position = label.map(|name| label_column(view, name, grid.function));
+        let is_taken = label == Some(TARGET_DATE_COLUMN)
+            || view.join_keys.iter().any(|key| key.name == TARGET_DATE_COLUMN);
+        let has_date = inputs.contains(&TARGET_DATE_COLUMN) && !is_taken;
         Ok(Self {
-            schema: example_schema(view, label)?,
+            schema: example_schema(view, label, has_date)?,
+            has_date,
             query: GridQuery {
                 view: view.id,
                 grid: grid.clone(),
@@ -310,12 +327,24 @@ impl GridExamples {
                 grid.origin(chunk.origins.start + index as u64),
                 grid.horizons[offset],
             );
-            let values = series.entity.0.iter().map(Value::from).chain([
-                Value::Int64(horizon.into()),
-                Value::Timestamp(grid.target_time(origin, horizon)),
-                // A set without labels has no column for it.
-                Value::Float64(label),
-            ]);
+            let target_time = grid.target_time(origin, horizon);
+            let date = self.has_date.then(|| {
+                format_timestamp(target_time.micros())
+                    .split('T')
+                    .take(1)
+                    .collect()
+            });
+            let added = [Value::Int64(horizon.into()), Value::Timestamp(target_time)]
+                .into_iter()
+                .chain(date.map(Value::String));
+            // A set without labels has no column for the last one.
+            let values = series
+                .entity
+                .0
+                .iter()
+                .map(Value::from)
+                .chain(added)
+                .chain([Value::Float64(label)]);
             for (column, value) in columns.iter_mut().zip(values) {
                 column.push(value);
             }
@@ -356,7 +385,11 @@ async fn scan_group(
 }
 
 /// The join keys, the horizon and the target time, which together identify an example at an origin, and then the label.
-fn example_schema(view: &InstalledView, label: Option<&str>) -> Result<ExampleSchema, Failure> {
+fn example_schema(
+    view: &InstalledView,
+    label: Option<&str>,
+    has_date: bool,
+) -> Result<ExampleSchema, Failure> {
     let added = [
         (HORIZON_COLUMN, DataType::Int64),
         (TARGET_TIME_COLUMN, DataType::Timestamp),
@@ -371,7 +404,9 @@ fn example_schema(view: &InstalledView, label: Option<&str>) -> Result<ExampleSc
             format!("it adds the column `{name}`, which is also a join key or the label; rename that one");
         return Err(Failure::invalid("spine.grid", reason));
     }
-    let keys = keys.chain(added);
+    let keys = keys
+        .chain(added)
+        .chain(has_date.then_some((TARGET_DATE_COLUMN, DataType::String)));
     let columns = keys.clone().chain(label.map(|name| (name, DataType::Float64)));
     let column = |(name, data_type): (&str, DataType)| ExampleColumn {
         name: name.to_owned(),
@@ -391,8 +426,16 @@ fn check_inputs(schema: &ExampleSchema, plan: &ServicePlan) -> Result<(), Failur
     let mut inputs = plan.inputs().into_iter();
     match inputs.find(|name| !schema.keys.iter().any(|key| key.as_str() == *name)) {
         Some(name) => {
-            let given = schema.keys.join("`, `");
-            let reason = format!("the service needs the input `{name}`, but a grid provides only `{given}`");
+            let given: Vec<&str> = schema
+                .keys
+                .iter()
+                .map(String::as_str)
+                .filter(|it| *it != TARGET_DATE_COLUMN)
+                .collect();
+            let given = given.join("`, `");
+            let reason = format!(
+                "the service needs the input `{name}`, but a grid provides only `{given}` and `{TARGET_DATE_COLUMN}`"
+            );
             Err(Failure::invalid("spine.grid", reason))
         }
         None => Ok(()),

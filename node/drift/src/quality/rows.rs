@@ -150,8 +150,9 @@ pub(super) async fn read(
 impl SpanRows {
     fn add_logged(&mut self, plan: &Plan, batch: &LabelledRows) -> Result<(), Failure> {
         let rows = &batch.rows;
-        let queries = plan.query.as_ref().and_then(|name| column(rows, name));
-        let segments: Vec<Option<&[Value]>> = plan.segments.iter().map(|name| column(rows, name)).collect();
+        let find = |name: &String| column(rows, name).or_else(|| column(rows, plan.other_names.get(name)?));
+        let queries = plan.query.as_ref().and_then(find);
+        let segments: Vec<Option<&[Value]>> = plan.segments.iter().map(find).collect();
         let policy = plan
             .rule
             .policy

@@ -1,5 +1,7 @@
 //! Decides what to compute, from the request, the monitor and the model's task, and validates these settings.
 
+use std::collections::BTreeMap;
+
 use covey_ml::Output;
 use covey_ml::quality::Metric;
 use covey_proto::convert::InvalidField;
@@ -39,6 +41,8 @@ pub(super) struct Plan {
     /// The columns to segment by.
     pub(super) segments: Vec<String>,
     pub(super) query: Option<String>,
+    /// The other names of those columns that were renamed.
+    pub(super) other_names: BTreeMap<String, String>,
     metrics: Vec<Metric>,
     /// Whether the task's default metrics precede `metrics`.
     has_defaults: bool,
@@ -67,18 +71,25 @@ impl Plan {
             }
         };
         let has_defaults = request.metrics.is_empty();
+        let segments = match request.segment.as_str() {
+            "" => monitor
+                .map(|monitor| monitor.segments.clone())
+                .unwrap_or_default(),
+            column => vec![column.to_owned()],
+        };
+        let query = query_column(&catalog, deployment, request);
         Ok(Self {
             deployment: deployment.to_owned(),
             window_micros,
             now,
             rule: LabelRule::new(record.and_then(|record| record.spec.labels.as_ref()), now),
-            segments: match request.segment.as_str() {
-                "" => monitor
-                    .map(|monitor| monitor.segments.clone())
-                    .unwrap_or_default(),
-                column => vec![column.to_owned()],
-            },
-            query: query_column(&catalog, deployment, request),
+            other_names: segments
+                .iter()
+                .chain(&query)
+                .filter_map(|it| Some((it.clone(), catalog.other_name(deployment, it)?)))
+                .collect(),
+            segments,
+            query,
             metrics: if has_defaults {
                 // An invalid stored name must not hide the other metrics; `ineffective_quality_settings` reports it.
                 settings
@@ -95,7 +106,7 @@ impl Plan {
 
     /// Everything that results depend on, apart from the log and the time.
     pub(super) fn cache_key(&self) -> String {
-        let columns = (&self.segments, &self.query);
+        let columns = (&self.segments, &self.query, &self.other_names);
         let metrics = (&self.metrics, self.has_defaults);
         let (deployment, window, policy) = (&self.deployment, self.window_micros, &self.rule.policy);
         format!("{:?}", (deployment, window, policy, columns, metrics))
@@ -273,6 +284,7 @@ pub(super) mod tests {
     /// Daily windows with the default metrics.
     pub(in crate::quality) fn plan() -> Plan {
         Plan {
+            other_names: BTreeMap::new(),
             deployment: "live".to_owned(),
             window_micros: DAY,
             now: Timestamp::default(),

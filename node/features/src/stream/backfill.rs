@@ -1,6 +1,6 @@
 //! Gives a derived view all events of its stream. Runs on the leader of the control group.
 //!
-//! A *pass* derives every event again. A new view needs one, and so does a view with a new column; it becomes active afterwards. After a
+//! A *pass* derives every event again. A new view needs one, and so does a view whose columns change; it becomes active afterwards. After a
 //! restore or a recovery, the groups may be from different times. The pass then first removes the events that the stream lacks.
 //!
 //! Invariant: each group stores its own position, so a new leader resumes without repeating work.
@@ -31,14 +31,16 @@ const TURN: Duration = Duration::from_secs(1);
 /// The number of records that a step scans.
 const STEP_RECORDS: usize = 8_192;
 
-/// The remaining walks of each pass, by view, schema version and history. A walk scans the events of a stream or of the view.
-type Passes = BTreeMap<(ViewId, u32, u128), VecDeque<(ViewId, GroupWalk)>>;
+/// The remaining walks of each pass, by view, schema version, history and columns. A walk scans the events of a stream or of the view.
+type Passes = BTreeMap<(ViewId, u32, u128, u64), VecDeque<(ViewId, GroupWalk)>>;
 
 /// A derived view in one history of the cluster.
 struct Pass<'a> {
     stream: &'a InstalledView,
     view: &'a InstalledView,
     history: u128,
+    /// See [`Projection::digest`].
+    columns: u64,
 }
 
 /// Runs as long as the node does.
@@ -55,7 +57,7 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
             }
             let mut previous = std::mem::take(&mut passes);
             for pass in Pass::all(&catalog) {
-                let id = (pass.view.id, pass.view.schema_version, pass.history);
+                let id = (pass.view.id, pass.view.schema_version, pass.history, pass.columns);
                 match pass.take_turn(&ctx, previous.remove(&id)).await {
                     Ok(walks) => drop(passes.insert(id, walks)),
                     Err(failure) => {
@@ -72,10 +74,13 @@ impl<'a> Pass<'a> {
     fn all(catalog: &'a ControlState) -> Vec<Self> {
         let pass = |view| {
             let cluster = catalog.cluster.as_ref()?;
+            let stream = source_of(catalog, view)?;
+            let columns = Projection::new(stream, view).ok()?.digest();
             let pass = Self {
-                stream: source_of(catalog, view)?,
+                stream,
                 view,
                 history: cluster.history(),
+                columns,
             };
             // A recovered group gets its schemas first.
             (cluster.recoveries.repairs.is_empty() || view.phase == Phase::Installing).then_some(pass)
@@ -156,7 +161,7 @@ impl<'a> Pass<'a> {
         let own: Vec<(EntityKey, EntityKey)> = own.map(|(entity, _, event)| (entity, event)).collect();
         let cursor = DerivationCursor {
             history: self.history,
-            columns: self.columns(),
+            columns: self.columns,
             next: keys.next(),
         };
         if scanned == self.view.id {
@@ -204,7 +209,7 @@ impl<'a> Pass<'a> {
             )
             .await?;
         let cursor = stored.and_then(|it| DerivationCursor::try_from(it).ok());
-        if let Some(cursor) = cursor.filter(|it| (it.history, it.columns) == (self.history, self.columns())) {
+        if let Some(cursor) = cursor.filter(|it| (it.history, it.columns) == (self.history, self.columns)) {
             return Ok(cursor
                 .next
                 .map(|(entity, view, event)| Key::Event(entity, view, event)));
@@ -217,10 +222,6 @@ impl<'a> Pass<'a> {
             ViewId::new(0),
             EntityKey(Vec::new()),
         )))
-    }
-
-    fn columns(&self) -> u64 {
-        self.view.stored().columns.len() as u64
     }
 
     /// Erases those of the view's events that have no version with their entity in the stream.

@@ -19,6 +19,9 @@ use crate::push::COMMAND_BYTES_MAX;
 
 /// The size of a value apart from its content.
 const VALUE_BYTES: usize = 8;
+/// The parameters of the FNV-1a hash.
+const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 /// Where a stream has the join keys and the stored columns of a derived view.
 pub struct Projection<'a> {
@@ -69,6 +72,19 @@ impl<'a> Projection<'a> {
             columns,
             event_columns,
         })
+    }
+
+    /// A hash of the fields that the view's columns take. It is stored, so it must not change.
+    pub(super) fn digest(&self) -> u64 {
+        let number = |field: &Option<Field>| match field {
+            None => 0,
+            Some(Field::Key(position)) => 2 * *position as u64 + 1,
+            Some(Field::Column(position)) => 2 * *position as u64 + 2,
+        };
+        self.columns
+            .iter()
+            .map(number)
+            .fold(FNV_BASIS, |hash, it| (hash ^ it).wrapping_mul(FNV_PRIME))
     }
 
     /// The entity that a version of an event belongs to; `None` if a join key is null.

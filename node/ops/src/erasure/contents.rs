@@ -8,6 +8,7 @@ use covey_state::jobs::dataset::{DatasetManifest, Spine};
 
 use super::columns::{KeyFile, RowFilter};
 use super::lineage::{Aliases, KeyColumns, selection_of};
+use super::streams;
 use super::{Finding, Run, examples};
 
 /// Why an object from before cluster version 3 cannot be searched.
@@ -118,6 +119,10 @@ fn key_columns(run: &Run<'_>, manifest: &DatasetManifest) -> (KeyColumns, Option
         .and_then(|view| run.catalog.views.get(view))
     {
         columns.add_view(run.target, view, None);
+        // Its examples are events that the erasure removes.
+        if view.definition.stores_stream() && streams::covers(run, view) {
+            columns.bound.insert(run.target.names.clone());
+        }
     }
     (columns, doubt)
 }

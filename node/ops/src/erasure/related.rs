@@ -1,6 +1,7 @@
 //! Reports the rows and copies that refer to the entities, but that an erasure by these join keys cannot delete.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use covey_auth::Visibility;
 use covey_membership::backup::schedules;
@@ -89,7 +90,16 @@ fn report_views(run: &Run<'_>, report: &mut Report) {
     for view in run.catalog.views.values() {
         let mut columns = key_columns(run, view);
         if streams::covers(run, view) {
-            columns.retain(|column| run.target.names.iter().all(|name| name != column));
+            let erased: Vec<_> = run
+                .target
+                .names
+                .iter()
+                .filter_map(|name| view.key_fields(slice::from_ref(name)))
+                .collect();
+            columns.retain(|column| {
+                view.key_fields(&[(*column).to_owned()])
+                    .is_none_or(|it| !erased.contains(&it))
+            });
         }
         if !columns.is_empty() {
             let names: Vec<&String> = view.join_keys.iter().map(|key| &key.name).collect();

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
+use covey_datasets::dataset;
 use covey_features::group::{EventScan, Search, TraceMatches};
 use covey_features::stream::{Projection, outbox, read_some, stored};
 use covey_runtime::error::Failure;
@@ -25,6 +26,7 @@ use covey_state::value::Value;
 use covey_state::{Command, GroupId, Key, Timestamp};
 
 use super::Run;
+use super::datasets;
 use super::records::{erase_dead_letters, find, purge_ancestors, unexpected_response};
 use super::report::Report;
 use super::target::key_strings;
@@ -60,9 +62,20 @@ pub(super) fn covers(run: &Run<'_>, view: &InstalledView) -> bool {
     stream.is_some_and(|it| key_fields(run, it).is_some())
 }
 
-/// Erases the events in every stored stream. The entities' own rows are left to [`super::records::erase_rows`].
-pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
-    for stream in stored(run.catalog) {
+/// The stored streams whose events are the entities, and those whose events refer to them.
+pub(super) fn covered<'a>(run: &Run<'a>) -> (Vec<&'a InstalledView>, Vec<&'a InstalledView>) {
+    stored(run.catalog)
+        .filter(|it| covers(run, it))
+        .partition(|it| run.target.owns(it))
+}
+
+/// Erases the events in these streams. The entities' own rows are counted by [`super::records::erase_rows`].
+pub(super) async fn erase(
+    run: &Run<'_>,
+    streams: Vec<&InstalledView>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    for stream in streams {
         let Some(fields) = key_fields(run, stream) else {
             continue;
         };
@@ -79,15 +92,38 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
             ids.len() as u64,
         );
         for (view, events) in views.iter().zip(&found.derived) {
+            let own = run.target.views.iter().find(|(it, _)| it.id == view.id);
+            let others = events
+                .iter()
+                .filter(|(entity, _)| own.is_none_or(|(_, keys)| !keys.contains(entity)))
+                .count();
             report.record(
                 run,
                 "rows",
                 (ObjectKind::View, &view.definition.name),
-                events.len() as u64,
+                others as u64,
             );
+            if others > 0 {
+                report_spines(run, view, report).await?;
+            }
         }
         if !ids.is_empty() && !run.options.dry_run {
             erase_found(run, stream, &views, &found, report).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reports the training sets whose examples are the rows of a derived view. They do not identify their events.
+async fn report_spines(run: &Run<'_>, view: &InstalledView, report: &mut Report) -> Result<(), Failure> {
+    for manifest in dataset::list(run.ctx, run.caller, "").await? {
+        if manifest.erased_at.is_none() && manifest.spec.spine.view() == Some(view.definition.name.as_str()) {
+            datasets::leave(
+                run,
+                &manifest,
+                "may hold them: its spine has their events under other join keys",
+                report,
+            );
         }
     }
     Ok(())
@@ -203,10 +239,6 @@ async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView])
                 add_version(&mut found.derived, &event.id, values);
             }
         }
-    }
-    for (view, events) in views.iter().zip(&mut found.derived) {
-        let own = run.target.views.iter().find(|(it, _)| it.id == view.id);
-        events.retain(|(entity, _)| own.is_none_or(|(_, keys)| !keys.contains(entity)));
     }
     Ok(found)
 }

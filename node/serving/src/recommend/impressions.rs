@@ -113,7 +113,7 @@ pub(super) fn record(
     };
     if local
         .tally
-        .count(&served, covey_drift::segments_of(&catalog, name))
+        .count(&served, &covey_drift::segments_of(&catalog, name))
     {
         covey_drift::flush_soon(context, name);
     }

@@ -1,5 +1,6 @@
 //! Erases the events of listed entities from stored streams and their views, in a restored group.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_features::group::EventScan;
@@ -7,15 +8,20 @@ use covey_runtime::control::ControlState;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
+use covey_state::rows::event::{Event, EventVersion};
 use covey_state::rows::suppression::ListFile;
 use covey_state::value::Value;
-use covey_state::{Key, Record, ViewId};
+use covey_state::{Change, Key, Record, Timestamp, ViewId};
 use covey_storage::GroupState;
 
 use super::{apply, erased_until, scan_kind};
 
-/// The IDs of events, by stream.
-pub(in crate::run) type EventIds = BTreeMap<ViewId, BTreeSet<EntityKey>>;
+/// The created times of each event's erased versions. An event that is erased as a whole has [`WHOLE`].
+pub(in crate::run) type ErasedEvents = BTreeMap<EntityKey, BTreeSet<Timestamp>>;
+/// The erased events by stream.
+pub(in crate::run) type EventIds = BTreeMap<ViewId, ErasedEvents>;
+
+const WHOLE: Timestamp = Timestamp::MAX;
 
 /// Erases the versions that refer to a listed entity, up to the time of its erasure. Returns the events that had one.
 pub(in crate::run) fn erase_listed_events(
@@ -46,7 +52,12 @@ pub(in crate::run) fn erase_listed_events(
                     erased_until(list, stream, names, &values)
                 });
                 if view == stream.id && cutoffs.any(|until| row.event_time <= until) {
-                    ids.entry(view).or_default().insert(id.clone());
+                    let time = if matches!(key, Key::Latest(..)) { WHOLE } else { row.created_time };
+                    ids.entry(view)
+                        .or_default()
+                        .entry(id.clone())
+                        .or_default()
+                        .insert(time);
                     erasures.push(match key {
                         Key::Latest(id, _) => Erasure::Events {
                             view,
@@ -67,29 +78,49 @@ pub(in crate::run) fn erase_listed_events(
     Ok(ids)
 }
 
-/// Erases these events of a stream from a view that is derived from it.
+/// Erases from a derived view what was erased from its stream.
 pub(in crate::run) fn erase_derived(
     state: &GroupState,
     stream: &InstalledView,
     view: &InstalledView,
-    ids: &BTreeSet<EntityKey>,
+    erased: &ErasedEvents,
 ) -> anyhow::Result<()> {
-    let mut found = Vec::new();
-    scan_kind(
-        &state.read(),
-        &Key::Event(EntityKey(Vec::new()), ViewId::new(0), EntityKey(Vec::new())),
-        &mut |key, _| {
-            if let Key::Event(entity, id, event) = key
-                && id == view.id
-                && stream
-                    .event_id(view, &entity, &event)
-                    .is_some_and(|id| ids.contains(&id))
-            {
-                found.push((entity, event));
+    let (mut whole, mut batch) = (Vec::new(), state.batch());
+    let first = Key::Event(EntityKey(Vec::new()), ViewId::new(0), EntityKey(Vec::new()));
+    scan_kind(&state.read(), &first, &mut |key, record| {
+        let (Key::Event(entity, id, event), Record::Event(stored)) = (&key, record) else {
+            return;
+        };
+        let times = stream
+            .event_id(view, entity, event)
+            .and_then(|it| erased.get(&it));
+        let Some(times) = times.filter(|_| *id == view.id) else {
+            return;
+        };
+        if times.contains(&WHOLE) {
+            return whole.push((entity.clone(), event.clone()));
+        }
+        let mut remaining = Event::default();
+        for version in stored.versions() {
+            let is_erased = times.contains(&version.row.created_time) && stored.current() != Some(version);
+            if is_erased {
+                batch.stage(Change::Delete(Key::Replaced(
+                    entity.clone(),
+                    *id,
+                    Reverse(version.row),
+                )));
             }
-        },
-    )?;
-    found.into_iter().try_for_each(|event| {
+            remaining.insert(EventVersion {
+                deleted: version.deleted || is_erased,
+                ..*version
+            });
+        }
+        batch.stage(Change::Put(key, remaining.into()));
+    })?;
+    if let Some(applied) = state.applied()? {
+        batch.commit(applied)?;
+    }
+    whole.into_iter().try_for_each(|event| {
         apply(
             state,
             Erasure::Events {

@@ -136,13 +136,18 @@ impl RunExecutor {
         for warning in warnings.into_iter().chain(unflushed) {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
         }
-        covey_datasets::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
+        let current = self
+            .context
+            .control
+            .current()
+            .pipeline_with_current_names(pipeline);
+        covey_datasets::dataset::null_features::warnings(&self.context, &dataset, &current.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
         // The pipeline may have been transferred during the build.
         let access = RunAccess::authorize(&self.authorizer, pipeline, None).await?;
         access.check_training_set(pipeline, &dataset).await?;
         let caller = self.caller(run, "job").owned_by(access.owner());
-        let spec = build_job_spec(pipeline, dataset.version);
+        let spec = build_job_spec(&current, dataset.version);
         if spec.is_training() {
             crate::submit(&self.context, &caller, &job, spec).await?;
         } else {

@@ -179,11 +179,83 @@ fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Reject
             },
         )?;
     }
+    check_masked(stream, view)?;
     for column in &declared.columns {
         check_column(stream, declared, column)
             .map_err(|reason| invalid("columns", format!("`{}` of view `{name}` {reason}", column.name)))?;
     }
     Ok(())
+}
+
+/// Rejects a view that would show a PII column of its stream as a join key, or keeps its values in an unmarked dropped column.
+fn check_masked(stream: &InstalledView, view: &InstalledView) -> Result<(), Rejection> {
+    let (stream_name, name) = (&stream.definition.name, &view.definition.name);
+    let is_pii = |field: &str| stream.column(field).is_some_and(|(_, column)| column.pii);
+    if let Some(key) = view.join_keys.iter().find(|key| is_pii(&key.name)) {
+        return Err(invalid(
+            "entity",
+            format!(
+                "`{}` is PII in stream `{stream_name}`, but a join key of view `{name}`, and join keys are never masked",
+                key.name
+            ),
+        ));
+    }
+    let mut dropped = view
+        .stored()
+        .columns
+        .iter()
+        .filter(|it| it.is_dropped() && !it.pii)
+        .map(Column::last_name);
+    dropped.find(|column| is_pii(column)).map_or(Ok(()), |column| {
+        Err(invalid("columns", format!("`{column}` is PII in stream `{stream_name}`, and view `{name}` has its values in a dropped column; declare it there again with `pii: true`")))
+    })
+}
+
+/// Rejects the next version of a stream or derived view if a column or join key would take another field of the stream than before.
+pub(super) fn check_sources(draft: &Draft<'_>, next: &InstalledView) -> Result<(), PlanError> {
+    if !next.is_derived() && !next.definition.stores_stream() {
+        return Ok(());
+    }
+    let all = views(draft)?;
+    let stream = next.definition.stream.as_deref().unwrap_or_default();
+    let Some(stream_before) = all.iter().find(|it| it.definition.name == stream) else {
+        return Ok(());
+    };
+    let stream_after = if next.is_derived() { stream_before } else { next };
+    for before in derived(&all, stream).filter(|it| !next.is_derived() || it.id == next.id) {
+        let (old, new) = (
+            sources(stream_before, before),
+            sources(stream_after, if next.is_derived() { next } else { before }),
+        );
+        if let Some((_, column, _)) = old
+            .iter()
+            .find(|(target, _, field)| new.iter().any(|(other, _, now)| other == target && now != field))
+        {
+            let reason = format!(
+                "`{column}` of view `{}` would take another column of stream `{stream}` than its stored rows did; use a new name",
+                before.definition.name
+            );
+            return Err(invalid("columns", reason).into());
+        }
+    }
+    Ok(())
+}
+
+/// The fields of a view, each with its name and the field of the stream that it takes.
+fn sources<'a>(stream: &InstalledView, view: &'a InstalledView) -> Vec<(Field, &'a str, Field)> {
+    let keys = view
+        .join_keys
+        .iter()
+        .enumerate()
+        .filter_map(|(at, key)| Some((Field::Key(at), key.name.as_str(), stream.field(&key.name)?.0)));
+    let columns = view.columns().filter_map(|(at, it)| {
+        Some((
+            Field::Column(at),
+            it.name.as_str(),
+            stream.source_of(&view.definition, it)?.0,
+        ))
+    });
+    keys.chain(columns).collect()
 }
 
 fn check_column(stream: &InstalledView, view: &FeatureView, column: &Column) -> Result<(), String> {

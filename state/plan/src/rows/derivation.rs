@@ -20,7 +20,7 @@ use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{IncomingRow, Row, RowVersion};
 use covey_state::rows::checks::RowChecker;
 use covey_state::rows::derivation::{DerivedRows, LogTime, OutboxEntry, StreamCommand};
-use covey_state::rows::event::Event;
+use covey_state::rows::event::{Event, EventVersion};
 use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::event_of;
 use covey_state::topology::split::ShardState;
@@ -172,7 +172,8 @@ pub(crate) fn erase_events(
     Ok(erased)
 }
 
-/// Erases replaced versions of a stored stream's events, and returns the number of these events.
+/// Erases replaced versions of a stored stream's events, and returns the number of these events. Each becomes a deletion, so that the
+/// version before it still ends.
 pub(crate) fn erase_versions(
     draft: &mut Draft<'_>,
     view: ViewId,
@@ -194,6 +195,10 @@ pub(crate) fn erase_versions(
         for version in stored.versions() {
             if erased.contains(&version.row) && stored.current() != Some(version) {
                 draft.delete(Key::Replaced(id.clone(), view, Reverse(version.row)));
+                remaining.insert(EventVersion {
+                    deleted: true,
+                    ..*version
+                });
             } else {
                 remaining.insert(*version);
             }

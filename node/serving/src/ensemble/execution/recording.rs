@@ -139,7 +139,7 @@ impl EnsembleRequest<'_> {
     fn tally(&self, served: &ScoredBatch<'_>) {
         let catalog = self.context.control.current();
         let segments = covey_drift::segments_of(&catalog, &self.models.spec.name);
-        if self.local.tally.count(served, segments) {
+        if self.local.tally.count(served, &segments) {
             covey_drift::flush_soon(self.context, &self.models.spec.name);
         }
     }
