@@ -16,21 +16,24 @@ use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
-use covey_state::time_span::SECOND;
-use covey_state::{GroupId, Key, Timestamp, ViewId};
+use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::{Work, derive, internal_caller, propose, stored};
 
 /// How often entries are acknowledged, and outboxes checked.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long an entry is left to the node that wrote it, in microseconds.
-const GRACE_MICROS: i64 = 10 * SECOND;
+/// How long an entry is left to the node that wrote it.
+const GRACE: Duration = Duration::from_secs(10);
 /// The number of entries that are derived at once.
 const PAGE_ENTRIES: usize = 32;
 
 /// The entries that this node has derived, by stream, group and catalog.
 type Finished = BTreeMap<(ViewId, GroupId, LogTime), Vec<u64>>;
+
+/// When this node first saw the oldest entry of each outbox that it leads, by stream, group and log index.
+type Oldest = BTreeMap<(ViewId, GroupId, u64), Instant>;
 
 /// Derives the events that this node has written in these log entries. Returns the log positions of the views' rows.
 pub(crate) async fn derive_written(
@@ -66,9 +69,11 @@ pub(crate) async fn derive_written(
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut task = ctx.periodic("stream outboxes", INTERVAL);
+        let mut oldest = Oldest::new();
         loop {
             task.tick().await;
-            let (acknowledged, abandoned) = futures::join!(acknowledge(&ctx), derive_abandoned(&ctx));
+            let (acknowledged, abandoned) =
+                futures::join!(acknowledge(&ctx), derive_abandoned(&ctx, &mut oldest));
             if let Err(failure) = acknowledged.and(abandoned) {
                 task.fail();
                 tracing::warn!(%failure, "the views of a stream may lack events; retrying");
@@ -154,9 +159,9 @@ async fn acknowledge(ctx: &Context) -> Result<(), Failure> {
         .try_for_each(|it| it.map(drop))
 }
 
-async fn derive_abandoned(ctx: &Context) -> Result<(), Failure> {
-    let (catalog, mut result) = (ctx.control.current(), Ok(()));
-    let until = ctx.clock.now().plus_micros(-GRACE_MICROS);
+/// The wait is measured on this node, because a group's clock may be ahead of it for a long time.
+async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Failure> {
+    let (catalog, previous, mut result) = (ctx.control.current(), std::mem::take(oldest), Ok(()));
     for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {
         for group in catalog
             .slots
@@ -164,21 +169,23 @@ async fn derive_abandoned(ctx: &Context) -> Result<(), Failure> {
             .into_iter()
             .filter(|it| ctx.groups.leads(*it))
         {
-            let first = ctx
+            let (caller, from) = (&internal_caller(), Key::Outbox(stream.id, 0));
+            let mut page = ctx
                 .groups
-                .scan(
-                    &internal_caller(),
-                    group,
-                    Key::Outbox(stream.id, 0),
-                    same_stream,
-                    1,
-                    Consistency::Local,
-                )
+                .scan(caller, group, from, same_stream, 1, Consistency::Local)
                 .await?;
-            if first
-                .into_iter()
-                .any(|(_, record)| OutboxEntry::try_from(record).is_ok_and(|it| it.at < until))
-            {
+            let Some((Key::Outbox(_, index), Record::Outbox(entry))) = page.pop() else {
+                continue;
+            };
+            let since = previous
+                .get(&(stream.id, group, index))
+                .copied()
+                .unwrap_or_else(Instant::now);
+            oldest.insert((stream.id, group, index), since);
+            if since.elapsed() >= GRACE {
+                let until = entry
+                    .at
+                    .plus_micros(i64::try_from(since.elapsed().as_micros()).unwrap_or(0));
                 result = result.and(drain(ctx, stream.id, group, until).await);
             }
         }

@@ -183,8 +183,8 @@ class FeatureView(Normalized):
     retention: Duration | None = None
     future_tolerance: Duration = "1h"
     event_key: str | Sequence[str] = ()
-    # A push or source with this name writes to every view that declares it. A view that names itself stores the
-    # stream, and the others are derived from it.
+    # A push or source with this name writes to every view that declares it. A view that names itself stores
+    # the stream, and the others are derived from it.
     stream: str | None = None
     owner: str = ""
     tags: Sequence[str] = ()
