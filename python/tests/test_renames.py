@@ -79,7 +79,11 @@ def test_a_monitor_and_a_pipeline_follow_a_rename(client: covey.Client) -> None:
     wait_until(lambda: client.predict("m", {"card": COUNT}, as_of="2026-02-09").version == 2)
     client.predict("m", {"card": range(COUNT, 2 * COUNT)}, as_of="2026-02-02")
     scores = client.drift("m", flush=True).to_pandas()
-    assert set(scores["feature"][scores["window"].dt.day == 2]) == {"cards__price", "cards__land", "prediction"}
+    assert set(scores["feature"][scores["window"].dt.day == 2]) == {
+        "cards__price",
+        "cards__land",
+        "prediction",
+    }
     (alert,) = client.drift_alerts("m").to_pylist()
     assert sorted(alert["segments"]) == ["cards__land=DE", "cards__land=NZ"]
 

@@ -1,7 +1,7 @@
 //! Empties the outboxes of stored streams.
 //!
-//! The node that writes events derives them at once, and acknowledges their entries in batches. A group's leader derives the entries that
-//! remain for too long.
+//! The node that writes events derives them at once, and acknowledges their entries in batches. If an entry remains for too long, the
+//! group's leader derives all of them.
 //!
 //! Invariant: an entry is acknowledged only after every view has its events.
 
@@ -14,9 +14,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
+use covey_state::machine::clock::GroupClock;
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
-use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
+use covey_state::{GroupId, Key, ViewId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -82,8 +83,16 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     })
 }
 
-/// Derives the entries that a group's outbox got before `until`.
-pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId, until: Timestamp) -> Result<(), Failure> {
+/// Derives the entries that a group's outbox has now.
+pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId) -> Result<(), Failure> {
+    let clock = ctx
+        .groups
+        .get(&internal_caller(), group, Key::Clock, Consistency::Linearizable)
+        .await?;
+    let until = clock
+        .and_then(|it| GroupClock::try_from(it).ok())
+        .map(|it| it.now)
+        .unwrap_or_default();
     let mut from = 0;
     loop {
         let caller = &internal_caller();
@@ -101,7 +110,7 @@ pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId, until: Timesta
         let (mut entries, mut ids, mut dropped) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for (key, record) in page {
             if let (Key::Outbox(_, index), Ok(entry)) = (key, OutboxEntry::try_from(record))
-                && entry.at < until
+                && entry.at <= until
             {
                 entries.insert(index);
                 ids.extend(entry.events);
@@ -174,7 +183,7 @@ async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Fail
                 .groups
                 .scan(caller, group, from, same_stream, 1, Consistency::Local)
                 .await?;
-            let Some((Key::Outbox(_, index), Record::Outbox(entry))) = page.pop() else {
+            let Some((Key::Outbox(_, index), _)) = page.pop() else {
                 continue;
             };
             let since = previous
@@ -183,10 +192,7 @@ async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Fail
                 .unwrap_or_else(Instant::now);
             oldest.insert((stream.id, group, index), since);
             if since.elapsed() >= GRACE {
-                let until = entry
-                    .at
-                    .plus_micros(i64::try_from(since.elapsed().as_micros()).unwrap_or(0));
-                result = result.and(drain(ctx, stream.id, group, until).await);
+                result = result.and(drain(ctx, stream.id, group).await);
             }
         }
     }

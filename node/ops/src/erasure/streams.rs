@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_cluster::Consistency;
 use covey_datasets::dataset;
 use covey_features::group::{EventScan, Search, TraceMatches};
 use covey_features::stream::{Projection, outbox, read_some, stored};
@@ -19,7 +18,6 @@ use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::{Field, derived};
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
-use covey_state::machine::clock::GroupClock;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::value::Value;
@@ -181,16 +179,7 @@ async fn erase_found(
 async fn drain(run: &Run<'_>, stream: &InstalledView) -> Result<(), Failure> {
     if !run.options.dry_run && run.caller.skipped().is_empty() {
         for group in run.ctx.control.current().slots.groups(stream.span) {
-            let clock = run
-                .ctx
-                .groups
-                .get(run.caller, group, Key::Clock, Consistency::Linearizable)
-                .await?;
-            let now = clock
-                .and_then(|it| GroupClock::try_from(it).ok())
-                .map(|it| it.now)
-                .unwrap_or_default();
-            outbox::drain(run.ctx, stream.id, group, now.plus_micros(1)).await?;
+            outbox::drain(run.ctx, stream.id, group).await?;
         }
     }
     Ok(())
