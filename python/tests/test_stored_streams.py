@@ -383,11 +383,13 @@ def test_a_new_view_needs_permission_to_read_what_it_takes(tmp_path: Path) -> No
     plain = replace(derived("secret", "card"), columns=[Column("payment", "int64")], aggregates=[])
     taking = replace(plain, columns=[*plain.columns, Column("amount", "float64", pii=True)])
     with covey.start(tmp_path / "node", timeout=60) as client:
-        client.apply(*ENTITIES, secret)
+        client.apply(*ENTITIES, replace(secret, stream=None))
         tokens = enable_auth(client, engineer="engineer")
         assert client.node
         with covey.connect(client.node.endpoint, token=tokens["engineer"]) as engineer:
-            engineer.apply(plain)
+            with pytest.raises(covey.PermissionDeniedError, match="column/secret__amount"):
+                engineer.apply(secret, taking)
+            engineer.apply(secret, plain)
             with pytest.raises(covey.PermissionDeniedError, match="column/secret__amount"):
                 engineer.apply(taking)
             renamed = Column("price", "float64", pii=True, renamed_from="amount")

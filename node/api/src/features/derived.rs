@@ -19,7 +19,12 @@ pub(super) fn check(
     }
     for view in declared.views.iter().filter(|it| !it.stores_stream()) {
         let stream = view.stream.as_ref().and_then(|name| catalog.views.get(name));
-        let Some(stream) = stream.filter(|it| it.definition.stores_stream()) else {
+        // The same request may turn a view with rows into the stream.
+        let is_declared = declared
+            .views
+            .iter()
+            .any(|it| it.stores_stream() && it.stream == view.stream);
+        let Some(stream) = stream.filter(|it| is_declared || it.definition.stores_stream()) else {
             continue;
         };
         let (name, stored) = (&stream.definition.name, catalog.views.get(&view.name));

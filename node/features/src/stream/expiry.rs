@@ -19,7 +19,7 @@ use super::{internal_caller, propose, stored};
 
 /// How often a node checks for groups that are due.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest time between two scans of a group, as a fraction of the shortest retention, and its upper limit.
+/// A group is scanned this many times within the shortest retention, and at least every [`SCAN_MICROS_MAX`].
 const SCANS_PER_RETENTION: i64 = 4;
 const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
 
