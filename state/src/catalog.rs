@@ -8,6 +8,7 @@ pub mod backfill;
 pub mod evolution;
 pub mod load;
 pub mod revision;
+pub mod rule_features;
 pub mod stream;
 pub mod transformation;
 pub mod vector_index;

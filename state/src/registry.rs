@@ -18,6 +18,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use self::typed::{OutputField, ScoreMeaning, TypedSignature};
+use crate::catalog::rule_features::RuleFeatures;
 use crate::id::{Digest, Timestamp};
 use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::value::{DataType, FeatureKind};
@@ -215,6 +216,10 @@ pub struct VersionSpec {
     #[n(11)]
     #[serde(skip)]
     pub typed: Option<Box<TypedSignature>>,
+    /// The features that a deployment reads with the inputs. It is set only in the deployment's copy, and is never stored.
+    #[cbor(skip)]
+    #[serde(skip)]
+    pub rules: Option<Box<RuleFeatures>>,
 }
 
 impl VersionSpec {
@@ -223,7 +228,7 @@ impl VersionSpec {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             artifacts: _, algorithm: _, signature: _, service: _, lineage, metrics: _, profile: _, classes, service_revision, inputs_digest,
-            verification, typed,
+            verification, typed, rules: _,
         } = self;
         needs([
             (Feature::ExtendedTraining, !classes.is_empty()),

@@ -263,6 +263,8 @@ impl Deploy {
             log_sample: self.log_sample.or(base.log_sample),
             labels: self.labels.apply_to(base.labels),
             outputs: base.outputs,
+            rules_service: base.rules_service,
+            rules_revision: base.rules_revision,
             ensemble: ensemble.or(base.ensemble),
             retrieval: base.retrieval,
             rollout: match (rollout, base.rollout) {

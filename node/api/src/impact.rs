@@ -13,6 +13,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
+use covey_serving::required_inputs;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::revision::ServiceRef;
 use covey_state::catalog::{FeatureView, InstalledView};
@@ -257,8 +258,18 @@ impl Impact<'_> {
             let Some(record) = before.deployments.get(deployment) else {
                 continue;
             };
-            let inputs = covey_serving::required_inputs(&record.spec, &model.signature);
-            if let Some(problem) = self.new_problem(service, &inputs) {
+            let (spec, pinned) = (&record.spec, before.pinned_rule_inputs(&record.spec));
+            let selectors = spec
+                .rule_inputs()
+                .filter(|it| spec.retrieval.is_some() && !pinned.contains(it));
+            let inputs = required_inputs(&model.signature, selectors);
+            let of_rules = || {
+                self.new_problem(
+                    spec.rules_reference()?,
+                    &required_inputs(&[], pinned.iter().copied()),
+                )
+            };
+            if let Some(problem) = self.new_problem(service, &inputs).or_else(of_rules) {
                 return Err(in_use(deployment, problem.to_string()));
             }
         }

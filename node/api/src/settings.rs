@@ -8,6 +8,7 @@ mod monitors;
 mod pii;
 mod readers;
 mod roles;
+mod rules;
 mod spelling;
 mod training;
 

@@ -89,6 +89,10 @@ fn obstacle(
         let reason = "it predates service revisions; rebuild it once the upgrade is finalized";
         return Ok(Some(reason.to_owned()));
     }
+    if service.rules.is_some() {
+        let reason = "the deployment's outputs read its `rules_service`; use a deployment without one";
+        return Ok(Some(reason.to_owned()));
+    }
     let needed = catalog.definitions(service)?.inputs_of(model);
     let built = catalog.definitions(set.pinned_service())?.inputs_of(model);
     let changed = needed.iter().filter(|feature| !built.contains(feature));

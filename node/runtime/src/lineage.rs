@@ -120,6 +120,10 @@ pub fn of_batch<'a>(
                 provenance.merge(of_version(context, caller, &member.model, number).await?);
             }
         }
+        let rules = deployment.and_then(Deployment::rules_reference);
+        provenance
+            .services
+            .extend(rules.map(|it| (it.name.to_owned(), it.revision)));
         if let Some(service) = service {
             provenance
                 .services

@@ -7,6 +7,7 @@ use covey_state::catalog::Phase;
 use covey_state::catalog::revision::{ServiceRef, ServiceRevision};
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::serving::deployment::Deployment;
 use covey_state::{ClusterFeature, Command, GroupId};
 use futures::future::BoxFuture;
 
@@ -41,6 +42,15 @@ impl ControlState {
             views: views.collect(),
             service,
         }))
+    }
+
+    /// The names of the features that a deployment reads from its rules service.
+    pub fn pinned_rule_inputs<'a>(&self, spec: &'a Deployment) -> BTreeSet<&'a str> {
+        let definitions = spec.rules_reference().and_then(|it| self.definitions(it).ok());
+        let features = definitions.map(|it| it.features()).unwrap_or_default();
+        spec.rule_inputs()
+            .filter(|name| features.iter().any(|it| it.name == *name))
+            .collect()
     }
 
     /// A service's revisions with their numbers, oldest first.

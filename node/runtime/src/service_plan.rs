@@ -2,6 +2,7 @@
 
 mod fingerprint;
 mod pinned;
+mod rules;
 mod stages;
 
 use std::borrow::Cow;
@@ -11,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::DataType;
 use covey_state::catalog::revision::ServiceRef;
+use covey_state::catalog::rule_features::RuleFeatures;
 use covey_state::catalog::transformation::Formula;
 use covey_state::catalog::{FeatureService, InstalledView, RequestFeature, ViewSelection};
 use covey_state::entity::JoinKey;
@@ -90,15 +92,31 @@ pub struct PlanCache {
 #[derive(Default)]
 struct CachedPlans {
     catalog: Arc<ControlState>,
-    plans: BTreeMap<String, BTreeMap<Option<u64>, Arc<ServicePlan>>>,
+    plans: BTreeMap<String, Vec<CachedPlan>>,
+}
+
+struct CachedPlan {
+    revision: Option<u64>,
+    rules: Option<RuleFeatures>,
+    plan: Arc<ServicePlan>,
+}
+
+impl CachedPlan {
+    fn is_for(&self, service: ServiceRef<'_>) -> bool {
+        self.revision == service.revision && self.rules.as_ref() == service.rules
+    }
 }
 
 impl PlanCache {
     /// The cached plan of a service, if it was made from exactly this copy.
     pub fn get(&self, catalog: &Arc<ControlState>, service: ServiceRef<'_>) -> Option<Arc<ServicePlan>> {
         let cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let plan = cache.plans.get(service.name)?.get(&service.revision).cloned();
-        plan.filter(|_| Arc::ptr_eq(&cache.catalog, catalog))
+        let cached = cache
+            .plans
+            .get(service.name)?
+            .iter()
+            .find(|it| it.is_for(service))?;
+        Arc::ptr_eq(&cache.catalog, catalog).then(|| Arc::clone(&cached.plan))
     }
 
     /// Caches a plan that was made from this copy.
@@ -110,11 +128,13 @@ impl PlanCache {
                 plans: BTreeMap::new(),
             };
         }
-        cache
-            .plans
-            .entry(service.name.to_owned())
-            .or_default()
-            .insert(service.revision, plan);
+        let plans = cache.plans.entry(service.name.to_owned()).or_default();
+        plans.retain(|it| !it.is_for(service));
+        plans.push(CachedPlan {
+            revision: service.revision,
+            rules: service.rules.cloned(),
+            plan,
+        });
     }
 }
 

@@ -268,6 +268,7 @@ mod tests {
             log_retention_micros: None,
             log_sample: None,
             max_staleness_micros: None,
+            rules_service: None,
             retrieval: None,
             outputs: Vec::new(),
             ensemble: None,

@@ -122,8 +122,14 @@ pub fn spawn(context: &Context, tallies: Tallies) -> BoxFuture<'_, Result<(), Fa
 pub async fn apply(
     context: &Context,
     caller: &Caller,
-    spec: Deployment,
+    mut spec: Deployment,
 ) -> Result<DeploymentRecord, Failure> {
+    if let Some(service) = spec.rules_service.as_mut().filter(|it| it.revision.is_none()) {
+        // The checks below must see the definitions that are stored.
+        service.revision = covey_runtime::revisions::pin(context, caller, &service.name)
+            .await?
+            .1;
+    }
     ensemble::check(context, caller, &spec).await?;
     outputs::check_declaration(context, caller, &spec).await?;
     recommend::check_declaration(context, caller, &spec).await?;

@@ -1,10 +1,11 @@
 //! Evaluates the outputs of a deployment on the node that scores a request.
 //!
-//! Invariants: outputs are computed for each request from the scores and the features that the model saw, so a cached score never
+//! Invariants: outputs are computed for each request from the scores and the features of the model's read, so a cached score never
 //! carries a stale decision. A feature that an output reads is missing only for a fallback; otherwise the request is rejected.
 
 mod cache;
 mod check;
+mod features;
 mod values;
 
 use std::borrow::Cow;
@@ -20,20 +21,18 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::typed::{OutputField, PREDICTION};
-use covey_state::registry::{ModelVersion, SignatureField, embedding};
+use covey_state::registry::{ModelVersion, embedding};
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::outputs::{IS_FALLBACK, OutputColumn, Program, Scope};
-use covey_state::value::FeatureKind;
 use covey_state::{DataType, Timestamp, Value};
 
-use super::adapt;
 use super::preparation::PREDICTING;
 use super::query::{PredictQuery, Prediction};
 
 pub(super) use cache::OutputCache;
 pub(super) use check::{check_declaration, check_version, describe};
+pub(super) use features::with_inputs;
 pub use values::OutputValues;
 pub(super) use values::model_columns;
 
@@ -43,6 +42,8 @@ pub struct OutputPlan {
     program: Program,
     /// The origin of each of the program's inputs.
     origins: Vec<Origin>,
+    /// See [`features::Available::renamed`].
+    renamed: BTreeMap<String, String>,
     /// The version with the features that only the outputs read.
     reader: ModelVersion,
     /// The number of the model's own inputs, which come first in the reader's signature.
@@ -163,32 +164,27 @@ impl OutputPlan {
         version: &ModelVersion,
         results: &ModelResults,
     ) -> Result<Self, Failure> {
-        let features = match version.spec.pinned_service() {
-            None => adapt::model_inputs(version).into_iter().collect(),
-            Some(service) => {
-                let plan = ServicePlan::from_catalog(catalog, service)?;
-                let inputs = plan.inputs();
-                if let Some(at) = spec.outputs.iter().position(|it| inputs.contains(&it.name())) {
-                    let name = spec.outputs[at].name();
-                    let reason = format!("`{name}` is a column of requests; rename the output");
-                    return Err(Failure::invalid(format!("outputs[{at}]"), reason));
-                }
-                plan.names
-                    .iter()
-                    .cloned()
-                    .zip(plan.data_types.iter().copied())
-                    .collect()
-            }
-        };
-        let compiled = results.compile(spec, features);
-        let (program, origins) =
-            compiled.map_err(|failure| unpinned_input(catalog, spec, version).unwrap_or(failure))?;
+        let available = features::Available::new(catalog, spec, version, results)?;
+        let compiled = results.compile(spec, available.types);
+        let (program, origins) = compiled
+            .map_err(|failure| features::unpinned_input(catalog, spec, version).unwrap_or(failure))?;
         Ok(Self {
             program,
             origins,
-            reader: with_inputs(catalog, spec, version.clone()),
+            renamed: available.renamed,
+            reader: available.reader,
             model_inputs: version.spec.signature.len(),
         })
+    }
+
+    /// The version by which a request's features are read: that of the model, unless the outputs have a service of their own.
+    pub(super) fn reading<'a>(
+        plan: Option<&'a Self>,
+        query: &PredictQuery,
+        model: &'a ModelVersion,
+    ) -> &'a ModelVersion {
+        let reader = plan.map(Self::reader).filter(|it| it.spec.rules.is_some());
+        reader.filter(|_| !query.has_inputs(model)).unwrap_or(model)
     }
 
     pub fn version(&self) -> &str {
@@ -226,14 +222,16 @@ impl OutputPlan {
         caller.reserve(&context.memory.requests, PREDICTING, bytes)?;
         let is_in_order = query.is_in_order(&self.reader);
         let feature = |name: &str| {
+            let name = self.renamed.get(name).map_or(name, String::as_str);
             let mut signature = self.reader.spec.signature.iter();
             let position = is_in_order.then(|| signature.position(|field| field.name == name));
-            match position.flatten() {
+            let values = match position.flatten() {
                 Some(position) if position < self.model_inputs => {
                     features.columns().get(position).map(Vec::as_slice)
                 }
                 Some(_) | None => features.column(name),
-            }
+            };
+            values.ok_or_else(|| missing(name))
         };
         let scores = (&prediction.scores, prediction.outputs.as_slice());
         let times = query.event_times(now);
@@ -242,51 +240,6 @@ impl OutputPlan {
         prediction.output_values = Some(values);
         Ok(())
     }
-}
-
-/// The error for an output that reads a feature which the service has gained since the version's revision.
-fn unpinned_input(catalog: &ControlState, spec: &Deployment, version: &ModelVersion) -> Option<Failure> {
-    let service = version.spec.pinned_service()?;
-    let [pinned, current] =
-        [service, ServiceRef::current(service.name)].map(|it| ServicePlan::from_catalog(catalog, it).ok());
-    let (pinned, current) = (pinned?.names, current?.names);
-    spec.outputs.iter().enumerate().find_map(|(at, output)| {
-        let is_new = |name: &&str| current.iter().any(|it| it == name) && pinned.iter().all(|it| it != name);
-        let (name, model, number) = (output.inputs().find(is_new)?, &version.model, version.number);
-        let reason = format!(
-            "`{name}` is not in the revision of service `{}` that version {number} of model `{model}` is served with; deploy a \
-             version that is trained or imported with the current one",
-            service.name
-        );
-        Some(Failure::invalid(format!("outputs[{at}]"), reason))
-    })
-}
-
-/// Adds the service's features that only the outputs read to a version's inputs, so that requests must provide what they need.
-pub(super) fn with_inputs(
-    catalog: &ControlState,
-    spec: &Deployment,
-    mut version: ModelVersion,
-) -> ModelVersion {
-    let service = version.spec.pinned_service().filter(|_| !spec.outputs.is_empty());
-    let Some(plan) = service.and_then(|it| ServicePlan::from_catalog(catalog, it).ok()) else {
-        return version;
-    };
-    let is_step = |name: &str| {
-        let mut steps = spec.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
-        steps.any(|step| step.input == name)
-    };
-    for name in spec.outputs.iter().flat_map(|output| output.inputs()) {
-        let is_known = is_step(name) || version.spec.signature.iter().any(|it| it.feature() == name);
-        if let Some(position) = plan.names.iter().position(|it| it == name).filter(|_| !is_known) {
-            let kind = plan.data_types[position].feature_kind();
-            version.spec.signature.push(SignatureField {
-                name: name.to_owned(),
-                kind: kind.unwrap_or(FeatureKind::Categorical),
-            });
-        }
-    }
-    version
 }
 
 /// Adds the outputs to the reply of a constant fallback. It reads no stored data, so only the request's columns are available.
@@ -320,7 +273,7 @@ pub(super) fn for_constant(
     let (program, origins) = results.compile(spec, features.collect())?;
     let scores = ModelScores::single(reply.predictions.clone());
     let times = query.event_times(context.clock.now());
-    let feature = |name: &str| query.rows.column(name);
+    let feature = |name: &str| query.rows.column(name).ok_or_else(|| missing(name));
     let values = evaluate(&program, &origins, (&scores, &[]), feature, &times)?;
     Ok(v1::PredictReply {
         output_values: Some(values.into_wire(&[])),
@@ -333,7 +286,7 @@ fn evaluate<'a>(
     program: &Program,
     origins: &[Origin],
     (scores, names): (&ModelScores, &[String]),
-    feature: impl Fn(&str) -> Option<&'a [Value]>,
+    feature: impl Fn(&str) -> Result<&'a [Value], Failure>,
     times: &[Timestamp],
 ) -> Result<OutputValues, Failure> {
     let rows = scores.predictions.len();
@@ -357,7 +310,7 @@ fn evaluate<'a>(
             ),
             Origin::PredictedClass => by_row.map(class).collect(),
             Origin::IsFallback(is_fallback) => Cow::Owned(vec![Value::Bool(is_fallback); rows]),
-            Origin::Feature => typed(name, *data_type, feature(name))?,
+            Origin::Feature => typed(name, *data_type, feature(name)?)?,
         });
     }
     let inputs: Vec<&[Value]> = inputs.iter().map(|column| &**column).collect();
@@ -368,17 +321,14 @@ fn evaluate<'a>(
     })
 }
 
+fn missing(name: &str) -> Failure {
+    let reason =
+        format!("the deployment's outputs read `{name}`; provide it, or the columns that it is read by");
+    Failure::invalid("rows", reason)
+}
+
 /// A feature's values in its declared type. Raw requests may have other types, such as numbers for booleans.
-fn typed<'a>(
-    name: &str,
-    expected: DataType,
-    values: Option<&'a [Value]>,
-) -> Result<Cow<'a, [Value]>, Failure> {
-    let values = values.ok_or_else(|| {
-        let reason =
-            format!("the deployment's outputs read `{name}`; provide it, or the columns that it is read by");
-        Failure::invalid("rows", reason)
-    })?;
+fn typed<'a>(name: &str, expected: DataType, values: &'a [Value]) -> Result<Cow<'a, [Value]>, Failure> {
     if values
         .iter()
         .filter_map(Value::data_type)

@@ -133,10 +133,11 @@ impl PinnedVersion {
         query: &PredictQuery,
         is_awaited: &(dyn Fn() -> bool + Sync),
     ) -> Result<Prediction, Failure> {
-        let validated = validation::validate_rows(context, caller, query, &self.0.version).await?;
+        let reading = OutputPlan::reading(self.output_plan(), query, &self.0.version);
+        let validated = validation::validate_rows(context, caller, query, reading).await?;
         let mut prediction = Prediction::empty(&self.0, context.groups.node());
         if let Some(valid) = validated.valid_query(query) {
-            let (inputs, read) = prepare(context, caller, &valid, &self.0).await?;
+            let (inputs, read) = prepare(context, caller, &valid, &self.0, reading).await?;
             let inputs = Arc::new(inputs);
             let call_timeout = CallTimeout::while_awaited(Instant::now() + CALL_TIMEOUT, is_awaited);
             let scored = call::score_row_by_row(&self.0, &inputs, call_timeout).await?;

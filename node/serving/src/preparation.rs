@@ -38,16 +38,18 @@ pub(super) struct FetchedFeatures<'a> {
 }
 
 /// The inputs for the rows in the order of the model's signature, and what they were made from. The caller reserves the memory.
+/// For `reading`, see [`crate::outputs::OutputPlan::reading`].
 pub(super) async fn prepare<'a>(
     context: &Context,
     caller: &Caller,
     query: &'a PredictQuery,
     loaded: &LoadedVersion,
+    reading: &ModelVersion,
 ) -> Result<(Frame, FetchedFeatures<'a>), Failure> {
     let signature = &loaded.version.spec.signature;
     let values = query.rows.len() as u64 * signature.len() as u64;
     caller.reserve(&context.memory.requests, PREDICTING, values * INPUT_BYTES)?;
-    let read = fetch_features(context, caller, query, &loaded.version).await?;
+    let read = fetch_features(context, caller, query, reading).await?;
     // Checked after the read, which may have waited for a newer catalog.
     if read.plan.is_some() {
         loaded.authorize(context, caller, &query.deployment)?;

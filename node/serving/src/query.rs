@@ -367,13 +367,15 @@ impl Prediction {
         }
     }
 
-    /// Records the service that its features were read with, if any.
+    /// Records the services that its features were read with, if any.
     pub(super) fn add_origin(&mut self, service: Option<ServiceRef<'_>>) {
-        self.origins
-            .push(service.map_or_else(Origin::default, |service| Origin {
-                service: service.name.to_owned(),
-                revision: service.revision.filter(|_| !service.is_legacy).unwrap_or(0),
-            }));
+        let Some(service) = service else {
+            return self.origins.push(Origin::default());
+        };
+        self.origins.extend(service.parts().map(|service| Origin {
+            service: service.name.to_owned(),
+            revision: service.revision.filter(|_| !service.is_legacy).unwrap_or(0),
+        }));
     }
 
     /// Expands the result to all rows, of which only those at `indexes` were scored.

@@ -167,7 +167,9 @@ pub(super) async fn validate_and_score(
         return score(context, caller, query, local, slot).await;
     }
     let loaded = Arc::clone(&slot.loaded);
-    let validated = validation::validate_rows(context, caller, query, &loaded.version).await?;
+    let outputs = OutputCache::get(context, local, query.deployment.as_str(), &loaded)?;
+    let reading = OutputPlan::reading(outputs.as_deref(), query, &loaded.version);
+    let validated = validation::validate_rows(context, caller, query, reading).await?;
     let result = match validated.valid_query(query) {
         Some(valid) => score(context, caller, &valid, local, slot).await?,
         None => Prediction::empty(&loaded, context.groups.node()),
@@ -188,15 +190,11 @@ async fn score(
     let attempt = caller.attempt();
     let outputs = OutputCache::get(context, local, query.deployment.as_str(), &loaded)?;
     let reader = outputs.as_deref().filter(|_| !query.has_inputs(&loaded.version));
-    let adapted = adapt_query(
-        context,
-        &attempt,
-        query,
-        reader.map_or(&loaded.version, OutputPlan::reader),
-    )
-    .await?;
+    let reader = reader.map_or(&loaded.version, OutputPlan::reader);
+    let adapted = adapt_query(context, &attempt, query, reader).await?;
     let query = &*adapted;
-    let (inputs, read) = prepare(context, &attempt, query, &loaded).await?;
+    let reading = OutputPlan::reading(outputs.as_deref(), query, &loaded.version);
+    let (inputs, read) = prepare(context, &attempt, query, &loaded, reading).await?;
     let FetchedFeatures {
         features,
         read_point,
@@ -241,7 +239,7 @@ async fn score(
     }
     if query.return_features || prediction.explanations.is_some() || outputs.is_some() {
         caller.adopt(&attempt);
-        prediction.add_origin(loaded.version.spec.pinned_service());
+        prediction.add_origin(reading.spec.pinned_service());
     }
     prediction.features = query.return_features.then(|| features.into_owned());
     Ok(prediction)

@@ -90,6 +90,7 @@ pub(super) async fn register(
         artifacts,
         classes: metadata.classes,
         service_revision: dataset.pinned_service().revision,
+        rules: None,
         inputs_digest: None,
         verification: None,
         typed: None,

@@ -162,6 +162,7 @@ impl TryFrom<v1::VersionSpec> for VersionSpec {
             metrics: spec.metrics,
             profile: profile.map(|text| digest(&text, "profile_sha256")).transpose()?,
             service_revision: Some(spec.service_revision).filter(|number| *number > 0),
+            rules: None,
             inputs_digest: non_empty(spec.inputs_sha256)
                 .map(|text| digest(&text, "inputs_sha256"))
                 .transpose()?,
@@ -316,6 +317,7 @@ mod tests {
             profile: Some(digest),
             classes: ["late", "on time"].map(str::to_owned).to_vec(),
             service_revision: None,
+            rules: None,
             inputs_digest: None,
             verification: None,
             typed: None,

@@ -7,6 +7,7 @@ mod retrieval;
 mod rollout;
 mod scaling;
 
+use covey_state::catalog::rule_features::RulesService;
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::serving::ensemble::Ensemble;
 use covey_state::serving::retrieval::Retrieval;
@@ -44,6 +45,7 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             log_retention_micros: spec.log_retention_micros,
             log_sample: spec.log_sample,
             max_staleness_micros: spec.max_staleness_micros,
+            rules_service: rules_service(spec.rules_service, spec.rules_revision)?,
             labels: spec.labels.map(Into::into),
             outputs: super::try_convert_all(spec.outputs, "outputs")?,
             ensemble: ensemble.map_err(|error| error.within("ensemble"))?,
@@ -54,6 +56,17 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             scaling: scaling.map_err(|error| error.within("scaling"))?,
         })
     }
+}
+
+fn rules_service(name: String, revision: u64) -> Result<Option<Box<RulesService>>, InvalidField> {
+    if name.is_empty() && revision > 0 {
+        return Err(InvalidField::new(
+            "rules_revision",
+            format!("{revision} needs `rules_service`"),
+        ));
+    }
+    let revision = Some(revision).filter(|number| *number > 0);
+    Ok((!name.is_empty()).then(|| Box::new(RulesService { name, revision })))
 }
 
 impl From<Deployment> for v1::DeploymentSpec {
@@ -72,6 +85,12 @@ impl From<Deployment> for v1::DeploymentSpec {
             log_retention_micros: deployment.log_retention_micros,
             log_sample: deployment.log_sample,
             max_staleness_micros: deployment.max_staleness_micros,
+            rules_revision: deployment
+                .rules_service
+                .as_ref()
+                .and_then(|it| it.revision)
+                .unwrap_or(0),
+            rules_service: deployment.rules_service.map(|it| it.name).unwrap_or_default(),
             labels: deployment.labels.map(Into::into),
             outputs: deployment.outputs.into_iter().map(Into::into).collect(),
             ensemble: deployment.ensemble.map(v1::Ensemble::from),
@@ -124,6 +143,10 @@ mod tests {
                 log_retention_micros: Some(86_400_000_000),
                 log_sample: Some(0.25),
                 max_staleness_micros: Some(30_000_000),
+                rules_service: Some(Box::new(RulesService {
+                    name: "rules".to_owned(),
+                    revision: Some(2),
+                })),
                 retrieval: None,
                 outputs: Vec::new(),
                 ensemble: None,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::rule_features::RuleFeatures;
 use crate::catalog::window::Aggregate;
 use crate::catalog::window::condition::to_text;
 use crate::catalog::{FeatureService, InstalledView, ViewSelection};
@@ -37,6 +38,8 @@ pub struct ServiceRef<'a> {
     pub revision: Option<u64>,
     /// Whether the current definitions apply until the revision exists, because the referring record predates revisions.
     pub is_legacy: bool,
+    /// The features of a deployment's rules that are read with these.
+    pub rules: Option<&'a RuleFeatures>,
 }
 
 /// Everything that determines a feature's values, other than the data.
@@ -59,6 +62,7 @@ impl<'a> ServiceRef<'a> {
             name,
             revision: None,
             is_legacy: false,
+            rules: None,
         }
     }
 
@@ -68,7 +72,19 @@ impl<'a> ServiceRef<'a> {
             name,
             revision: revision.or(Some(UPGRADE_REVISION)),
             is_legacy: revision.is_none(),
+            rules: None,
         }
+    }
+
+    /// The same definitions, read together with these features.
+    #[must_use]
+    pub const fn with_rules(self, rules: Option<&'a RuleFeatures>) -> Self {
+        Self { rules, ..self }
+    }
+
+    /// The service itself, followed by that of the rules.
+    pub fn parts(self) -> impl Iterator<Item = Self> {
+        std::iter::once(self.with_rules(None)).chain(self.rules.map(|it| it.service.reference()))
     }
 }
 

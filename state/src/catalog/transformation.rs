@@ -69,6 +69,18 @@ pub enum Expression {
 }
 
 impl Expression {
+    /// The expression with other names for its features.
+    #[must_use]
+    pub fn renamed(&self, rename: &dyn Fn(&str) -> String) -> Self {
+        match self {
+            Self::Feature(name) => Self::Feature(rename(name)),
+            Self::Call(function, arguments) => {
+                Self::Call(*function, arguments.iter().map(|it| it.renamed(rename)).collect())
+            }
+            Self::Constant(_) | Self::Now => self.clone(),
+        }
+    }
+
     /// Whether it calls a function that release 0.2 lacks.
     pub(crate) fn needs_v3(&self) -> bool {
         matches!(self, Self::Call(function, arguments) if function.needs_v3() || arguments.iter().any(Self::needs_v3))

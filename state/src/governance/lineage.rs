@@ -70,6 +70,8 @@ pub enum History {
     Models,
     /// The services that a deployment has named.
     Services,
+    /// The rules services that a deployment has had.
+    RulesServices,
 }
 
 impl History {
@@ -83,6 +85,7 @@ impl History {
             Self::PiiRequests => "/pii",
             Self::Models => "/models",
             Self::Services => "/services",
+            Self::RulesServices => "/rules",
         }
     }
 }
@@ -149,6 +152,7 @@ impl<'a> Catalog<'a> {
         let former = |history: History| self.history(history, name).iter().cloned();
         let mut models: BTreeSet<String> = former(History::Models).collect();
         let mut services: BTreeSet<String> = former(History::Services).collect();
+        services.extend(self.rules_services(name).into_iter().map(str::to_owned));
         if let Some(record) = self.deployments.get(name) {
             models.extend(record.spec.model_names().into_iter().map(str::to_owned));
             services.extend(record.pinned_service().map(|it| it.name.to_owned()));
@@ -158,6 +162,19 @@ impl<'a> Catalog<'a> {
             ..Provenance::in_project_of(name)
         };
         (provenance, models)
+    }
+
+    /// The current and former rules services of a deployment.
+    pub fn rules_services(self, deployment: &str) -> BTreeSet<&'a str> {
+        let current = self
+            .deployments
+            .get(deployment)
+            .and_then(|it| it.spec.rules_reference());
+        let former = self.history(History::RulesServices, deployment).iter();
+        former
+            .map(String::as_str)
+            .chain(current.map(|it| it.name))
+            .collect()
     }
 
     /// One revision of a service, or all of them and its current declaration.

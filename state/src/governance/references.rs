@@ -155,6 +155,7 @@ pub(crate) fn deployment(spec: &Deployment) -> Definition<'_> {
     let searches = spec.retrieval.iter().flat_map(|retrieval| retrieval.searches());
     let definition = Definition::named("name", &spec.name)
         .uses("model", [&spec.model])
+        .uses("rules_service", spec.rules_service.iter().map(|it| &it.name))
         .with(
             Form::Input,
             "retrieval.sources",

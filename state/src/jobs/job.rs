@@ -73,6 +73,7 @@ impl BatchPrediction {
         needs([
             (Feature::BatchPrediction, true),
             (Feature::Revisions, service.is_some() || pinned_deployment.is_some()),
+            (Feature::RulesService, pinned_deployment.iter().any(|it| it.rules_service.is_some())),
             (Feature::ScheduledPredictions, input.is_some()),
         ])
     }

@@ -9,7 +9,10 @@ use crate::id::Digest;
 impl VersionSpec {
     /// The definitions of its inputs; `None` if requests provide them directly.
     pub fn pinned_service(&self) -> Option<ServiceRef<'_>> {
-        Some(ServiceRef::pinned(self.service.as_ref()?, self.service_revision))
+        Some(
+            ServiceRef::pinned(self.service.as_ref()?, self.service_revision)
+                .with_rules(self.rules.as_deref()),
+        )
     }
 }
 

@@ -52,6 +52,9 @@ pub fn check_deployment_at(spec: &Deployment, version: ClusterVersion) -> Result
         })?;
     }
     outputs::check(spec)?;
+    if let Some(service) = &spec.rules_service {
+        check_object_name(version, "rules_service", &service.name)?;
+    }
     if let Some(policy) = &spec.labels {
         check_label_policy(spec, policy)?;
     }

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::revision::ServiceRef;
+use crate::catalog::rule_features::{RuleFeatures, RulesService};
 use crate::id::{NodeId, Timestamp};
 use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::serving::ensemble::{Ensemble, Member};
@@ -100,6 +101,10 @@ pub struct Deployment {
     #[n(18)]
     #[serde(skip)]
     pub max_staleness_micros: Option<i64>,
+    /// The service whose features the outputs and the retrieval read before those of the model's revision.
+    #[n(19)]
+    #[serde(skip)]
+    pub rules_service: Option<Box<RulesService>>,
 }
 
 impl Deployment {
@@ -108,7 +113,7 @@ impl Deployment {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             name: _, model: _, target: _, replicas: _, queue_limit: _, log_predictions: _, log_retention_micros, ensemble, rollout, scaling, labels,
-            outputs, retrieval, log_sample, max_staleness_micros,
+            outputs, retrieval, log_sample, max_staleness_micros, rules_service,
         } = self;
         needs([
             (Feature::Autoscaling, scaling.is_some()),
@@ -120,8 +125,33 @@ impl Deployment {
             (Feature::DeploymentOutputs, !outputs.is_empty() || retrieval.is_some()),
             (Feature::LabelPolicies, labels.is_some()),
             (Feature::Revisions, ensemble.iter().any(Ensemble::is_service_only)),
+            (Feature::RulesService, rules_service.is_some()),
             (Feature::SpreadLogs, log_sample.is_some()),
         ])
+    }
+
+    /// The names that its outputs and its retrieval read, apart from those of steps and outputs. They may repeat.
+    pub fn rule_inputs(&self) -> impl Iterator<Item = &str> {
+        let is_computed = |name: &str| {
+            let mut steps = self.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
+            steps.any(|step| step.input == name) || self.outputs.iter().any(|it| it.name() == name)
+        };
+        let selectors = self.retrieval.iter().flat_map(|it| it.selectors());
+        let names = self.outputs.iter().flat_map(Output::inputs).chain(selectors);
+        names.filter(move |name| !is_computed(name))
+    }
+
+    /// The definitions of its rules service.
+    pub fn rules_reference(&self) -> Option<ServiceRef<'_>> {
+        self.rules_service.as_deref().map(RulesService::reference)
+    }
+
+    /// What it reads from its rules service.
+    pub fn rule_features(&self) -> Option<RuleFeatures> {
+        Some(RuleFeatures {
+            service: self.rules_service.as_deref()?.clone(),
+            names: self.rule_inputs().map(str::to_owned).collect(),
+        })
     }
 
     /// Its primary model.

@@ -100,6 +100,23 @@ impl Retrieval {
         lists.chain(filtered).chain(queries)
     }
 
+    /// The same settings with other names for the [selectors](Self::selectors).
+    #[must_use]
+    pub fn renamed(&self, rename: &dyn Fn(&str) -> String) -> Self {
+        let mut renamed = self.clone();
+        let sources = renamed.sources.iter_mut().map(|source| match source {
+            CandidateSource::List(feature) => feature,
+            CandidateSource::Nearest(nearest) => &mut nearest.query,
+        });
+        for name in sources.chain(&mut renamed.exclude) {
+            *name = rename(name);
+        }
+        if let Some(filter) = &mut renamed.filter {
+            filter.expression = filter.expression.renamed(rename);
+        }
+        renamed
+    }
+
     /// Whether a search takes its query vector from this feature or step output.
     pub fn searches_with(&self, name: &str) -> bool {
         self.searches().any(|nearest| nearest.query == name)

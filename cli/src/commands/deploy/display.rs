@@ -109,6 +109,10 @@ pub(super) fn show(deployment: &v1::Deployment, output: Output) {
     };
     let card = approval::add_to_card(card, deployment.approval.as_ref());
     let card = outputs::add_to_card(card, &spec.outputs);
+    let card = match spec.rules_service.as_str() {
+        "" => card,
+        name => card.with("rules service", format!("{name}@{}", spec.rules_revision)),
+    };
     let card = ensemble::add_to_card(card, spec.ensemble.as_ref());
     let card = rollout::add_to_card(card, spec.rollout.as_ref());
     let card = scaling::add_to_card(card, spec.scaling.as_ref(), deployment.scaled.as_ref());

@@ -76,6 +76,7 @@ pub(super) fn kept(given: &v1::DeploymentSpec, merged: &v1::DeploymentSpec) -> V
         ),
         ("outputs", !merged.outputs.is_empty()),
         ("retrieval", merged.retrieval.is_some()),
+        ("rules_service", !merged.rules_service.is_empty()),
     ]);
     if given.ensemble.is_none() {
         kept.extend(ensemble_settings(merged));

@@ -92,7 +92,12 @@ fn definition_hash(selection: &ModelSelection) -> String {
     };
     let ensemble = spec.ensemble.as_ref().filter(|it| !it.members().is_empty());
     let models = ensemble.map(|ensemble| (ensemble, &selection.primary, &selection.service));
-    let text = format!("{models:?} {}", outputs::version(&spec.outputs));
+    let rules = spec
+        .rules_service
+        .as_ref()
+        .map(|it| format!(" {it:?}"))
+        .unwrap_or_default();
+    let text = format!("{models:?} {}{rules}", outputs::version(&spec.outputs));
     Digest::of(text.as_bytes()).to_string()
 }
 

@@ -1,25 +1,23 @@
 //! The settings of a deployment that have no effect.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use covey_proto::v1;
 use covey_registry::registry;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::ObjectKind;
-use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::serving::ensemble::Member;
 use covey_state::serving::rollout::{Limits, Rollout, Step};
 
 use super::spelling::suggest;
-use super::{Audit, Checked, Ineffective, ineffective, optional};
+use super::{Audit, Checked, Ineffective, ineffective, optional, rules};
 
 pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &DeploymentRecord) -> Checked {
     let (context, caller, spec) = (&audit.context, &audit.caller, &record.spec);
     let mut found = check_declaration(spec);
+    found.extend(rules::check_service(audit, catalog, spec));
     let limits = if audit.may_describe(ObjectKind::Model, &spec.model) {
         covey_serving::limit_warnings(context, caller, spec).await
     } else {
@@ -40,7 +38,7 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &Deploy
         return Ok(found);
     };
     let id = version_id(&version);
-    found.extend(check_pinned_inputs(audit, catalog, record, &version));
+    found.extend(rules::check_model_revision(audit, catalog, record, &version));
     if let Some(columns) = Columns::of(catalog, record, &version) {
         for name in by.iter().filter(|name| !columns.request.contains(name)) {
             let problem = format!(
@@ -67,70 +65,6 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &Deploy
         }
     }
     Ok(found)
-}
-
-/// The outputs and the retrieval that read an earlier definition of a feature, because they use the revision that the version does.
-fn check_pinned_inputs(
-    audit: &Audit,
-    catalog: &ControlState,
-    record: &DeploymentRecord,
-    version: &ModelVersion,
-) -> Vec<Ineffective> {
-    let (spec, own, declared) = (
-        &record.spec,
-        version.spec.pinned_service(),
-        record.pinned_service(),
-    );
-    let service = if spec.default_service().is_some() {
-        own.or(declared)
-    } else {
-        declared.or(own)
-    };
-    let Some(service) = service.filter(|it| audit.may_describe(ObjectKind::Service, it.name)) else {
-        return Vec::new();
-    };
-    let Ok(current) = ServicePlan::from_catalog(catalog, ServiceRef::current(service.name)) else {
-        return Vec::new();
-    };
-    let Ok(pinned) = ServicePlan::from_catalog(catalog, service) else {
-        return Vec::new();
-    };
-    let [current, pinned] = [&current, &pinned].map(|plan| {
-        plan.names
-            .iter()
-            .map(String::as_str)
-            .zip(plan.fingerprints())
-            .collect::<BTreeMap<_, _>>()
-    });
-    let outputs = spec
-        .outputs
-        .iter()
-        .flat_map(|it| it.inputs())
-        .map(|name| ("outputs", name));
-    let retrieval = spec
-        .retrieval
-        .iter()
-        .flat_map(|it| it.selectors())
-        .map(|name| ("retrieval", name));
-    let is_redefined = |(_, name): &(&str, &str)| {
-        current
-            .get(name)
-            .zip(pinned.get(name))
-            .is_some_and(|(current, pinned)| current != pinned)
-    };
-    let redefined: BTreeSet<(&'static str, &str)> = outputs.chain(retrieval).filter(is_redefined).collect();
-    let warning = |(field, name)| {
-        let problem = format!(
-            "`{name}` is read with its earlier definition, because {} is served with that",
-            version_id(version)
-        );
-        ineffective(
-            field,
-            problem,
-            "to use the new one, deploy a version that is trained or imported with it",
-        )
-    };
-    redefined.into_iter().map(warning).collect()
 }
 
 /// The version that a model of a deployment points to; `None` if it does not exist or the caller may not see it.

@@ -235,10 +235,14 @@ async fn served_shared_reads(
     let Some(record) = control.deployments.get(deployment) else {
         return Ok(Permissions::new());
     };
-    if let Some(service) = record.pinned_service() {
-        return Ok(shared_reads(&control, service));
+    let named = record
+        .pinned_service()
+        .into_iter()
+        .chain(record.spec.rules_reference());
+    let mut reads: Permissions = named.flat_map(|it| shared_reads(&control, it)).collect();
+    if record.pinned_service().is_some() {
+        return Ok(reads);
     }
-    let mut reads = Permissions::new();
     for member in record.effective_spec().declared_members() {
         if let Some(version) = records::version(context, caller, &member.model, &member.target).await?
             && let Some(service) = version.pinned_service()

@@ -340,6 +340,7 @@ pub(super) mod tests {
             log_predictions: true,
             log_retention_micros: None,
             max_staleness_micros: None,
+            rules_service: None,
             log_sample: None,
             outputs: Vec::new(),
             ensemble: None,

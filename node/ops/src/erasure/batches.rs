@@ -205,6 +205,12 @@ fn pinned_services<'a>(run: &'a Run<'_>, job: &Job, batch: &'a BatchPrediction) 
         .map(|it| ServiceRef::pinned(&it.name, Some(it.revision)));
     own.into_iter()
         .chain(version(run, job, batch).and_then(VersionSpec::pinned_service))
+        .chain(
+            batch
+                .pinned_deployment
+                .as_ref()
+                .and_then(|it| it.rules_reference()),
+        )
         .collect()
 }
 

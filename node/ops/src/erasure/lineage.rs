@@ -224,6 +224,7 @@ impl<'a> Lineage<'a> {
         self.catalog.deployments.get(name).is_some_and(|record| {
             let mut versions = self.versions.iter();
             self.reads(record.pinned_service())
+                || self.reads(record.spec.rules_reference())
                 || versions.any(|(id, spec)| id.model == record.spec.model && self.feeds_version(spec))
         })
     }

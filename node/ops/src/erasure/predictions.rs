@@ -12,6 +12,7 @@ use covey_state::access::ObjectKind;
 use covey_state::access::project::project_of;
 use covey_state::catalog::is_lookup_key;
 use covey_state::catalog::revision::ServiceRevision;
+use covey_state::catalog::rule_features::SUFFIX;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
 use covey_state::monitoring::prediction_log::{SAMPLE_COLUMN, ServedRows};
 use covey_state::registry::VersionSpec;
@@ -74,7 +75,10 @@ async fn candidates(run: &Run<'_>, group: GroupId) -> Result<Predictions, Failur
     let first_parts = |all: &Aliases| -> BTreeSet<String> {
         all.iter().filter_map(|parts| parts.first().cloned()).collect()
     };
-    let (features, values) = (first_parts(&aliases), first_parts(&run.target.keys));
+    let features = first_parts(&aliases)
+        .into_iter()
+        .flat_map(|name| [format!("{name}{SUFFIX}"), name]);
+    let (features, values) = (features.collect::<BTreeSet<_>>(), first_parts(&run.target.keys));
     let mut all = Predictions::new();
     for names in &aliases {
         let mut page = Some(PredictionLogPosition::first());
@@ -116,8 +120,14 @@ fn classify(
     mentioned: BTreeSet<String>,
 ) -> (BTreeSet<String>, usize) {
     let project = project_of(deployment);
-    let candidates = lineages(run, deployment, rows);
-    let mut columns = KeyColumns::agreed(&candidates);
+    let services = run.catalog.lineage().rules_services(deployment).into_iter();
+    let rules: Vec<&ServiceRevision> = services
+        .flat_map(|it| run.catalog.revisions_of(it))
+        .map(|(_, it)| it)
+        .collect();
+    let candidates = lineages(run, deployment, rows, &rules);
+    let of_rules = rules.iter().map(|it| KeyColumns::of_service(run.target, it));
+    let mut columns = KeyColumns::agreed(&candidates.iter().cloned().chain(of_rules).collect::<Vec<_>>());
     let record = run.catalog.deployments.get(deployment);
     if let Some(retrieval) = record.and_then(|record| record.spec.retrieval.as_ref())
         && retrieval
@@ -142,10 +152,17 @@ fn classify(
 }
 
 /// The lineages that a record may have: those that its version and deployment have pinned, or else all of its project that fit.
-fn lineages(run: &Run<'_>, deployment: &str, rows: &ServedRows) -> Vec<KeyColumns> {
+/// They need not have the columns of `rules`, the revisions that the deployment's rules may have read.
+fn lineages(
+    run: &Run<'_>,
+    deployment: &str,
+    rows: &ServedRows,
+    rules: &[&ServiceRevision],
+) -> Vec<KeyColumns> {
     let keys = rows.keys.iter().map(|key| key.name.as_str());
     let keys: Vec<&str> = keys
         .filter(|name| ![REQUEST_ID_COLUMN, POSITION_COLUMN].contains(name))
+        .filter(|name| !rules.iter().any(|it| has_key(it, name)))
         .collect();
     let is_stored =
         |name: &&str| is_lookup_key(name) && *name != SAMPLE_COLUMN && parse_logged_name(name).is_none();
@@ -154,6 +171,7 @@ fn lineages(run: &Run<'_>, deployment: &str, rows: &ServedRows) -> Vec<KeyColumn
         .iter()
         .map(|column| column.name.as_str())
         .filter(is_stored)
+        .filter(|name| rules.iter().all(|it| selection_of(it, name).is_none()))
         .collect();
     let has_keys = |it: &ServiceRevision| keys.iter().all(|key| has_key(it, key));
     let fits =
@@ -188,13 +206,20 @@ fn lineages(run: &Run<'_>, deployment: &str, rows: &ServedRows) -> Vec<KeyColumn
 /// The ids of the predictions that have one of the entities in any of these sets of columns.
 fn matching(run: &Run<'_>, rows: &ServedRows, aliases: &Aliases) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
-    for names in aliases {
-        let column = |name: &String| {
-            rows.keys
-                .iter()
-                .chain(&rows.features)
-                .find(|column| column.name == *name)
-        };
+    let find = |name: &str| {
+        rows.keys
+            .iter()
+            .chain(&rows.features)
+            .find(|column| column.name == name)
+    };
+    // The rules may have looked up another entity than the model, by their own definition of the same feature.
+    let has_renamed = rows.features.iter().any(|column| column.name.ends_with(SUFFIX));
+    let suffixes = if has_renamed { &["", SUFFIX][..] } else { &[""] };
+    for (names, suffix) in aliases
+        .iter()
+        .flat_map(|names| suffixes.iter().map(move |it| (names, it)))
+    {
+        let column = |name: &String| find(&format!("{name}{suffix}")).or_else(|| find(name));
         let Some(columns) = names.iter().map(column).collect::<Option<Vec<_>>>() else {
             continue;
         };

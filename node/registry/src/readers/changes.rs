@@ -70,8 +70,11 @@ pub fn check_declaration<'a>(
     Box::pin(async move {
         let (check, current) = (Check::new(context, caller, catalog), context.control.current());
         let existing = current.deployments.get(&spec.name);
-        let is_same =
-            existing.is_some_and(|it| it.spec.has_models_of(spec) && it.spec.retrieval == spec.retrieval);
+        let is_same = existing.is_some_and(|it| {
+            it.spec.has_models_of(spec)
+                && it.spec.retrieval == spec.retrieval
+                && selection(&it.spec) == selection(spec)
+        });
         if is_same || !is_enforced(context, catalog) {
             return Ok(());
         }
@@ -536,12 +539,15 @@ fn combination(spec: &Deployment) -> Ensemble {
 }
 
 /// How a deployment selects items, however many it returns.
-fn selection(spec: &Deployment) -> Option<Retrieval> {
+fn selection(spec: &Deployment) -> Option<(Retrieval, Option<ServiceRef<'_>>)> {
     let retrieval = spec.retrieval.as_deref()?.clone();
-    Some(Retrieval {
-        count: 0,
-        ..retrieval
-    })
+    Some((
+        Retrieval {
+            count: 0,
+            ..retrieval
+        },
+        spec.rules_reference(),
+    ))
 }
 
 fn at_version(spec: &Deployment, number: u64) -> Deployment {

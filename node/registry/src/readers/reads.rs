@@ -16,7 +16,6 @@ use covey_state::governance::lineage::{Owner, PiiColumn};
 use covey_state::registry::{ModelVersion, SignatureField, VersionId};
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Member};
-use covey_state::serving::retrieval::Retrieval;
 
 use crate::registry::masked_inputs;
 
@@ -120,13 +119,14 @@ pub fn ensemble_reads<'a>(
 }
 
 /// The reads that decide which items are eligible. The logged impressions reveal their values.
-pub fn selector_reads(
-    catalog: &ControlState,
-    service: Option<ServiceRef<'_>>,
-    retrieval: &Retrieval,
-    steps: &[&str],
-) -> Reads {
-    let mut reads = trace(catalog, service, retrieval.selectors().collect(), steps, None);
+pub fn selector_reads(catalog: &ControlState, service: Option<ServiceRef<'_>>, spec: &Deployment) -> Reads {
+    let Some(retrieval) = &spec.retrieval else {
+        return Reads::new();
+    };
+    let pinned = catalog.pinned_rule_inputs(spec);
+    let (pinned, others) = spec.rule_inputs().partition(|name| pinned.contains(name));
+    let mut reads = trace(catalog, service, others, &[], None);
+    reads.extend(trace(catalog, spec.rules_reference(), pinned, &[], None));
     for search in retrieval.searches() {
         let view = catalog
             .views
@@ -174,14 +174,7 @@ pub(super) fn declared_reads<'a>(
             &ensemble,
             models.iter().copied(),
         ));
-        if let Some(retrieval) = &spec.retrieval {
-            reads.extend(selector_reads(
-                catalog,
-                Some(service),
-                retrieval,
-                &step_names(&ensemble),
-            ));
-        }
+        reads.extend(selector_reads(catalog, Some(service), spec));
     }
     if let Some(fallback) = ensemble.fallback_member().and_then(|it| readers.get(it)) {
         reads.extend(fallback.reads(catalog, fallback.service().or(declared), &[]));

@@ -4,6 +4,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::project::project_of;
 use covey_state::serving::deployment::DeploymentRecord;
 use futures::future::BoxFuture;
@@ -32,6 +33,12 @@ pub fn check_shares<'a>(
         let Some(service) = service else {
             return Ok(());
         };
+        if let Some(rules) = spec.rule_features() {
+            return catalog.check_plan_shared(&ServicePlan::from_catalog(
+                &catalog,
+                service.with_rules(Some(&rules)),
+            )?);
+        }
         let revision = catalog.definitions(service)?;
         catalog.check_shared(&revision.service.name, revision.views.keys())
     })

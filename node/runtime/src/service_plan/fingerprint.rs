@@ -3,7 +3,6 @@
 //! Invariant: prediction logs store fingerprints, so the hashed values never change.
 
 use covey_state::catalog::InstalledView;
-use covey_state::catalog::transformation::Expression;
 use covey_state::catalog::window::Aggregate;
 use covey_state::monitoring::prediction_log::Fingerprint;
 
@@ -39,7 +38,12 @@ impl ServicePlan {
         for computed in &self.computed {
             let name = &computed.formula.name;
             let declared = self.service.transformations.iter().find(|it| it.name == *name);
-            let definition = declared.map(|it| (self.with_identities(&it.expression, &found), it.is_rounded));
+            let definition = declared.map(|it| {
+                (
+                    it.expression.renamed(&|name| self.identify(name, &found)),
+                    it.is_rounded,
+                )
+            });
             // A service marks its request features as PII, and only the name leads from a logged value to that service.
             let has_request = computed.positions.iter().any(|position| reads_request[*position]);
             found.push(Fingerprint::of(&(
@@ -56,17 +60,6 @@ impl ServicePlan {
     fn identify(&self, name: &str, earlier: &[Fingerprint]) -> String {
         let fingerprint = self.position(name).and_then(|position| earlier.get(position));
         fingerprint.map_or_else(|| name.to_owned(), |it| format!("#{it}"))
-    }
-
-    fn with_identities(&self, expression: &Expression, earlier: &[Fingerprint]) -> Expression {
-        match expression {
-            Expression::Feature(name) => Expression::Feature(self.identify(name, earlier)),
-            Expression::Call(function, arguments) => {
-                let arguments = arguments.iter().map(|it| self.with_identities(it, earlier));
-                Expression::Call(*function, arguments.collect())
-            }
-            Expression::Constant(_) | Expression::Now => expression.clone(),
-        }
     }
 }
 

@@ -49,7 +49,13 @@ impl ServicePlan {
                     .extend(names.iter().map(|name| (name.clone(), reason.clone())));
             }
         }
-        Ok(plan)
+        match service.rules {
+            None => Ok(plan),
+            Some(rules) => plan.with_rules(
+                &Self::from_catalog(catalog, rules.service.reference())?,
+                &rules.names,
+            ),
+        }
     }
 
     /// Rejects a model that reads a feature whose data is no longer kept.

@@ -8,6 +8,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::revisions;
+use covey_runtime::service_plan::ServicePlan;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::checks::check_deployment;
 use covey_state::serving::deployment::{Deployment, DeploymentRecord};
@@ -86,7 +87,11 @@ async fn check_models(
     }
     let version = ensemble::public_version(context, caller, record, models[0].version().clone()).await?;
     let results = ModelResults::new(spec, models.iter().map(PinnedVersion::model));
-    OutputPlan::new(&context.control.current(), spec, &version, &results).map(drop)
+    let catalog = context.control.current();
+    if let Some(service) = spec.rules_reference().and(version.spec.pinned_service()) {
+        ServicePlan::from_catalog(&catalog, service)?.check_available(&version.spec.signature)?;
+    }
+    OutputPlan::new(&catalog, spec, &version, &results).map(drop)
 }
 
 /// Rejects a version that cannot provide the outputs of the deployment that has this replica table entry. The members of an ensemble

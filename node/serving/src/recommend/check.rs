@@ -48,7 +48,7 @@ pub(crate) async fn check_declaration(
         .and_then(DeploymentRecord::pinned_service)
         .or(name.map(ServiceRef::current));
     let service = choose_service(spec, declared, &version)?;
-    check_service(&catalog, retrieval, &step_names(spec), service)
+    check_service(&catalog, spec, retrieval, service)
 }
 
 /// Rejects a new version of a deployment's model whose service lacks features that retrieval needs. `entry` is its entry's name.
@@ -63,13 +63,13 @@ pub(crate) fn check_takeover(
         return Ok(());
     };
     let service = service_of(record, version);
-    let checked = service.and_then(|it| check_service(catalog, retrieval, &step_names(&record.spec), it));
+    let checked = service.and_then(|it| check_service(catalog, &record.spec, retrieval, it));
     checked.map_err(|failure| {
         Failure::Rejected(Rejection::WrongState {
             kind: "model version".to_owned(),
             name: format!("{}/{}", version.model, version.number),
             state: format!("incompatible with the deployment's retrieval ({failure})"),
-            hint: "add the features to its service, or change `retrieval`".to_owned(),
+            hint: "add the features to its service or to the deployment's `rules_service`, or change `retrieval`".to_owned(),
         })
     })
 }
@@ -115,30 +115,32 @@ pub fn check_search(view: &InstalledView, search: &NearestSource) -> Result<u16,
     Ok(dimension)
 }
 
-/// A model's inputs, followed by the features that its deployment's retrieval reads. Only their names are meaningful.
-pub fn required_inputs(spec: &Deployment, signature: &[SignatureField]) -> Vec<SignatureField> {
-    let mut inputs = signature.to_vec();
-    if let Some(retrieval) = &spec.retrieval {
-        let steps = step_names(spec);
-        let lists = retrieval.lists().chain(&retrieval.exclude).map(String::as_str);
-        let filtered = retrieval.filter.iter().flat_map(|it| it.expression.features());
-        let queries = retrieval.searches().map(|search| search.query.as_str());
-        let queries = queries.filter(|name| !steps.contains(name));
-        inputs.extend(lists.chain(filtered).chain(queries).map(|name| SignatureField {
-            name: name.to_owned(),
-            kind: FeatureKind::Numeric,
-        }));
-    }
-    inputs
+/// A model's inputs, followed by these features. Only their names are meaningful.
+pub fn required_inputs<'a>(
+    signature: &[SignatureField],
+    features: impl Iterator<Item = &'a str>,
+) -> Vec<SignatureField> {
+    let field = |name: &str| SignatureField {
+        name: name.to_owned(),
+        kind: FeatureKind::Numeric,
+    };
+    signature.iter().cloned().chain(features.map(field)).collect()
+}
+
+/// The settings with the names that their features have in a plan.
+pub(super) fn in_plan(retrieval: &Retrieval, plan: &ServicePlan) -> Retrieval {
+    retrieval.renamed(&|name| plan.rule_column(name).to_owned())
 }
 
 fn check_service(
     catalog: &ControlState,
+    spec: &Deployment,
     retrieval: &Retrieval,
-    steps: &[&str],
     service: ServiceRef<'_>,
 ) -> Result<(), Failure> {
-    let plan = RetrievalPlan::new(&ServicePlan::from_catalog(catalog, service)?, retrieval, steps)?;
+    let plan = ServicePlan::from_catalog(catalog, service.with_rules(spec.rule_features().as_ref()))?;
+    let (retrieval, steps) = (&in_plan(retrieval, &plan), &step_names(spec));
+    let plan = RetrievalPlan::new(&plan, retrieval, steps)?;
     for search in retrieval.searches() {
         let invalid = |reason: String| Failure::invalid("retrieval.sources", reason);
         let view = catalog.views.get(&search.view);

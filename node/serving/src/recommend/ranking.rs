@@ -16,13 +16,14 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::retrieval::Retrieval;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::check::{required_inputs, service_of, step_names};
+use super::check::{in_plan, required_inputs, service_of, step_names};
 use super::features::Features;
 use super::plan::RetrievalPlan;
 use super::{candidates, declared, impressions};
@@ -105,7 +106,10 @@ pub(crate) fn serve<'a>(
             features: Some(TableRows::new("features", names, columns)?),
             ..Prediction::empty(&loaded, context.groups.node())
         };
-        prediction.add_origin(Some(service_of(record, &loaded.version)?));
+        let rules = record.spec.rule_features();
+        prediction.add_origin(Some(
+            service_of(record, &loaded.version)?.with_rules(rules.as_ref()),
+        ));
         Ok(prediction)
     })
 }
@@ -137,11 +141,23 @@ pub(crate) fn shadow<'a>(
 
 impl RankRequest<'_> {
     async fn rank(self, slot: QueueSlot<'_>) -> Result<Ranked, Failure> {
+        let (loaded, rules) = (Arc::clone(&slot.loaded), self.record.spec.rule_features());
+        let service = service_of(self.record, &loaded.version)?.with_rules(rules.as_ref());
+        let mut renamed = None;
+        if rules.is_some() {
+            let plan = Box::pin(covey_features::plan::resolve(self.context, self.caller, service)).await?;
+            renamed = Some(in_plan(self.retrieval, &plan));
+        }
+        let retrieval = renamed.as_ref().unwrap_or(self.retrieval);
+        RankRequest { retrieval, ..self }.rank_with(service, slot).await
+    }
+
+    async fn rank_with(self, service: ServiceRef<'_>, slot: QueueSlot<'_>) -> Result<Ranked, Failure> {
         let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
         check_output(&loaded)?;
         let steps = step_names(&self.record.spec);
         let row = self.row_with_steps(&steps).await?;
-        let plan = self.plan(&loaded.version, &row).await?;
+        let plan = self.plan(service, &loaded.version, &steps, &row).await?;
         self.authorize(&loaded, &steps)?;
         let split = RetrievalPlan::new(&plan, self.retrieval, &steps)?;
         let mut features = Features::read_shared(self, &split.shared, &row).await?;
@@ -185,17 +201,25 @@ impl RankRequest<'_> {
             .ranking_access
             .check_revision(self.context, declaration, None, |catalog| {
                 let mut reads = loaded.reader.reads(catalog, service, steps);
-                reads.extend(selector_reads(catalog, service, self.retrieval, steps));
+                reads.extend(selector_reads(catalog, service, &self.record.spec));
                 reads
             })
     }
 
     /// The plan of the version's service, without the unread parts that the request has no columns for.
-    async fn plan(self, version: &ModelVersion, row: &TableRows) -> Result<Arc<ServicePlan>, Failure> {
+    async fn plan(
+        self,
+        service: ServiceRef<'_>,
+        version: &ModelVersion,
+        steps: &[&str],
+        row: &TableRows,
+    ) -> Result<Arc<ServicePlan>, Failure> {
         let Self { context, query, .. } = self;
-        let service = service_of(self.record, version)?;
         let provided = row.clone().with_column(&self.retrieval.item, vec![Value::Null])?;
-        let inputs = required_inputs(&self.record.spec, &version.spec.signature);
+        let inputs = required_inputs(
+            &version.spec.signature,
+            self.retrieval.selectors().filter(|name| !steps.contains(name)),
+        );
         let plan = online::plan(
             context,
             self.caller,

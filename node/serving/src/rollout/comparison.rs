@@ -229,7 +229,7 @@ async fn score_shadow(
         &loaded.version,
     )
     .await?;
-    let (inputs, _) = prepare(context, caller, &query, &loaded).await?;
+    let (inputs, _) = prepare(context, caller, &query, &loaded, &loaded.version).await?;
     let input = ScoreInput {
         inputs: Arc::new(inputs),
         row_by_row: true,

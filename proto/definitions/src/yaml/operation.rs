@@ -349,6 +349,8 @@ pub(super) struct DeploymentDefinition {
     labels: Option<super::labels::LabelsDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     outputs: Vec<super::outputs::OutputDefinition>,
+    rules_service: Option<String>,
+    rules_revision: Option<u64>,
     service: Option<String>,
     #[serde(default, deserialize_with = "empty_is_default")]
     steps: Vec<ensemble::StepDefinition>,
@@ -395,6 +397,8 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             max_staleness_micros: deployment.max_staleness.map(TimeSpan::micros),
             labels: deployment.labels.map(v1::LabelPolicy::try_from).transpose()?,
             outputs: super::outputs::to_wire(deployment.outputs)?,
+            rules_service: deployment.rules_service.unwrap_or_default(),
+            rules_revision: deployment.rules_revision.unwrap_or(0),
             ensemble: members.into_wire()?,
             retrieval: deployment.retrieval.map(v1::Retrieval::try_from).transpose()?,
             rollout: deployment.rollout.map(v1::Rollout::try_from).transpose()?,

@@ -212,6 +212,8 @@ class Deployment(Normalized):
     max_staleness: Duration | None = None
     labels: LabelPolicy | None = None
     outputs: Sequence[Output] = ()
+    rules_service: str | None = None
+    rules_revision: int | None = None
     service: str | None = None
     steps: Sequence[Step] = ()
     switch: Switch | None = None
@@ -235,6 +237,8 @@ class Deployment(Normalized):
             log_sample=self.log_sample,
             labels=self.labels.wire() if self.labels else None,
             outputs=[output.wire() for output in self.outputs],
+            rules_service=self.rules_service or "",
+            rules_revision=self.rules_revision or 0,
             ensemble=self._ensemble(),
         )
         if self.alias is not None:

@@ -27,6 +27,12 @@ pub(crate) fn keep_deployment(draft: &mut Draft<'_>, former: &DeploymentRecord) 
         return Ok(());
     }
     extend(draft, History::Models, &spec.name, spec.model_names())?;
+    extend(
+        draft,
+        History::RulesServices,
+        &spec.name,
+        spec.rules_reference().map(|it| it.name),
+    )?;
     let service = former.pinned_service().map(|service| service.name);
     extend(draft, History::Services, &spec.name, service)
 }

@@ -8,6 +8,7 @@ mod scaling;
 
 use std::ops::ControlFlow;
 
+use covey_state::catalog::revision::ServiceRevision;
 use covey_state::id::NodeId;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
@@ -32,6 +33,7 @@ pub(crate) use scaling::scale;
 pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     draft.cluster()?;
     check_deployment_at(spec, draft.version)?;
+    let spec = &pin_rules(draft, spec)?;
     let key = Key::Deployment(spec.name.clone());
     let existing = draft.get::<DeploymentRecord>(&key)?;
     if let Some(existing) = existing.as_ref().filter(|existing| existing.spec == *spec) {
@@ -70,6 +72,23 @@ pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     let revision = record.revision;
     draft.put(key, record);
     Ok(CommandOutput::Number(revision))
+}
+
+/// The declaration with a revision for its rules service.
+fn pin_rules(draft: &mut Draft<'_>, spec: &Deployment) -> Result<Deployment, PlanError> {
+    let mut pinned = spec.clone();
+    if let Some(service) = &mut pinned.rules_service {
+        let name = &service.name;
+        match service.revision {
+            None => service.revision = Some(crate::catalog::revisions::pin(draft, name)?),
+            Some(number) => {
+                let key = Key::Revision(name.clone(), number);
+                let _: ServiceRevision =
+                    draft.require(&key, "service revision", &format!("{name}@{number}"))?;
+            }
+        }
+    }
+    Ok(pinned)
 }
 
 /// The revision of the service that an ensemble names. See [`Deployment::keeps_pin`].

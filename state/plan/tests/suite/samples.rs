@@ -318,6 +318,7 @@ pub(crate) fn deployment(replicas: u32) -> Deployment {
         log_retention_micros: None,
         log_sample: None,
         max_staleness_micros: None,
+        rules_service: None,
         retrieval: None,
         outputs: Vec::new(),
         ensemble: None,

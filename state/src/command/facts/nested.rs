@@ -25,7 +25,7 @@ use crate::registry::tracking::{ExperimentChange, RunChange, TrackingCommand};
 use crate::registry::{ProtectionCommand, ProtectionStep};
 use crate::rows::source::SourceCommand;
 use crate::rows::suppression::SuppressionCommand;
-use crate::serving::approval::ApprovalCommand;
+use crate::serving::approval::{ApprovalCommand, DeploymentChange};
 use crate::serving::rollout::RolloutChange;
 use crate::time_span::format_time_span;
 use crate::topology::backup::BackupCommand;
@@ -299,7 +299,11 @@ pub(super) fn approval(command: &ApprovalCommand) -> Facts<'_> {
         ApprovalCommand::Publish { model: _, alias: _, is_protected: _ } => INTERNAL,
         ApprovalCommand::Approve(name, change) => Some(alter("approve deployment").on(Deployment, name).detail(change.summary())),
     };
-    facts(Approvals.since(), effect, Nothing)
+    let version = match command {
+        ApprovalCommand::Approve(_, DeploymentChange::Apply(spec)) => spec.required_version().max(Approvals.since()),
+        ApprovalCommand::Approve(..) | ApprovalCommand::Publish { .. } => Approvals.since(),
+    };
+    facts(version, effect, Nothing)
 }
 
 #[rustfmt::skip]

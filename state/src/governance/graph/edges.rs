@@ -200,6 +200,10 @@ impl Dependent for Deployment {
         let mut edges: Vec<Edge> = self.declared_members().iter().map(model).collect();
         let service = self.ensemble.as_ref().and_then(|it| it.service.as_ref());
         edges.extend(service.map(|name| Edge::new(Read, SERVICE, name)));
+        edges.extend(
+            self.rules_reference()
+                .map(|it| Edge::new(Read, SERVICE, it.name).narrowed(it.into())),
+        );
         for search in self.retrieval.iter().flat_map(|it| it.searches()) {
             let column = Kind::Column.named(&format!("{}.{}", search.view, search.column));
             edges.push(Edge::new(Read, VIEW, &search.view).narrowed(column));

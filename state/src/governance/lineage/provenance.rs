@@ -54,7 +54,11 @@ impl Provenance {
     pub fn of_read(model: &str, service: Option<ServiceRef<'_>>) -> Self {
         let pinned = |it: ServiceRef<'_>| (it.name.to_owned(), it.revision.filter(|_| !it.is_legacy));
         Self {
-            services: service.map(pinned).into_iter().collect(),
+            services: service
+                .into_iter()
+                .flat_map(ServiceRef::parts)
+                .map(pinned)
+                .collect(),
             ..Self::in_project_of(model)
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Catalog, History, Owner, PiiColumn, Provenance};
 use crate::access::project::{Succession, local_name, project_of, qualify};
+use crate::catalog::rule_features::declared_name;
 use crate::catalog::{FeatureService, ViewSelection};
 use crate::jobs::dataset::Spine;
 use crate::registry::component;
@@ -48,7 +49,7 @@ impl<'a> Trace<'a> {
 
     pub(super) fn column(&mut self, owner: Owner<'_>, column: &str) {
         // The components of a vector are as sensitive as the vector.
-        let name = component::feature(column);
+        let name = declared_name(component::feature(column));
         match owner {
             Owner::View(view) => self.view(view, name),
             Owner::Service(service) => {

@@ -112,6 +112,7 @@ fn of_deployment(record: &DeploymentRecord) -> Vec<Flow> {
         inputs.extend(members.map(|member| Kind::Model.named(&member.model)));
     }
     inputs.extend(record.pinned_service().map(Vertex::from));
+    inputs.extend(spec.rules_reference().map(Vertex::from));
     let searches = spec.retrieval.iter().flat_map(|retrieval| retrieval.searches());
     inputs.extend(searches.map(|search| Kind::View.named(&search.view)));
     through(&Kind::Deployment.named(&spec.name), inputs, Vec::new())

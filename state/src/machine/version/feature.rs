@@ -158,6 +158,8 @@ features! {
         ProjectRoles,
         /// Projects that reuse a name or were restored, and producer sequences per view.
         ProjectSuccession,
+        /// Deployments whose outputs and retrieval pin a service revision of their own.
+        RulesService,
         /// Clearing dropped features, and prompt compaction after deletions.
         Reclaim,
         /// Streams that store their events, and the views that are derived from them.

@@ -44,13 +44,15 @@ fn approve(draft: &mut Draft<'_>, name: &str, change: &DeploymentChange) -> Plan
         let hint = "it follows no protected alias, so its changes need no approval";
         return Err(wrong_state("deployment", name, "not protected", hint).into());
     }
-    let service_revision = match change {
+    let mut change = change.clone();
+    let service_revision = match &mut change {
         DeploymentChange::Apply(spec) => {
             ensure(spec.name == name, "spec.name", || {
                 format!("`{}` is not the deployment `{name}`", spec.name)
             })?;
             check_deployment(spec)?;
             project::check_references(draft, &Command::PutDeployment(spec.as_ref().clone()))?;
+            **spec = super::pin_rules(draft, spec)?;
             super::pin_service(draft, Some(&record), spec)?
         }
         DeploymentChange::Remove | DeploymentChange::RollBack(_) | DeploymentChange::Steer(_) => None,
@@ -59,10 +61,10 @@ fn approve(draft: &mut Draft<'_>, name: &str, change: &DeploymentChange) -> Plan
         format!("it needs no approval, because `{name}` would serve nothing new; apply it directly")
     })?;
     record.approval = Some(Box::new(ChangeApproval {
-        change: change.clone(),
         by: draft.by.to_owned(),
         creators: draft.creators.to_vec(),
-        basis: record.approval_basis(change),
+        basis: record.approval_basis(&change),
+        change,
         service_revision,
     }));
     draft.put(key, record);
