@@ -86,7 +86,7 @@ def test_a_grid_has_all_of_many_entities_and_a_size_limit(client: covey.Client) 
 def test_an_example_has_the_plan_for_its_target_day_as_known_at_its_origin(client: covey.Client) -> None:
     declare(client, "planned")
     client.apply(
-        covey.Entity(name="store_day", join_keys={"store": "int64", "target_date": "string"}),
+        covey.Entity(name="store_day", join_keys={"store": "int64", "target_date": "int64"}),
         covey.FeatureView(name="plans", entity="store_day", columns=[covey.Column("discount", "float64")]),
         covey.FeatureService(name="plans", views=[covey.Selection("plans")]),
     )
@@ -99,7 +99,7 @@ def test_an_example_has_the_plan_for_its_target_day_as_known_at_its_origin(clien
         [
             {
                 "store": 0,
-                "target_date": f"2025-01-0{target + 1}",
+                "target_date": 20250101 + target,
                 "event_time": day(at) + decided,
                 "discount": discount,
             }
@@ -119,3 +119,16 @@ def test_an_example_has_the_plan_for_its_target_day_as_known_at_its_origin(clien
         for horizon in (1, 2, 4)
         if origin + horizon <= 5
     }
+
+
+def test_a_target_date_of_another_type_is_rejected(client: covey.Client) -> None:
+    declare(client, "spelled")
+    client.apply(
+        covey.Entity(name="spelled_day", join_keys={"store": "int64", "target_date": "string"}),
+        covey.FeatureView(name="offers", entity="spelled_day", columns=[covey.Column("discount", "float64")]),
+        covey.FeatureService(name="offers", views=[covey.Selection("offers")]),
+    )
+    client.push("spelled", [{"store": 0, "units": 1.0, "event_time": day(n)} for n in range(-1, 6)])
+    spine = covey.Spine(view="spelled", since=START, until=day(5), grid=covey.Grid(period="1d", horizons=[1]))
+    with pytest.raises(covey.InvalidError, match=r"`target_date` is string.*declare it as int64"):
+        client.apply(covey.Dataset(name="spelled", service="offers", label="units", spine=spine))

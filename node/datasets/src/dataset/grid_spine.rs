@@ -150,7 +150,7 @@ impl GridExamples {
             &catalog.slots,
         )?;
         examples.is_strict = build.inputs.pinned.follows(ClusterFeature::Fingerprints);
-        check_inputs(&examples.schema, &build.inputs.plan)?;
+        check_inputs(&examples, &build.inputs.plan)?;
         let [start, end] = ends(part).map(|bound| match bound {
             Some(SpinePosition::Grid(number)) => Some(*number),
             _ => None,
@@ -328,15 +328,10 @@ impl GridExamples {
                 grid.horizons[offset],
             );
             let target_time = grid.target_time(origin, horizon);
-            let date = self.has_date.then(|| {
-                format_timestamp(target_time.micros())
-                    .split('T')
-                    .take(1)
-                    .collect()
-            });
+            let date = self.has_date.then(|| date_number(target_time));
             let added = [Value::Int64(horizon.into()), Value::Timestamp(target_time)]
                 .into_iter()
-                .chain(date.map(Value::String));
+                .chain(date);
             // A set without labels has no column for the last one.
             let values = series
                 .entity
@@ -406,7 +401,7 @@ fn example_schema(
     }
     let keys = keys
         .chain(added)
-        .chain(has_date.then_some((TARGET_DATE_COLUMN, DataType::String)));
+        .chain(has_date.then_some((TARGET_DATE_COLUMN, DataType::Int64)));
     let columns = keys.clone().chain(label.map(|name| (name, DataType::Float64)));
     let column = |(name, data_type): (&str, DataType)| ExampleColumn {
         name: name.to_owned(),
@@ -421,8 +416,26 @@ fn example_schema(
     })
 }
 
+/// The UTC date as `YYYYMMDD`.
+fn date_number(time: Timestamp) -> Value {
+    let text = format_timestamp(time.micros());
+    let digits: String = text.split(['-', 'T']).take(3).collect();
+    digits.parse().map_or(Value::Null, Value::Int64)
+}
+
 /// Rejects a service that needs an input which the grid does not provide.
-fn check_inputs(schema: &ExampleSchema, plan: &ServicePlan) -> Result<(), Failure> {
+fn check_inputs(examples: &GridExamples, plan: &ServicePlan) -> Result<(), Failure> {
+    let date = plan
+        .typed_inputs()
+        .into_iter()
+        .find(|it| examples.has_date && it.0 == TARGET_DATE_COLUMN);
+    if let Some((name, found)) = date.filter(|it| it.1 != DataType::Int64) {
+        let reason = format!(
+            "`{name}` is {found}, but a grid provides it as a number such as 20260131; declare it as int64"
+        );
+        return Err(Failure::invalid("spine.grid", reason));
+    }
+    let schema = &examples.schema;
     let mut inputs = plan.inputs().into_iter();
     match inputs.find(|name| !schema.keys.iter().any(|key| key.as_str() == *name)) {
         Some(name) => {

@@ -16,7 +16,8 @@ use crate::time_span::{DAY, SECOND};
 pub const HORIZON_COLUMN: &str = "horizon";
 /// The column with the start of an example's target period.
 pub const TARGET_TIME_COLUMN: &str = "target_time";
-/// The UTC date of the target time as `YYYY-MM-DD`, which can be a join key. A grid has it only if its service needs it.
+/// The UTC date of the target time as the integer `YYYYMMDD`. Unlike a string, such a join key has only one spelling.
+/// A grid has it only if its service needs it.
 pub const TARGET_DATE_COLUMN: &str = "target_date";
 /// The largest horizon.
 pub const HORIZON_MAX: u32 = 10_000;
