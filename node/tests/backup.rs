@@ -97,6 +97,7 @@ async fn populate(features: &mut FeaturesClient<Channel>) {
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: "late_flights".to_owned(),
         service: "delays".to_owned(),
         spine: Some(v1::Spine {

@@ -417,6 +417,7 @@ impl FeatureView {
             (Feature::Expiry, retention_micros.is_some()),
             (Feature::ExtendedViews, !aggregates.iter().all(Aggregate::is_legacy)),
             (Feature::ExtendedWindows, aggregates.iter().any(Aggregate::needs_v3)),
+            (Feature::RowCounts, aggregates.iter().any(Aggregate::counts_rows)),
             (Feature::Streams, stream.is_some()),
             (Feature::StoredStreams, self.stores_stream()),
             (Feature::Vectors, !indexes.is_empty()),

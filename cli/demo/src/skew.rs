@@ -51,6 +51,7 @@ pub(super) async fn compare(fleet: &Fleet, samples: &[Sample]) -> Result<Compari
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: "served".to_owned(),
         service: "flight_delay".to_owned(),
         spine: Some(v1::Spine {

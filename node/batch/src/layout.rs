@@ -57,7 +57,9 @@ impl Layout {
         let added = added_fields(&additional, has_score(expressions));
         let input = file.fields().iter().map(|field| {
             let mut name = field.name().clone();
-            while added.iter().any(|added| *added.name() == name) {
+            while added.iter().any(|added| *added.name() == name)
+                || (name != *field.name() && file.column_with_name(&name).is_some())
+            {
                 name = format!("given_{name}");
             }
             Arc::new(field.as_ref().clone().with_name(name).with_nullable(true))

@@ -131,6 +131,7 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: name.to_owned(),
         service: "risk".to_owned(),
         spine: Some(v1::Spine {

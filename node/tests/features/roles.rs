@@ -145,6 +145,7 @@ fn every_trade() -> ViewSpine {
 async fn build_and_read(nodes: &Nodes, features: &mut Features, spine: Kind, label: &str) -> RecordBatch {
     let spec = v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: "trades".to_owned(),
         service: "risk".to_owned(),
         spine: Some(v1::Spine { kind: Some(spine) }),

@@ -43,6 +43,7 @@ pub(crate) fn training_set() -> v1::DatasetSpec {
     };
     v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: "late_flights".to_owned(),
         service: "delays".to_owned(),
         spine: Some(v1::Spine {

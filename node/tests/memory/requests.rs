@@ -214,6 +214,7 @@ pub(crate) fn view_dataset() -> v1::DatasetSpec {
 fn spec(name: &str, service: &str, kind: Kind) -> v1::DatasetSpec {
     v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: name.to_owned(),
         service: service.to_owned(),
         spine: Some(v1::Spine { kind: Some(kind) }),

@@ -160,6 +160,7 @@ pub(crate) async fn build(cluster: &Nodes, days: i64) {
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: "history".to_owned(),
         service: "delay".to_owned(),
         spine: Some(v1::Spine {

@@ -60,6 +60,7 @@ impl TrainingFixture {
         };
         let spec = v1::DatasetSpec {
             negative_sampling: None,
+            keep: Vec::new(),
             name: name.to_owned(),
             service: "wind_only".to_owned(),
             spine: Some(v1::Spine {

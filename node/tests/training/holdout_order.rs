@@ -50,6 +50,7 @@ async fn build(fixture: &TrainingFixture, name: &str) {
     };
     let spec = Some(v1::DatasetSpec {
         negative_sampling: None,
+        keep: Vec::new(),
         name: name.to_owned(),
         service: "wind_only".to_owned(),
         spine: Some(v1::Spine {

@@ -135,6 +135,12 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
             );
             return Err(InvalidField::new("spine.at_arrival", reason));
         }
+        if !spec.keep.is_empty() && matches!(&spine.kind, Some(Kind::Served(_) | Kind::Grid(_))) {
+            return Err(InvalidField::new(
+                "keep",
+                "a grid or a prediction log has no other columns; omit it",
+            ));
+        }
         Ok(Self {
             name: spec.name,
             service: spec.service,
@@ -145,6 +151,7 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
                 .try_into()
                 .map_err(|error: InvalidField| error.within("spine"))?,
             label: non_empty(spec.label),
+            keep: spec.keep,
             sampling,
         })
     }
@@ -163,6 +170,7 @@ impl From<DatasetSpec> for v1::DatasetSpec {
             service: spec.service,
             spine: Some(spine),
             label: spec.label.unwrap_or_default(),
+            keep: spec.keep,
             negative_sampling: spec.sampling.map(|sampling| v1::NegativeSampling {
                 fraction: sampling.fraction(),
                 seed: sampling.seed,
@@ -281,6 +289,7 @@ mod tests {
             keep_ties: false,
             recompute: false,
             at_arrival: false,
+            keep: Vec::new(),
         };
         DatasetManifest {
             part_rows: Some(2),

@@ -27,8 +27,8 @@ use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{
-    check_column_name, check_label, check_limit, check_name, check_object_name, check_text, conflict, ensure,
-    invalid,
+    check_field_name, check_key_name, check_label, check_limit, check_name, check_object_name, check_text,
+    conflict, ensure, invalid,
 };
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
@@ -69,7 +69,7 @@ pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
     let mut names = BTreeSet::new();
     for (position, key) in entity.join_keys.iter().enumerate() {
         let field = format!("join_keys[{position}]");
-        check_column_name(&format!("{field}.name"), &key.name)?;
+        check_key_name(draft.version, &format!("{field}.name"), &key.name)?;
         ensure(names.insert(&key.name), &format!("{field}.name"), || {
             format!("`{}` is there twice", key.name)
         })?;
@@ -275,7 +275,7 @@ pub(crate) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
     }
     for (position, feature) in service.request.iter().enumerate() {
         let field = format!("request[{position}].name");
-        check_name(&field, &feature.name)?;
+        check_field_name(draft.version, &field, &feature.name)?;
         let is_new = features.insert(feature.name.clone());
         ensure(is_new, &field, || format!("`{}` is there twice", feature.name))?;
         check_request_type(draft.version, &format!("request[{position}]"), feature)?;
@@ -370,7 +370,7 @@ fn check_selection(
             format!("`{join_key}` is no join key of view `{name}`, which has {join_keys}")
         })?;
         if draft.version.lacks(ClusterFeature::Streams) || !covey_state::catalog::is_lookup_key(alias) {
-            check_column_name(&field, alias)?;
+            check_key_name(draft.version, &field, alias)?;
         } else {
             check_text(&field, alias)?;
         }

@@ -10,11 +10,14 @@ use minicbor::{Decode, Encode};
 use crate::catalog::backfill::BackfillProgress;
 use crate::catalog::window::Aggregate;
 use crate::catalog::{Column, FeatureView, InstalledView};
+use crate::machine::validation::check_name;
 use crate::row::DELETED;
 use crate::value::{DataType, Value};
 
-/// Separates the last name of a dropped column from its position. Declared names cannot contain it.
-pub const DROPPED: char = '#';
+/// Separates the last name of a dropped column from its position. No declared name has that form.
+const DROPPED: char = '#';
+/// Precedes [`DROPPED`] after a name that needs cluster version 4, so that `Item #1` can be declared.
+const NAME_END: char = '\u{1f}';
 
 /// How the rows and tiles of a changed view are stored.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -45,13 +48,31 @@ pub struct StorageSchema {
 impl Column {
     /// Whether this stored column is no longer declared.
     pub fn is_dropped(&self) -> bool {
-        self.name.contains(DROPPED)
+        split_dropped(&self.name).is_some()
     }
 
     /// The name under which this stored column was last declared.
     pub fn last_name(&self) -> &str {
-        self.name.split(DROPPED).next().unwrap_or_default()
+        split_dropped(&self.name).unwrap_or(self.name.as_str())
     }
+
+    /// The name under which this column is stored at a position once it is dropped.
+    pub fn dropped_name(&self, position: usize) -> String {
+        let name = self.last_name();
+        if check_name("name", name).is_ok() {
+            format!("{name}{DROPPED}{position}")
+        } else {
+            format!("{name}{NAME_END}{DROPPED}{position}")
+        }
+    }
+}
+
+/// The last declared name in a [`Column::dropped_name`]; `None` for any other name.
+pub(crate) fn split_dropped(stored: &str) -> Option<&str> {
+    let (name, position) = stored.rsplit_once(DROPPED)?;
+    position.parse::<u32>().ok()?;
+    name.strip_suffix(NAME_END)
+        .or_else(|| check_name("name", name).is_ok().then_some(name))
 }
 
 impl FeatureView {

@@ -29,6 +29,10 @@ pub const LIFETIME_MICROS: i64 = 36_500_000 * DAY;
 pub const LIST_LENGTH_MAX: u16 = 100;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
+/// The column of a count of rows. Since cluster version 4.
+pub const ALL_ROWS: &str = "*";
+/// A window has at least this many of a [fitting step](Aggregate::fitting_step), unless that is one second.
+const STEPS_PER_WINDOW: i64 = 12;
 
 /// The width of a tile. The derived order is that of the stored keys, not of the widths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -283,11 +287,38 @@ impl Aggregate {
             (Function::LastN, _) => format!("last{}", self.count),
             (function, _) => function.to_string(),
         };
-        let name = format!("{}_{function}_{}", self.column, self.length());
+        let name = if self.counts_rows() {
+            format!("{function}_{}", self.length())
+        } else {
+            format!("{}_{function}_{}", self.column, self.length())
+        };
         match self.offset_micros {
             0 => name,
             offset => format!("{name}_offset_{}", format_time_span(offset)),
         }
+    }
+
+    /// Whether it counts rows instead of a column's values.
+    pub fn counts_rows(&self) -> bool {
+        self.function == Function::Count && self.column == ALL_ROWS
+    }
+
+    /// A step for a window or offset that is no multiple of the default step; `None` if it needs none, or none fits.
+    pub fn fitting_step(&self) -> Option<i64> {
+        let hop = self.hop().micros();
+        let fits = |step: &i64| {
+            [hop, self.window_micros, self.offset_micros]
+                .iter()
+                .all(|it| it % step == 0)
+        };
+        if fits(&hop) {
+            return None;
+        }
+        let largest = (self.window_micros / STEPS_PER_WINDOW).clamp(SECOND, hop);
+        (1..=largest / SECOND)
+            .rev()
+            .map(|seconds| seconds * SECOND)
+            .find(fits)
     }
 
     /// Whether it covers all of an entity's rows.

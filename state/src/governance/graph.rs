@@ -10,6 +10,7 @@ use std::fmt;
 use crate::access::project::project_of;
 use crate::catalog::InstalledView;
 use crate::catalog::revision::{ServiceRef, ServiceRevision};
+use crate::catalog::window::Aggregate;
 use crate::governance::lifecycle::Deletion;
 use crate::jobs::dataset::DatasetManifest;
 use crate::jobs::job::Job;
@@ -88,6 +89,12 @@ impl fmt::Display for Kind {
 }
 
 impl Vertex {
+    /// A column of a view. The last dot separates the two, so those in the column's name are escaped.
+    fn column(view: &str, column: &str) -> Self {
+        let escaped = column.replace('%', "%25").replace('.', "%2E");
+        Kind::Column.named(&format!("{view}.{escaped}"))
+    }
+
     /// `NAME` or `NAME@VERSION`.
     pub fn label(&self) -> String {
         self.version
@@ -248,6 +255,15 @@ impl Graph {
     }
 
     fn add_revision(&mut self, number: u64, revision: &ServiceRevision) {
+        // A count of rows reads no column.
+        for (name, view) in &revision.views {
+            if view.definition.aggregates.iter().any(Aggregate::counts_rows) {
+                self.link(
+                    Kind::Revision.at(&revision.service.name, number),
+                    [Kind::View.named(name)],
+                );
+            }
+        }
         for (view, position) in revision
             .features()
             .into_iter()
@@ -255,7 +271,7 @@ impl Graph {
         {
             let current = self.columns.get(&view).and_then(|names| names.get(position));
             let name = current.unwrap_or(&revision.views[&view].stored().columns[position].name);
-            let column = Kind::Column.named(&format!("{view}.{name}"));
+            let column = Vertex::column(&view, name);
             self.link(column.clone(), [Kind::View.named(&view)]);
             self.link(Kind::Revision.at(&revision.service.name, number), [column]);
         }
@@ -277,7 +293,7 @@ impl Graph {
 
     fn add_deployment(&mut self, record: &DeploymentRecord) {
         for search in record.spec.retrieval.iter().flat_map(|it| it.searches()) {
-            let column = Kind::Column.named(&format!("{}.{}", search.view, search.column));
+            let column = Vertex::column(&search.view, &search.column);
             self.link(column, [Kind::View.named(&search.view)]);
         }
         let mut inputs = targets(record.spec.edges(), record.pinned_service());

@@ -107,7 +107,7 @@ impl<'a> Catalog<'a> {
     pub fn pii_sources(self, owner: Owner<'_>, column: &str) -> BTreeSet<PiiColumn> {
         let mut trace = Trace::new(self);
         match parse_logged_name(column) {
-            Some((_, inputs)) => inputs.for_each(|input| trace.column(owner, input)),
+            Some((_, inputs)) => inputs.for_each(|input| trace.column(owner, &input)),
             None => trace.column(owner, column),
         }
         trace.finish()

@@ -113,6 +113,10 @@ pub struct DatasetSpec {
     #[cbor(n(7), skip_if = "std::ops::Not::not")]
     #[serde(skip)]
     pub at_arrival: bool,
+    /// Other columns of a view or file spine that are copied into the set. Since cluster version 4.
+    #[cbor(n(8), skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub keep: Vec<String>,
 }
 
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
@@ -207,6 +211,7 @@ impl DatasetSpec {
     /// The field of a setting that needs [`Feature::Fingerprints`], if it has one.
     pub fn option_of_version_4(&self) -> Option<&'static str> {
         match &self.spine {
+            _ if !self.keep.is_empty() => Some("keep"),
             Spine::View { .. } if self.at_arrival => Some("spine.at_arrival"),
             Spine::Grid(grid) if grid.options.skip_empty => Some("spine.grid.skip_empty"),
             Spine::Grid(grid) if grid.options.skip_inactive => Some("spine.grid.skip_inactive"),
@@ -225,7 +230,7 @@ impl DatasetManifest {
             spec, version: _, log_indexes: _, view_versions: _, artifact: _, rows: _, columns: _, partitions: _, content: _, created_at: _,
             cutoff: _, masked, erased_at: _, service_revision, labels, part_rows, pinned_at, files, rewritten, rules,
         } = self;
-        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling, recompute: _, at_arrival: _ } = spec;
+        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling, recompute: _, at_arrival: _, keep: _ } = spec;
         needs([
             (Feature::Erasure, !masked.is_empty()),
             (Feature::PredictionLog, matches!(spine, Spine::Served { .. })),

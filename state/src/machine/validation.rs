@@ -6,8 +6,9 @@ mod field;
 mod limits;
 
 pub use self::field::{
-    NAME_LENGTH_MAX, TEXT_BYTES_MAX, abbreviate, check_column_name, check_finite, check_label, check_limit,
-    check_name, check_object_name, check_text, check_token, conflict, ensure, invalid, is_label, wrong_state,
+    NAME_LENGTH_MAX, TEXT_BYTES_MAX, abbreviate, check_column_name, check_field_name, check_finite,
+    check_key_name, check_label, check_limit, check_name, check_object_name, check_text, check_token,
+    conflict, ensure, invalid, is_label, wrong_state,
 };
 pub use self::limits::{
     BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, FLUSH_DAYS_MAX, LABELS_MAX, OBSERVATIONS_MAX,

@@ -1,4 +1,4 @@
-//! How models read vectors: each component is a numeric input named `vector[index]`. Feature names cannot contain brackets, so such
+//! How models read vectors: each component is a numeric input named `vector[index]`. Feature names cannot have that form, so such
 //! a name never refers to another feature of a service.
 
 use std::collections::BTreeMap;

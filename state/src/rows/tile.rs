@@ -201,9 +201,8 @@ impl Tile {
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
         self.count_rows(row.log_index, Some(row.created_time), 1);
         observe_parts(&mut self.columns, &layout.columns, row, |column, value| {
-            if let Some(number) = value.as_number() {
-                column.observe(row.version(), number);
-            }
+            // Only a count accepts other values than numbers.
+            column.observe(row.version(), value.as_number().unwrap_or(0.0));
         });
         if !layout.has_no_details() {
             self.observe_details(row, layout);

@@ -41,6 +41,8 @@ pub const RESERVED_NAMES: [&str; 16] = [
 ];
 /// The prefix of an output's column in the prediction log.
 const LOGGED_PREFIX: &str = "covey.output:";
+/// Replaces a comma in the name of a logged output's source. No feature name contains it.
+const ESCAPED_COMMA: &str = "\u{1f}";
 
 /// A value that a deployment computes for each prediction.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -98,6 +100,7 @@ pub fn version(outputs: &[Output]) -> String {
 /// The name of an output's column in the prediction log. It includes the features that the output derives from, so that PII can be
 /// masked after the definition has changed.
 pub fn logged_name(name: &str, sources: &[String]) -> String {
+    let sources: Vec<String> = sources.iter().map(|it| it.replace(',', ESCAPED_COMMA)).collect();
     format!("{LOGGED_PREFIX}{name}:{}", sources.join(","))
 }
 
@@ -105,9 +108,10 @@ pub fn logged_name(name: &str, sources: &[String]) -> String {
 pub const NO_EXPRESSIONS: &str = "none";
 
 /// The output and its sources, if this is a result of [`logged_name`].
-pub fn parse_logged_name(column: &str) -> Option<(&str, impl Iterator<Item = &str>)> {
+pub fn parse_logged_name(column: &str) -> Option<(&str, impl Iterator<Item = String>)> {
     let (name, sources) = column.strip_prefix(LOGGED_PREFIX)?.split_once(':')?;
-    Some((name, sources.split(',').filter(|source| !source.is_empty())))
+    let sources = sources.split(',').filter(|source| !source.is_empty());
+    Some((name, sources.map(|it| it.replace(ESCAPED_COMMA, ","))))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ const MILLISECOND: i64 = SECOND / 1_000;
 /// A non-negative duration, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize, schemars::JsonSchema)]
 #[serde(try_from = "String")]
-#[schemars(description = "A duration such as 90s, 15m, 3h or 7d.", extend("pattern" = "^[0-9]+(ms|s|m|h|d)$"))]
+#[schemars(description = "A duration such as 90s, 15m, 3h or 7d.", extend("pattern" = "^[0-9]+(ms|s|m|h|d|D|w|W)$"))]
 pub struct TimeSpan(i64);
 
 impl TimeSpan {
@@ -52,7 +52,8 @@ impl FromStr for TimeSpan {
             "s" => SECOND,
             "m" => MINUTE,
             "h" => HOUR,
-            "d" => DAY,
+            "d" | "D" => DAY,
+            "w" | "W" => 7 * DAY,
             _ => return Err(invalid()),
         };
         number
@@ -102,6 +103,8 @@ mod tests {
             ("90s", 90 * SECOND),
             ("3h", 3 * HOUR),
             ("7d", 7 * DAY),
+            ("7D", 7 * DAY),
+            ("2w", 14 * DAY),
         ] {
             assert_eq!(text.parse::<TimeSpan>().map(TimeSpan::micros), Ok(micros));
         }
@@ -110,7 +113,7 @@ mod tests {
 
     #[test]
     fn invalid_duration_is_rejected_with_an_example() {
-        for text in ["", "3", "h", "-3h", "3 h", "3w", "99999999999999d"] {
+        for text in ["", "3", "h", "-3h", "3 h", "3M", "99999999999999d"] {
             let error = text.parse::<TimeSpan>().unwrap_err();
             assert!(error.contains(text), "{error}");
         }

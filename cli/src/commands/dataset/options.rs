@@ -57,6 +57,9 @@ pub struct Build {
     /// Label column. With --spine-deployment, the name to give the label column
     #[arg(long, value_name = "COLUMN")]
     label: Option<String>,
+    /// Copy this column of the spine view into the training set, without training on it. Can be repeated
+    #[arg(long, value_name = "COLUMN", requires = "spine_view")]
+    keep: Vec<String>,
     /// Keep all rows of the spine view that share an entity and event time, instead of only the last
     #[arg(long, requires = "spine_view")]
     keep_ties: bool,
@@ -166,6 +169,7 @@ impl Build {
             service: self.service,
             spine,
             label: self.label.unwrap_or_default(),
+            keep: self.keep,
             negative_sampling: self.negative_fraction.map(|fraction| v1::NegativeSampling {
                 fraction,
                 seed: self.sampling_seed.unwrap_or(0),

@@ -57,7 +57,7 @@ fn users(
         names.extend(features.map(|feature| ("pipeline", &pipeline.name, feature)));
     }
     let is_previous = |user: &str, feature: &str| {
-        feature.rsplit("__").nth(1) == Some(local_name(view))
+        format!("__{feature}").contains(&format!("__{}__", local_name(view)))
             && renames
                 .renamed_feature(user, feature)
                 .is_some_and(|[former, _]| former == feature)

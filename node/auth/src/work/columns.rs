@@ -96,7 +96,7 @@ pub(super) async fn of_job(context: &Context, caller: &Caller, job: &JobSpec) ->
         );
         // The build itself reports missing definitions.
         let plan = ServicePlan::from_catalog(&control, service).unwrap_or_default();
-        let names = plan.names.iter().chain(&spec.label);
+        let names = plan.names.iter().chain(&spec.label).chain(&spec.keep);
         let names = names.filter(|name| !build.pinned.masked.contains(name));
         let mut columns = sources(&control, Owner::Dataset(spec, &provenance), names);
         columns.extend(of_selectors(&control, spec, service));

@@ -145,7 +145,7 @@ fn build_response<'a>(
             let name = if features.has_full_names {
                 name
             } else {
-                // A double underscore occurs only between view and feature.
+                // A view's name has no double underscore.
                 name.split_once("__")
                     .map_or(name.as_str(), |(_, feature)| feature)
             };

@@ -72,7 +72,8 @@ impl Run {
             .await?;
         let schema = found[0].0.clone();
         let mut slices: Vec<Slice> = found.into_iter().flat_map(|(_, slices)| slices).collect();
-        let layout = Layout::new(&build.inputs.plan, &schema, build.spec.sampling)?;
+        let layout =
+            Layout::new(&build.inputs.plan, &schema, build.spec.sampling)?.keeping(&build.spec.keep)?;
         if !schema.has_features {
             join::stored_features(build, &schema, slices.as_mut_slice(), &memory).await?;
         }

@@ -18,7 +18,7 @@ use covey_runtime::memory::{Lease, Purpose};
 use covey_runtime::rows::{TableRows, to_timestamps};
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::example_hash::ExampleHash;
-use covey_state::jobs::dataset::{DatasetPart, NegativeSampling, Spine, SpinePosition};
+use covey_state::jobs::dataset::{DatasetPart, DatasetSpec, NegativeSampling, Spine, SpinePosition};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{Census, ExampleSchema, MARKS, ends, not_binary};
@@ -69,7 +69,7 @@ impl FileSpine {
         } else {
             artifacts.open_multipart(std::slice::from_ref(artifact)).await?
         };
-        let required = required_columns(&inputs.plan, timestamp, spec.label.as_deref());
+        let required = required_columns(&inputs.plan, timestamp, spec);
         let (next_row, end) = (start.unwrap_or(0), end.unwrap_or(usize::MAX));
         let columns = ctx
             .compute
@@ -155,18 +155,20 @@ fn examples(
     filter_record_batch(&batch, &BooleanArray::from(mask)).map_err(arrays::failed)
 }
 
-/// The needed columns, without duplicates: the service's inputs and the time with their declared types, the label with the type
-/// in the file.
-fn required_columns(plan: &ServicePlan, timestamp: &str, label: Option<&str>) -> Vec<RequiredColumn> {
+/// The needed columns, without duplicates: the service's inputs and the time with their declared types, the label and the kept
+/// columns with their types in the file.
+fn required_columns(plan: &ServicePlan, timestamp: &str, spec: &DatasetSpec) -> Vec<RequiredColumn> {
     let keys = plan.request_keys();
     let keys = keys.map(|key| (key.name.as_str(), Some(key.data_type)));
     let request = plan.request.iter();
     let request = request.map(|feature| (feature.name.as_str(), Some(feature.data_type)));
     let others = [(timestamp, Some(DataType::Timestamp))];
-    let all = keys
-        .chain(request)
-        .chain(others)
-        .chain(label.map(|label| (label, None)));
+    let all = keys.chain(request).chain(others).chain(
+        spec.label
+            .iter()
+            .chain(&spec.keep)
+            .map(|name| (name.as_str(), None)),
+    );
     let mut required: Vec<RequiredColumn> = Vec::new();
     for (name, data_type) in all {
         if !required.iter().any(|(known, _)| known == name) {

@@ -41,7 +41,7 @@ enum Source {
     Weight(NegativeSampling, usize, DataType),
 }
 
-/// The columns of the file: keys, time, features in service order, label, weight. No name occurs twice.
+/// The columns of the file: keys, time, features in service order, kept columns, label, weight. No name occurs twice.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Layout {
     columns: Vec<(String, DataType, Source)>,
@@ -103,16 +103,37 @@ impl Layout {
                 columns.push((WEIGHT_COLUMN.to_owned(), DataType::Float64, source));
             }
         }
-        let field = |(name, data_type, _): &(String, DataType, Source)| {
-            Field::new(name, arrow_type(*data_type), true)
-        };
-        let schema = Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()));
+        let schema = schema_of(&columns);
         Ok(Self {
             columns,
             schema,
             plan: Arc::clone(plan),
             examples: examples.clone(),
         })
+    }
+
+    /// Adds the named columns of the examples, unless the file has them already.
+    pub(super) fn keeping(mut self, names: &[String]) -> Result<Self, Failure> {
+        for name in names {
+            let is_requested = self.plan.request.iter().any(|it| it.name == *name);
+            match self.columns.iter().find(|it| it.0 == *name).map(|it| &it.2) {
+                None => {}
+                Some(Source::Example(_)) => continue,
+                Some(Source::Feature(_)) if is_requested => continue,
+                Some(Source::Feature(_) | Source::Masked | Source::Weight(..)) => {
+                    let reason =
+                        format!("the set has another column `{name}`; rename the spine's, or leave it out");
+                    return Err(Failure::invalid("keep", reason));
+                }
+            }
+            let (position, data_type) = self.examples.find(name)?;
+            let label = self.examples.label.as_ref();
+            let index = self.columns.iter().take_while(|it| Some(&it.0) != label).count();
+            self.columns
+                .insert(index, (name.clone(), data_type, Source::Example(position)));
+        }
+        self.schema = schema_of(&self.columns);
+        Ok(self)
     }
 
     /// Masks the named columns.
@@ -179,6 +200,13 @@ impl Layout {
         }
         Ok(features)
     }
+}
+
+fn schema_of(columns: &[(String, DataType, Source)]) -> SchemaRef {
+    let fields = columns
+        .iter()
+        .map(|(name, data_type, _)| Field::new(name, arrow_type(*data_type), true));
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
 /// A column of type `found`, widened to the declared type of a request feature.

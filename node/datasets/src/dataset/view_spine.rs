@@ -67,7 +67,7 @@ impl ViewSpine {
             .schemas
             .get(name)
             .ok_or_else(|| Failure::not_found("view", name))?;
-        let mut named = required_columns(view, &inputs.plan, spec.label.as_deref())?;
+        let mut named = required_columns(view, &inputs.plan, spec.label.as_deref(), &spec.keep)?;
         named.extend(spec.at_arrival.then_some((CREATED_TIME, CREATED_TIME_POSITION)));
         let columns: Vec<usize> = named.iter().map(|(_, position)| *position).collect();
         let time = timestamp
@@ -401,14 +401,20 @@ fn column_type(view: &InstalledView, position: usize) -> DataType {
     }
 }
 
-/// The service's inputs and the label, each with the position of its column.
+/// The service's inputs, the label and the kept columns, each with the position of its column.
 fn required_columns<'a>(
     view: &InstalledView,
     plan: &'a ServicePlan,
     label: Option<&'a str>,
+    keep: &'a [String],
 ) -> Result<Vec<(&'a str, usize)>, Failure> {
     let mut columns: Vec<(&str, usize)> = Vec::new();
-    for name in plan.inputs().into_iter().chain(label) {
+    for name in plan
+        .inputs()
+        .into_iter()
+        .chain(label)
+        .chain(keep.iter().map(String::as_str))
+    {
         if name == EVENT_TIME || view.join_keys.iter().any(|key| key.name == name) {
             continue;
         }
@@ -420,8 +426,10 @@ fn required_columns<'a>(
                 .map(|column| column.name.as_str())
                 .collect();
             let (view, known) = (&view.definition.name, quoted(&known));
+            let user = if keep.iter().any(|it| it == name) { "`keep`" } else { "the service or the label" };
             let reason = format!(
-                "view `{view}` has no column `{name}`, which the service or the label needs; known: {known}"
+                "view `{view}` has no column `{name}`, which {user} needs; known: {known}. If it was renamed, apply the dataset \
+                 with the new name"
             );
             Failure::invalid("spine.view", reason)
         })?;

@@ -66,7 +66,7 @@ fn check_filters(view: &InstalledView, rows: &TableRows) -> Result<(), Failure> 
         .aggregates
         .iter()
         .filter(|_| definition.event_key.is_empty());
-    for aggregate in aggregates.filter(|aggregate| !is_omitted(&aggregate.column)) {
+    for aggregate in aggregates.filter(|it| !it.counts_rows() && !is_omitted(&it.column)) {
         if let Some(condition) = aggregate.conditions.iter().find(|it| is_omitted(&it.column)) {
             let reason = format!(
                 "aggregate `{}` of view `{}` filters `{}` by `{}`, so a partial push must send both columns or neither",

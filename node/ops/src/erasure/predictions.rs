@@ -174,8 +174,12 @@ fn lineages(
         .filter(|name| rules.iter().all(|it| selection_of(it, name).is_none()))
         .collect();
     let has_keys = |it: &ServiceRevision| keys.iter().all(|key| has_key(it, key));
-    let fits =
-        |it: &ServiceRevision| has_keys(it) && stored.iter().all(|name| selection_of(it, name).is_some());
+    let defines = |it: &ServiceRevision, name: &str| {
+        selection_of(it, name).is_some()
+            || it.service.request.iter().any(|own| own.name == name)
+            || it.service.transformations.iter().any(|own| own.name == name)
+    };
+    let fits = |it: &ServiceRevision| has_keys(it) && stored.iter().all(|name| defines(it, name));
     let of_version = run
         .lineage
         .versions

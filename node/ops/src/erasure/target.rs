@@ -153,12 +153,10 @@ impl Target {
 
     /// Whether a column is named like a feature of one of the views, with or without a role.
     pub(super) fn is_feature(&self, column: &str) -> bool {
-        let mut prefixes = column.rsplit("__").skip(1);
-        prefixes.any(|prefix| {
-            self.views
-                .iter()
-                .any(|(view, _)| local_name(&view.definition.name) == prefix)
-        })
+        let column = format!("__{column}");
+        self.views
+            .iter()
+            .any(|(view, _)| column.contains(&format!("__{}__", local_name(&view.definition.name))))
     }
 
     /// The types that the entities give the join keys, each in the order of [`Self::names`].

@@ -10,7 +10,13 @@ use super::ControlState;
 impl ControlState {
     /// The previous and the current name of a renamed feature that has one of them. `user` is the object that names it.
     pub fn renamed_feature(&self, user: &str, name: &str) -> Option<[String; 2]> {
-        let (prefix, feature) = name.rsplit_once("__")?;
+        // A feature's own name may contain the separator, or begin with an underscore.
+        name.rmatch_indices('_')
+            .find_map(|(at, _)| self.renamed_in(user, &name[..at], name[at..].strip_prefix("__")?))
+    }
+
+    /// Like [`Self::renamed_feature`], given the part of the name that has the role and the view.
+    fn renamed_in(&self, user: &str, prefix: &str, feature: &str) -> Option<[String; 2]> {
         let (local, project) = (prefix.rsplit("__").next()?, project_of(user));
         let views = self.views.iter().filter(|(name, _)| {
             local_name(name) == local && self.access.rules.is_view_available(name, project)

@@ -94,6 +94,7 @@ mod tests {
             keep_ties: false,
             recompute: false,
             at_arrival: false,
+            keep: Vec::new(),
         }
     }
 

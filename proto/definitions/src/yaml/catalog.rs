@@ -3,7 +3,7 @@
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::catalog::Column;
-use covey_state::catalog::window::{Aggregate, Function, LIFETIME_MICROS};
+use covey_state::catalog::window::{ALL_ROWS, Aggregate, Function, LIFETIME_MICROS};
 use covey_state::time_span::HOUR;
 use covey_state::value::{DataType, Value};
 use schemars::JsonSchema;
@@ -180,7 +180,7 @@ struct AggregateDefinition {
 /// A duration or `lifetime`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
-#[schemars(extend("pattern" = "^([0-9]+(ms|s|m|h|d)|lifetime)$"))]
+#[schemars(extend("pattern" = "^([0-9]+(ms|s|m|h|d|D|w|W)|lifetime)$"))]
 struct WindowLength(i64);
 
 impl TryFrom<String> for WindowLength {
@@ -208,7 +208,9 @@ impl AggregateDefinition {
         };
         // The round trip normalizes the condition, so that it compares equal to the stored one.
         let aggregate = Aggregate::try_from(message);
-        let aggregate = aggregate.map_err(|error| format!("aggregate over `{}`: {error}", self.column))?;
+        let mut aggregate =
+            aggregate.map_err(|error| format!("aggregate over `{}`: {error}", self.column))?;
+        aggregate.step_micros = aggregate.step_micros.or(aggregate.fitting_step());
         Ok(aggregate.into())
     }
 }
@@ -264,7 +266,8 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
             return Err("field `columns` is empty; a view needs at least one".to_owned());
         }
         for aggregate in &view.aggregates {
-            if !view.columns.iter().any(|column| column.name == aggregate.column) {
+            let counts_rows = aggregate.column == ALL_ROWS && aggregate.function == Function::Count;
+            if !counts_rows && !view.columns.iter().any(|column| column.name == aggregate.column) {
                 return Err(format!(
                     "aggregate over `{}`, which is not one of the view's columns",
                     aggregate.column

@@ -127,6 +127,8 @@ pub(super) struct DatasetDefinition {
     spine: SpineDefinition,
     label: Option<String>,
     negative_sampling: Option<SamplingDefinition>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    keep: Vec<String>,
 }
 
 impl TryFrom<DatasetDefinition> for v1::DatasetSpec {
@@ -144,6 +146,7 @@ impl TryFrom<DatasetDefinition> for v1::DatasetSpec {
                 kind: Some(dataset.spine.try_into()?),
             }),
             label: dataset.label.unwrap_or_default(),
+            keep: dataset.keep,
             negative_sampling: dataset.negative_sampling.map(|sampling| v1::NegativeSampling {
                 fraction: sampling.fraction,
                 seed: sampling.seed,

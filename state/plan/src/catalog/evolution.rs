@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::backfill::BackfillProgress;
-use covey_state::catalog::evolution::{DROPPED, StorageSchema};
+use covey_state::catalog::evolution::StorageSchema;
 use covey_state::catalog::window::Aggregate;
 use covey_state::catalog::{Column, FeatureView, InstalledView};
 use covey_state::machine::rejection::Rejection;
@@ -134,7 +134,7 @@ fn backfill(
 fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<Column>, Rejection> {
     let before = &storage.definition;
     let dropped = |(position, column): (usize, &Column)| Column {
-        name: format!("{}{DROPPED}{position}", column.last_name()),
+        name: column.dropped_name(position),
         nullable: true,
         rules: Vec::new(),
         ..column.clone()

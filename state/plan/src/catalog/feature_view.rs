@@ -44,10 +44,10 @@ pub(super) fn check(
     let mut names: BTreeSet<String> = join_keys.iter().map(|key| key.name.clone()).collect();
     for (position, column) in view.columns.iter().enumerate() {
         let field = format!("columns[{position}]");
-        check_column_name(&format!("{field}.name"), &column.name)?;
+        check_column_name(version, &format!("{field}.name"), &column.name)?;
         check_unique(&mut names, &format!("{field}.name"), column.name.clone())?;
         if let Some(name) = &column.renamed_from {
-            check_column_name(&format!("{field}.renamed_from"), name)?;
+            check_column_name(version, &format!("{field}.renamed_from"), name)?;
             ensure(
                 join_keys.iter().all(|key| key.name != *name),
                 &format!("{field}.renamed_from"),
@@ -68,7 +68,7 @@ pub(super) fn check(
     }
     for (position, aggregate) in view.aggregates.iter().enumerate() {
         let field = format!("aggregates[{position}]");
-        check_aggregate(&field, view, aggregate)?;
+        check_aggregate(&field, view, aggregate, version)?;
         check_window(&field, aggregate, version)?;
         check_unique(&mut names, &field, aggregate.name())?;
     }
@@ -257,7 +257,18 @@ fn check_rule(field: &str, column: &Column, rule: &Rule) -> Result<(), Rejection
     }
 }
 
-fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Result<(), Rejection> {
+/// Checks that the aggregated column exists, and has a type that the function accepts.
+fn check_input(
+    field: &str,
+    view: &FeatureView,
+    aggregate: &Aggregate,
+    version: ClusterVersion,
+) -> Result<(), Rejection> {
+    let counts_anything =
+        aggregate.function == Function::Count && version.supports(ClusterFeature::RowCounts);
+    if counts_anything && aggregate.counts_rows() {
+        return Ok(());
+    }
     let column = view.columns.iter().find(|column| column.name == aggregate.column);
     let Some(column) = column else {
         return Err(invalid(
@@ -266,7 +277,7 @@ fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Re
         ));
     };
     ensure(
-        aggregate.function.accepts(column.data_type),
+        counts_anything || aggregate.function.accepts(column.data_type),
         &format!("{field}.column"),
         || {
             format!(
@@ -274,9 +285,18 @@ fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Re
                 column.name, column.data_type
             )
         },
-    )?;
+    )
+}
+
+fn check_aggregate(
+    field: &str,
+    view: &FeatureView,
+    aggregate: &Aggregate,
+    version: ClusterVersion,
+) -> Result<(), Rejection> {
+    check_input(field, view, aggregate, version)?;
     if let Some(title) = &aggregate.title {
-        check_column_name(&format!("{field}.name"), title)?;
+        check_column_name(version, &format!("{field}.name"), title)?;
     }
     check_quantile(&format!("{field}.quantile"), aggregate)?;
     check_count(&format!("{field}.count"), aggregate)?;

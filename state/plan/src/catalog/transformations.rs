@@ -55,7 +55,7 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
     let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (position, transformation) in declared.iter().enumerate() {
         let (field, name) = (format!("transformations[{position}]"), &transformation.name);
-        check_column_name(&format!("{field}.name"), name)?;
+        check_column_name(draft.version, &format!("{field}.name"), name)?;
         let is_new = !types.contains_key(name) && !keys.contains(name);
         ensure(is_new, &format!("{field}.name"), || {
             format!("`{name}` is there twice")

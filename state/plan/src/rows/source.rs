@@ -9,7 +9,7 @@ use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{
-    check_limit, check_name, check_object_name, check_text, conflict, ensure,
+    check_field_name, check_limit, check_object_name, check_text, conflict, ensure,
 };
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::rows::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport, SourceStatus};
@@ -71,7 +71,7 @@ fn check(source: &Source, version: ClusterVersion) -> Result<(), Rejection> {
     check_limit(source.rename.len(), COLUMNS_MAX, "columns that a source renames")?;
     for (from, to) in &source.rename {
         check_text("rename", from)?;
-        check_name("rename", to)?;
+        check_field_name(version, "rename", to)?;
     }
     let interval = source.every_micros;
     ensure(POLL_INTERVAL_MICROS.contains(&interval), "every_micros", || {

@@ -273,6 +273,7 @@ pub(crate) fn dataset() -> DatasetManifest {
             keep_ties: false,
             recompute: false,
             at_arrival: false,
+            keep: Vec::new(),
         },
         version: 0,
         log_indexes: BTreeMap::new(),

@@ -129,12 +129,16 @@ impl fmt::Display for Condition {
         let mut operators = Comparison::OPERATORS.iter();
         let operator = operators.find(|(_, comparison)| *comparison == self.comparison);
         let operator = operator.map_or("?", |(operator, _)| operator);
-        write!(
-            f,
-            "{} {operator} {}",
-            self.column,
-            format_constant(&self.constant)
-        )
+        let constant = format_constant(&self.constant);
+        if self.column.chars().all(needs_no_quotes) {
+            write!(f, "{} {operator} {constant}", self.column)
+        } else {
+            write!(
+                f,
+                "\"{}\" {operator} {constant}",
+                self.column.replace('"', "\"\"")
+            )
+        }
     }
 }
 
@@ -163,8 +167,13 @@ pub fn from_text(text: &str) -> Result<Vec<Condition>, String> {
 
 /// Parses one comparison, and returns the remaining input.
 fn parse_comparison(text: &str) -> Result<(Condition, &str), String> {
-    let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '-')));
-    let (column, rest) = text.split_at(end.unwrap_or(text.len()));
+    let (column, rest) = if let Some(quoted) = text.strip_prefix('"') {
+        unquote(quoted, '"').ok_or_else(|| format!("a double quote is missing at the end of {text}"))?
+    } else {
+        let end = text.find(|c: char| !needs_no_quotes(c));
+        let (column, rest) = text.split_at(end.unwrap_or(text.len()));
+        (column.to_owned(), rest)
+    };
     if column.is_empty() {
         return Err(syntax_error(text, "a column"));
     }
@@ -175,7 +184,7 @@ fn parse_comparison(text: &str) -> Result<(Condition, &str), String> {
     let (comparison, rest) = found.ok_or_else(|| syntax_error(rest, "=, !=, <, <=, > or >="))?;
     let (constant, rest) = parse_constant(rest.trim_start())?;
     let condition = Condition {
-        column: column.to_owned(),
+        column,
         comparison,
         constant,
         rounded: None,
@@ -187,19 +196,8 @@ fn parse_comparison(text: &str) -> Result<(Condition, &str), String> {
 fn parse_constant(text: &str) -> Result<(Value, &str), String> {
     let expected = "a string in single quotes, a number, true or false";
     if let Some(quoted) = text.strip_prefix('\'') {
-        let mut content = String::new();
-        let mut rest = quoted;
-        while let Some((part, after)) = rest.split_once('\'') {
-            content.push_str(part);
-            match after.strip_prefix('\'') {
-                Some(after) => {
-                    content.push('\'');
-                    rest = after;
-                }
-                None => return Ok((Value::String(content), after)),
-            }
-        }
-        return Err(format!("a single quote is missing at the end of {text}"));
+        let found = unquote(quoted, '\'').map(|(content, rest)| (Value::String(content), rest));
+        return found.ok_or_else(|| format!("a single quote is missing at the end of {text}"));
     }
     let end = text.find(char::is_whitespace).unwrap_or(text.len());
     let (word, rest) = text.split_at(end);
@@ -215,6 +213,24 @@ fn parse_constant(text: &str) -> Result<(Value, &str), String> {
     value
         .map(|value| (value, rest))
         .ok_or_else(|| syntax_error(text, expected))
+}
+
+const fn needs_no_quotes(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '_' | '-')
+}
+
+/// The text up to the closing quote, in which two quotes stand for one, and the remaining input.
+fn unquote(mut rest: &str, quote: char) -> Option<(String, &str)> {
+    let mut content = String::new();
+    loop {
+        let (part, after) = rest.split_once(quote)?;
+        content.push_str(part);
+        let Some(escaped) = after.strip_prefix(quote) else {
+            return Some((content, after));
+        };
+        content.push(quote);
+        rest = escaped;
+    }
 }
 
 fn syntax_error(text: &str, expected: &str) -> String {

@@ -205,7 +205,7 @@ impl Dependent for Deployment {
                 .map(|it| Edge::new(Read, SERVICE, it.name).narrowed(it.into())),
         );
         for search in self.retrieval.iter().flat_map(|it| it.searches()) {
-            let column = Kind::Column.named(&format!("{}.{}", search.view, search.column));
+            let column = Vertex::column(&search.view, &search.column);
             edges.push(Edge::new(Read, VIEW, &search.view).narrowed(column));
         }
         edges

@@ -1,8 +1,11 @@
 //! Field validators and rejection constructors.
 
 use crate::access::project::{DEFAULT_PROJECT, SEPARATOR};
+use crate::catalog::evolution::split_dropped;
+use crate::catalog::window::ALL_ROWS;
 use crate::machine::rejection::Rejection;
 use crate::machine::version::{ClusterFeature, ClusterVersion};
+use crate::registry::component;
 
 pub const NAME_LENGTH_MAX: usize = 63;
 /// Maximum length of an external name, such as a user name, in bytes.
@@ -77,6 +80,10 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
             )
         },
     )?;
+    check_single_underscores(field, name)
+}
+
+fn check_single_underscores(field: &str, name: &str) -> Result<(), Rejection> {
     ensure(!name.contains("__"), field, || {
         format!("`{name}` has two underscores in a row, which separate view and feature in feature names")
     })
@@ -96,9 +103,48 @@ pub fn check_object_name(version: ClusterVersion, field: &str, name: &str) -> Re
 /// The timestamp columns that every row has.
 const TIME_COLUMNS: [&str; 2] = ["event_time", "created_time"];
 
-/// Validates a column or join key name. The timestamp column names are reserved.
-pub fn check_column_name(field: &str, name: &str) -> Result<(), Rejection> {
-    check_name(field, name)?;
+/// The prediction log and its exports have columns that begin with these.
+const RESERVED_PREFIXES: [&str; 3] = ["covey.", "covey__", "asked__"];
+
+/// Validates the name of a value in a row or request: a name, or since cluster version 4 any text that has no other meaning.
+pub fn check_field_name(version: ClusterVersion, field: &str, name: &str) -> Result<(), Rejection> {
+    if version.lacks(ClusterFeature::ColumnNames) {
+        return check_name(field, name);
+    }
+    let is_unprintable = |c: char| c.is_control() && !c.is_ascii_whitespace();
+    let problem = if name.is_empty() || name.len() > LABEL_BYTES_MAX {
+        format!("must have 1 to {LABEL_BYTES_MAX} bytes")
+    } else if name.contains(is_unprintable) {
+        "has a control character".to_owned()
+    } else if name == ALL_ROWS {
+        "stands for all rows".to_owned()
+    } else if component::split(name).is_some() {
+        "is how a vector's component is named".to_owned()
+    } else if split_dropped(name).is_some() {
+        "is how a dropped column is named".to_owned()
+    } else if name.ends_with("#rules") {
+        "has the reserved suffix `#rules`".to_owned()
+    } else if let Some(prefix) = RESERVED_PREFIXES.into_iter().find(|it| name.starts_with(*it)) {
+        format!("has the reserved prefix `{prefix}`")
+    } else {
+        return Ok(());
+    };
+    let reason = format!(
+        "`{}` {problem}; rename the column",
+        abbreviate(name).escape_debug()
+    );
+    Err(invalid(field, reason))
+}
+
+/// Validates the name of a join key. One with two underscores would refer to a feature.
+pub fn check_key_name(version: ClusterVersion, field: &str, name: &str) -> Result<(), Rejection> {
+    check_column_name(version, field, name)?;
+    check_single_underscores(field, name)
+}
+
+/// Validates the name of a column or feature. The timestamp column names are reserved.
+pub fn check_column_name(version: ClusterVersion, field: &str, name: &str) -> Result<(), Rejection> {
+    check_field_name(version, field, name)?;
     ensure(!TIME_COLUMNS.contains(&name), field, || {
         format!("`{name}` is the name of one of the times that every row carries")
     })

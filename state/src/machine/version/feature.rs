@@ -142,6 +142,8 @@ features! {
         AuditChanges,
         /// PII columns that are granted to models, and revoked shares.
         ColumnGrants,
+        /// Column names with any printable characters.
+        ColumnNames,
         /// Explicit created times, reads with two cutoffs, recorded events that count once, and join keys in event keys.
         EventIdentity,
         /// Fingerprints in the prediction log, and training sets that tell missing values from others.
@@ -162,6 +164,8 @@ features! {
         RulesService,
         /// Clearing dropped features, and prompt compaction after deletions.
         Reclaim,
+        /// Counts of rows, and of values that are not numbers.
+        RowCounts,
         /// Streams that store their events, and the views that are derived from them.
         StoredStreams,
         /// Typed signatures, and logged predictions without a score.

@@ -14,6 +14,9 @@ use crate::value::list::{Element, List};
 
 /// A position at which no row has a value.
 const NO_COLUMN: usize = usize::MAX;
+/// A position at which every row has the value [`PRESENT`], for counting rows.
+const EVERY_ROW: usize = usize::MAX - 1;
+static PRESENT: Value = Value::Bool(true);
 
 /// See [`Layout::shape`].
 pub type Shape = (usize, [usize; 5]);
@@ -156,7 +159,7 @@ impl<'a> Layout<'a> {
                 .condition_positions
                 .iter()
                 .copied()
-                .chain([source.position])
+                .chain((source.position != EVERY_ROW).then_some(source.position))
         })
     }
 
@@ -308,13 +311,20 @@ impl<'a> Source<'a> {
         let condition_positions = aggregate.conditions.iter();
         let condition_positions =
             condition_positions.map(|condition| view.column_position(&condition.column));
-        let position = view.column_position(&aggregate.column)?;
+        let position = if aggregate.counts_rows() {
+            EVERY_ROW
+        } else {
+            view.column_position(&aggregate.column)?
+        };
         Some(Self {
             column: &aggregate.column,
             conditions: &aggregate.conditions,
             position: aggregate.cleared_in.map_or(position, |_| NO_COLUMN),
             condition_positions: condition_positions.collect::<Option<_>>()?,
-            element: Element::new(view.columns[position].data_type),
+            element: view
+                .columns
+                .get(position)
+                .and_then(|it| Element::new(it.data_type)),
             kept: kept_values(aggregate),
             cleared_in: aggregate.cleared_in,
         })
@@ -328,7 +338,11 @@ impl<'a> Source<'a> {
     /// The value to aggregate; `None` if the row has none or does not meet the conditions.
     #[inline]
     pub(super) fn value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
-        let value = row.values.get(self.position).filter(|value| !value.is_null())?;
+        let value = match row.values.get(self.position) {
+            Some(value) if !value.is_null() => value,
+            None if self.position == EVERY_ROW => &PRESENT,
+            _ => return None,
+        };
         if self.conditions.is_empty() {
             return Some(value);
         }

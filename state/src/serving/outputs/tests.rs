@@ -102,8 +102,9 @@ fn version_changes_with_the_meaning_but_not_with_the_text() {
 
 #[test]
 fn logged_name_keeps_the_sources() {
-    let column = logged_name("decision", &["a__b".to_owned(), "c".to_owned()]);
+    let column = logged_name("decision", &["a__b".to_owned(), "c, d".to_owned()]);
     let (name, sources) = parse_logged_name(&column).unwrap();
-    assert_eq!((name, sources.collect()), ("decision", vec!["a__b", "c"]));
+    assert_eq!(name, "decision");
+    assert_eq!(sources.collect::<Vec<_>>(), ["a__b", "c, d"]);
     assert!(parse_logged_name("decision").is_none());
 }

@@ -226,7 +226,10 @@ fn invalid_views_are_rejected() {
         "columns[2].rules[0] is invalid: `country` is string, only numbers have bounds"
     );
     assert_eq!(
-        rejection(|view| view.aggregates[0].column = "country".to_owned()),
+        rejection(|view| {
+            view.aggregates[0].column = "country".to_owned();
+            view.aggregates[0].function = covey_state::catalog::window::Function::Sum;
+        }),
         "aggregates[0].column is invalid: `country` is string, aggregates need a number or a truth value"
     );
     assert_eq!(
