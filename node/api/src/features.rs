@@ -17,7 +17,7 @@ use covey_datasets::dataset;
 use covey_features::scan::{Scan, ScanScope};
 use covey_features::{catalog, load, nearest, profile, push};
 use covey_http::admission::{ErrorFilter, Guard};
-use covey_http::arrow_table::{Inference, TableDecoder, TableFormat};
+use covey_http::arrow_table::{self, Inference, TableDecoder, TableFormat};
 use covey_http::masking;
 use covey_ingest::dead_letters;
 use covey_ops::erasure;
@@ -31,7 +31,7 @@ use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::governance::lifecycle::Declarations;
 use covey_state::jobs::dataset::{DatasetSpec, Spine};
 use covey_state::rows::suppression::ListFile;
-use covey_state::{Digest, Timestamp, ViewId};
+use covey_state::{DataType, Digest, Timestamp, Value, ViewId};
 use futures::{Stream, StreamExt, stream};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -309,10 +309,11 @@ impl Features for FeaturesApi {
         request: Request<v1::ReadRowsRequest>,
     ) -> Result<Response<Self::ReadRowsStream>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let format = if request.get_ref().arrow { TableFormat::Arrow } else { TableFormat::Columns };
         let scan = scan(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
-        let names: Vec<String> = scan.columns().into_iter().map(|(name, _)| name).collect();
+        let schema = scan.columns();
         let replies = scan.tables().map(move |columns| {
-            let rows = Some(table::to_wire(names.clone(), columns?));
+            let rows = Some(encode_page(format, &schema, columns?)?);
             Ok(v1::ReadRowsReply { rows })
         });
         Ok(Response::new(Box::pin(replies)))
@@ -519,8 +520,45 @@ pub async fn scan(
     let until = request
         .until_micros
         .map_or(Timestamp::MAX, Timestamp::from_micros);
-    let is_hidden = |column: &str| pii_policy.hides_in_view(&request.view, column);
-    Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await
+    let is_wanted =
+        |column: &str| request.columns.is_empty() || request.columns.iter().any(|name| name == column);
+    // The policy audits every PII column that it allows, so it sees only the selected ones.
+    let is_hidden = |column: &str| !is_wanted(column) || pii_policy.hides_in_view(&request.view, column);
+    let mut scan = Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await?;
+    if !request.columns.is_empty() {
+        let known = scan.columns();
+        if let Some(name) = request
+            .columns
+            .iter()
+            .find(|name| known.iter().all(|it| it.0 != **name))
+        {
+            return Err(Failure::invalid(
+                "columns",
+                format!("the view has no column `{name}`"),
+            ));
+        }
+        scan.retain_columns(is_wanted);
+    }
+    if request.versions {
+        scan.add_versions().await?;
+    }
+    Ok(scan)
+}
+
+fn encode_page(
+    format: TableFormat,
+    schema: &[(String, DataType)],
+    columns: Vec<Vec<Value>>,
+) -> Result<v1::Table, Failure> {
+    let schema = schema.iter().cloned();
+    match format {
+        TableFormat::Columns => Ok(table::to_wire(schema.map(|(name, _)| name).collect(), columns)),
+        TableFormat::Arrow => arrow_table::pack(
+            schema
+                .zip(columns)
+                .map(|((name, data_type), values)| (name, Some(data_type), values)),
+        ),
+    }
 }
 
 fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failure> {

@@ -4,6 +4,7 @@
 //! it.
 
 mod narrowing;
+mod versions;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub struct Scan {
     groups: Option<Vec<(GroupId, u64)>>,
     /// The remaining pages of the current group.
     pages: Option<Pages>,
+    /// Replaces `groups` and `pages` in a scan of versions.
+    versions: Option<versions::VersionPages>,
     /// The names and types of the page's columns.
     values: Vec<(String, DataType)>,
     page: SpinePage,
@@ -96,6 +99,7 @@ impl Scan {
             view,
             scope,
             pages: None,
+            versions: None,
             rows: Vec::new().into_iter(),
         })
     }
@@ -119,7 +123,21 @@ impl Scan {
 
     /// Reads the next page. Returns whether there was one.
     async fn read(&mut self) -> Result<bool, Failure> {
+        let Some(rows) = self.next_page().await? else {
+            return Ok(false);
+        };
+        let bytes: usize = rows.iter().map(SpineRow::bytes).sum();
+        self.memory
+            .resize(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
+        self.rows = rows.into_iter();
+        Ok(true)
+    }
+
+    async fn next_page(&mut self) -> Result<Option<Vec<SpineRow>>, Failure> {
         let (ctx, caller) = (&self.ctx, &self.caller.attempt());
+        if let Some(versions) = &mut self.versions {
+            return versions.next(ctx, caller, &self.view, &self.page).await;
+        }
         if self.groups.is_none() {
             let roots = self.view.span.roots().collect();
             let pinned = snapshot::pin(ctx, caller, roots).await?;
@@ -129,14 +147,10 @@ impl Scan {
             if let Some(pages) = &mut self.pages
                 && let Some(page) = pages.next_rows(ctx, caller).await?
             {
-                let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
-                self.memory
-                    .resize(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
-                self.rows = page.rows.into_iter();
-                return Ok(true);
+                return Ok(Some(page.rows));
             }
             let Some(pinned) = self.groups.as_mut().and_then(Vec::pop) else {
-                return Ok(false);
+                return Ok(None);
             };
             self.pages = Some(match self.scope {
                 ScanScope::History => Pages::history(ctx, pinned, self.page.clone()),
@@ -146,10 +160,15 @@ impl Scan {
     }
 
     fn table(&mut self) -> Vec<Vec<Value>> {
-        let mut columns = vec![Vec::new(); self.view.join_keys.len() + 1 + self.page.columns.len()];
-        let mut bytes = 0;
+        let mut columns = vec![Vec::new(); self.view.join_keys.len() + 1 + self.values.len()];
+        // In Arrow, a null vector takes its full size.
+        let vector_bytes = self.values.iter().map(|(_, data_type)| match data_type {
+            DataType::Vector(length) => usize::from(*length) * size_of::<f32>(),
+            _ => 0,
+        });
+        let (mut bytes, row_bytes_min) = (0, vector_bytes.sum::<usize>());
         while let Some(mut row) = (bytes < TABLE_BYTES).then(|| self.rows.next()).flatten() {
-            bytes += row.bytes();
+            bytes += row.bytes().max(row_bytes_min);
             let values = mem::take(&mut row.values).into_iter().zip(&self.values);
             let values = values.map(|(value, (_, data_type))| value.read_as(*data_type));
             let keys = row.entity.0.iter().map(Value::from);

@@ -43,6 +43,7 @@ async fn load_rows(
         history: name.kind == SqlTableKind::History,
         from_micros: from.map(Timestamp::micros),
         until_micros: until.map(Timestamp::micros),
+        ..v1::ReadRowsRequest::default()
     };
     let mut pages = client.features().read_rows(request).await?.into_inner();
     let mut is_first = true;
