@@ -29,6 +29,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::governance::lifecycle::Declarations;
+use covey_state::governance::lineage::Owner;
 use covey_state::jobs::dataset::{DatasetSpec, Spine};
 use covey_state::rows::suppression::ListFile;
 use covey_state::{DataType, Digest, Timestamp, Value, ViewId};
@@ -278,6 +279,16 @@ impl Features for FeaturesApi {
         let view = request.into_inner().view;
         let is_hidden = |column: &str| pii_policy.hides_in_view(&view, column);
         let found = profile::compute(&self.ctx, &caller, &view, is_hidden).await?;
+        Ok(Response::new(found))
+    }
+
+    async fn profile_events(
+        &self,
+        request: Request<v1::ProfileEventsRequest>,
+    ) -> Result<Response<v1::EventProfile>, Status> {
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let is_hidden = |owner: Owner<'_>, column: &str| pii_policy.hides(owner, column);
+        let found = profile::events::compute(&self.ctx, &caller, request.get_ref(), &is_hidden).await?;
         Ok(Response::new(found))
     }
 

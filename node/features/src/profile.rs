@@ -1,5 +1,8 @@
 //! Profiles a view's current rows: their freshness and the value distribution of each column.
 
+pub mod events;
+mod sample;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -9,7 +12,7 @@ use covey_proto::v1::column_profile::{Bin, Frequent};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::catalog::{Column, InstalledView};
+use covey_state::catalog::InstalledView;
 use covey_state::{DataType, Value};
 
 use super::group::{self, Bounds, CurrentRows, Query, Reply};
@@ -80,7 +83,7 @@ fn profile(
                         ..v1::ColumnProfile::default()
                     }
                 } else {
-                    describe(column, &weighted_values(groups, position))
+                    describe(&column.name, column.data_type, &weighted_values(groups, position))
                 }
             })
             .collect(),
@@ -100,15 +103,15 @@ fn weighted_values(groups: &[CurrentRows], position: usize) -> Vec<(&Value, u64)
     values
 }
 
-fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
+fn describe(name: &str, data_type: DataType, values: &[(&Value, u64)]) -> v1::ColumnProfile {
     let rows = |predicate: &dyn Fn(&Value) -> bool| {
         let matching = values.iter().filter(|(value, _)| predicate(value));
         matching.map(|(_, rows)| rows).sum()
     };
-    let is_numeric = column.data_type.is_number() || column.data_type == DataType::Timestamp;
-    let is_categorical = !is_numeric && column.data_type.feature_kind().is_some();
+    let is_numeric = data_type.is_number() || data_type == DataType::Timestamp;
+    let is_categorical = !is_numeric && data_type.feature_kind().is_some();
     v1::ColumnProfile {
-        column: column.name.clone(),
+        column: name.to_owned(),
         rows: rows(&|_| true),
         nulls: rows(&Value::is_null),
         masked: false,

@@ -115,7 +115,10 @@ fn earliest_example<'a>(
 }
 
 /// For each view with limited history, the earliest time as of which all selected features have their rows.
-fn complete_since(plan: &ServicePlan, now: Timestamp) -> impl Iterator<Item = (Timestamp, &String)> {
+pub(crate) fn complete_since(
+    plan: &ServicePlan,
+    now: Timestamp,
+) -> impl Iterator<Item = (Timestamp, &String)> {
     plan.views.iter().filter_map(move |read| {
         Some((
             read.view.retained_since(now)?.plus_micros(lookback_micros(read)),

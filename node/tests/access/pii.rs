@@ -70,6 +70,33 @@ async fn streamed_features_expose_pii(caller: &Client) -> bool {
     has_values(reply.unwrap().features, INCOME)
 }
 
+async fn event_profiles_expose_pii(caller: &Client) -> bool {
+    let mut exposed = Vec::new();
+    for (service, name) in [("", "income"), ("risk", INCOME)] {
+        let request = v1::ProfileEventsRequest {
+            view: "people".to_owned(),
+            service: service.to_owned(),
+        };
+        let profile = caller
+            .features()
+            .profile_events(request)
+            .await
+            .unwrap()
+            .into_inner();
+        let mut all = profile.columns.iter().chain(&profile.features);
+        let income = all
+            .find(|it| it.distribution.as_ref().unwrap().column == name)
+            .unwrap();
+        assert_eq!(
+            income.distribution.as_ref().unwrap().masked,
+            income.newest.is_empty()
+        );
+        exposed.push(!income.newest.is_empty());
+    }
+    assert_eq!(exposed[0], exposed[1]);
+    exposed[0]
+}
+
 /// Checks feature store responses.
 async fn features_expose_pii(caller: &Client, call: &str) -> bool {
     match call {
@@ -100,6 +127,7 @@ async fn features_expose_pii(caller: &Client, call: &str) -> bool {
             assert_eq!(income.masked, income.bins.is_empty());
             !income.masked
         }
+        "covey.v1.Features/ProfileEvents" => event_profiles_expose_pii(caller).await,
         "covey.v1.Features/FindNearest" => {
             let request = v1::FindNearestRequest {
                 view: "people".to_owned(),

@@ -99,6 +99,12 @@ READS = [
     Request("Features/ListDeadLetters", lambda t: {"view": t["profiles"]}, shows=[ROWS, PII]),
     Request("Features/ProfileView", lambda t: {"view": t["profiles"]}, shows=[ROWS, PII]),
     Request("Features/ProfileView", lambda t: {"view": t["payments"]}, shows=[LABEL]),
+    Request("Features/ProfileEvents", lambda t: {"view": t["profiles"]}, shows=[ROWS, PII]),
+    Request(
+        "Features/ProfileEvents",
+        lambda t: {"view": t["payments"], "service": t["service"]},
+        shows=[ROWS, PII],
+    ),
     Request("Features/FindNearest", _nearest, shows=[ROWS]),
     Request("Features/FindNearest", lambda t: _nearest(t) | {"filter": "salary > 0"}, reveals=PII),
     Request("Features/ReadRows", lambda t: {"view": t["profiles"]}, shows=[ROWS, PII]),

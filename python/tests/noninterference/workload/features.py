@@ -81,6 +81,7 @@ def read(a: Actor) -> None:
     for history in (False, True):
         a.call("Features/ReadRows", SCIENTISTS, view="risk.cards", history=history)
     a.call("Features/ProfileView", SCIENTISTS, view="risk.cards")
+    a.call("Features/ProfileEvents", SCIENTISTS, view="risk.cards")
     a.call("Features/ListDeadLetters", SCIENTISTS, view="risk.cards")
     a.call("Definitions/GetLineage", VIEWERS, object=f"service/{a['spend']}")
     search = {"view": "risk.cards", "column": "taste", "count": 5}
