@@ -153,7 +153,7 @@ async fn metrics_follow_the_prometheus_format_and_naming_conventions() {
     assert!(counted.is_some_and(|line| line.ends_with(" 1")), "{counted:?}");
     let mut cluster_client = ClusterClient::new(cluster.node(0).channel());
     let activity = cluster_client
-        .get_activity(v1::GetActivityRequest {})
+        .get_activity(v1::GetActivityRequest::default())
         .await
         .unwrap();
     let [node] = activity.into_inner().nodes.try_into().unwrap();

@@ -43,7 +43,7 @@ impl Sample {
         let (status, replicas, activity, deployments) = tokio::try_join!(
             cluster.get_status(v1::GetStatusRequest {}),
             groups.list_groups(v1::ListGroupsRequest { all_nodes: true }),
-            nodes.get_activity(v1::GetActivityRequest {}),
+            nodes.get_activity(v1::GetActivityRequest::default()),
             serving.list_deployments(v1::ListDeploymentsRequest::default()),
         )?;
         Ok(Self {

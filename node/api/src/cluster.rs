@@ -372,7 +372,9 @@ impl Cluster for ClusterApi {
         request: Request<v1::GetActivityRequest>,
     ) -> Result<Response<v1::GetActivityReply>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
-        let mut nodes = activity::collect_all(&self.context, &Caller::of(&request)).await;
+        let wanted = request.get_ref().deployment.as_str();
+        let history_of = if visibility.describes(ObjectKind::Deployment, wanted) { wanted } else { "" };
+        let mut nodes = activity::collect_all(&self.context, &Caller::of(&request), history_of).await;
         for node in &mut nodes {
             node.deployments
                 .retain(|it| visibility.lists(ObjectKind::Deployment, &it.deployment));

@@ -405,9 +405,10 @@ impl NodePeer for NodePeerApi {
 
     async fn tell_activity(
         &self,
-        _: Request<node_v1::TellActivityRequest>,
+        request: Request<node_v1::TellActivityRequest>,
     ) -> Result<Response<v1::NodeActivity>, Status> {
-        Ok(Response::new(activity::collect_local(&self.context)))
+        let history_of = request.into_inner().history_of;
+        Ok(Response::new(activity::report(&self.context, &history_of).await))
     }
 
     async fn tell_costs(

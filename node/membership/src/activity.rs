@@ -1,5 +1,7 @@
 //! Collects each node's activity since it started.
 
+pub mod history;
+
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -14,27 +16,46 @@ use super::admin::REPORT_TIMEOUT;
 /// The unit of CPU time in procfs, which is the same on all platforms that Rust supports.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The activity of every node that responds.
-pub fn collect_all<'a>(context: &'a Context, caller: &'a Caller) -> BoxFuture<'a, Vec<v1::NodeActivity>> {
+/// The activity of every node that responds, with the history of a deployment unless `history_of` is empty.
+pub fn collect_all<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    history_of: &'a str,
+) -> BoxFuture<'a, Vec<v1::NodeActivity>> {
     Box::pin(async move {
         let catalog = context.control.current();
         let local_id = context.groups.node();
         let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
         let others = catalog.nodes.values();
         let others = others.filter(|node| node.state != NodeState::Removed && node.id != local_id);
-        let pending = join_all(others.map(|node| fetch(context, &caller, node.id)));
+        let pending = join_all(others.map(|node| fetch(context, &caller, node.id, history_of)));
         let mut nodes: Vec<v1::NodeActivity> = pending.await.into_iter().flatten().collect();
-        nodes.push(collect_local(context));
+        nodes.push(report(context, history_of).await);
         nodes.sort_by_key(|activity| activity.node.parse::<NodeId>().ok());
         nodes
     })
 }
 
-async fn fetch(context: &Context, caller: &Caller, node: NodeId) -> Option<v1::NodeActivity> {
+async fn fetch(
+    context: &Context,
+    caller: &Caller,
+    node: NodeId,
+    history_of: &str,
+) -> Option<v1::NodeActivity> {
     let mut peer = context.peers.node_peer(node).ok()?;
-    let pending = peer.tell_activity(caller.request(node_v1::TellActivityRequest {}));
+    let history_of = history_of.to_owned();
+    let pending = peer.tell_activity(caller.request(node_v1::TellActivityRequest { history_of }));
     let activity = timeout(REPORT_TIMEOUT, pending).await.ok()?.ok()?;
     Some(activity.into_inner())
+}
+
+/// This node's part of [`collect_all`].
+pub async fn report(context: &Context, history_of: &str) -> v1::NodeActivity {
+    let mut activity = collect_local(context);
+    if !history_of.is_empty() {
+        activity.history = history::of(context, history_of).await;
+    }
+    activity
 }
 
 /// This node's activity.
@@ -50,6 +71,7 @@ pub fn collect_local(context: &Context) -> v1::NodeActivity {
         memory_bytes: total.and_then(|total| total.used).unwrap_or(0),
         calls: served.calls,
         deployments: served.deployments,
+        history: None,
     }
 }
 

@@ -72,6 +72,8 @@ pub struct NodeComponents {
     pub vector_indexes: Extension,
     /// The outbox entries of stored streams that this node has derived and not acknowledged yet.
     pub derived_entries: Extension,
+    /// This node's traffic for each deployment, including that before its last start.
+    pub traffic_history: Extension,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// The artifact store of the cluster.

@@ -165,6 +165,7 @@ impl RunningNode {
         let drift = covey_drift::flush_before_stop(&self.context);
         futures::future::join(drift, covey_ops::cost::flush_before_stop(&self.context)).await;
         self.membership.members().hand_over(TRANSFER_TIMEOUT).await;
+        covey_membership::activity::history::save(&self.context).await;
         self.root.stop().await;
         self.quorum.save().await;
         // Consensus stops first, because the peers' streams end with it, and the port would wait for them.
@@ -300,6 +301,7 @@ fn build_context(
         results: context::ResultCache::default(),
         vector_indexes: context::Extension::default(),
         derived_entries: context::Extension::default(),
+        traffic_history: context::Extension::default(),
         peers,
         artifacts,
         liveness: Liveness::new(config.dead_after),

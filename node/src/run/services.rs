@@ -17,7 +17,7 @@ use tonic::service::Routes;
 /// A background loop. It is restarted after a panic, and dropped when the node stops.
 type Loop = fn(Context) -> BoxFuture<'static, ()>;
 
-const LOOPS: [(&str, Loop); 28] = [
+const LOOPS: [(&str, Loop); 29] = [
     ("alertmanager refresh", alerts::run_alertmanager_refresh),
     ("alerts", alerts::run_alerting),
     ("artifact repair", durability::run_replication_monitor),
@@ -42,6 +42,7 @@ const LOOPS: [(&str, Loop); 28] = [
     ("stream expiry", covey_features::stream::expiry::run),
     ("stream outboxes", covey_features::stream::outbox::run),
     ("surplus artifacts", covey_ops::surplus::run),
+    ("traffic history", covey_membership::activity::history::run),
     ("upgrade", upgrade::auto_finalize),
     ("usage", covey_ops::cost::run_flusher),
     ("vector indexes", covey_vectors::run),

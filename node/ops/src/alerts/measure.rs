@@ -57,7 +57,7 @@ impl Measurements {
             None
         };
         if watches(|watch| matches!(watch, AlertSignal::Latency | AlertSignal::Errors)) {
-            let nodes = activity::collect_all(context, &caller).await;
+            let nodes = activity::collect_all(context, &caller, "").await;
             self.load.record(&nodes, Instant::now());
         } else {
             self.load = RequestWindow::default();

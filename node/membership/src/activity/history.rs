@@ -1,0 +1,230 @@
+//! This node's traffic for each deployment, across restarts. It is kept in a file, so that serving needs no log writes.
+//!
+//! Invariants: each increase of a counter is added once, and a removed deployment's traffic is dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use covey_proto::node::v1::StoredTraffic;
+use covey_proto::v1;
+use covey_proto::v1::durations::Range;
+use covey_proto::v1::traffic_history::Hour;
+use covey_runtime::context::Context;
+use covey_state::Digest;
+use covey_state::time_span::{DAY, HOUR};
+use futures::future::BoxFuture;
+use prost::Message as _;
+use tokio::fs;
+use tokio::sync::{Mutex, MutexGuard};
+
+/// The file in the data directory. It is not encrypted, so it has hashes instead of names.
+const FILE: &str = "traffic";
+/// A crash loses the traffic of up to this interval.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long hourly counts are kept.
+const HOURS_RETENTION_MICROS: i64 = 7 * DAY;
+
+#[derive(Default)]
+struct Ledger {
+    current: StoredTraffic,
+    /// The content of the file; `None` until it has been read.
+    saved: Option<StoredTraffic>,
+    /// The counters of this process that have been added, by deployment.
+    added: BTreeMap<String, v1::DeploymentActivity>,
+}
+
+/// Saves the traffic periodically, and when a deployment may have been removed.
+pub fn run(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut task = context
+            .periodic("traffic history", SAVE_INTERVAL)
+            .on_change(&context.control);
+        loop {
+            task.tick().await;
+            if !save(&context).await {
+                task.fail();
+            }
+        }
+    })
+}
+
+/// Writes the file if the traffic has changed, and returns whether it is up to date.
+pub fn save(context: &Context) -> BoxFuture<'_, bool> {
+    Box::pin(async move {
+        let mut ledger = updated(context).await;
+        if ledger.saved.as_ref() == Some(&ledger.current) {
+            return true;
+        }
+        let (path, current) = (context.config.data_dir.join(FILE), ledger.current.clone());
+        if let Err(error) = replace(&path, current.encode_to_vec()).await {
+            tracing::warn!(path = %path.display(), %error, "failed to save the traffic history");
+            return false;
+        }
+        ledger.saved = Some(current);
+        true
+    })
+}
+
+/// A deployment's traffic up to now; `None` if this node has had none.
+pub(super) async fn of(context: &Context, deployment: &str) -> Option<v1::TrafficHistory> {
+    let ledger = updated(context).await;
+    ledger.current.deployments.get(&hash(deployment))?.history.clone()
+}
+
+async fn updated(context: &Context) -> MutexGuard<'_, Ledger> {
+    let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
+    if ledger.saved.is_none() {
+        let bytes = fs::read(context.config.data_dir.join(FILE))
+            .await
+            .unwrap_or_default();
+        let stored = StoredTraffic::decode(bytes.as_slice()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "the traffic history is corrupt, and restarts at zero");
+            StoredTraffic::default()
+        });
+        ledger.saved = Some(stored.clone());
+        ledger.current = stored;
+    }
+    ledger.update(context);
+    ledger
+}
+
+async fn replace(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
+    let unfinished = path.with_extension("unfinished");
+    fs::write(&unfinished, bytes).await?;
+    fs::File::open(&unfinished).await?.sync_all().await?;
+    fs::rename(&unfinished, path).await
+}
+
+impl Ledger {
+    /// Adds the traffic since the last update.
+    fn update(&mut self, context: &Context) {
+        let (is_caught_up, catalog) = (context.control.is_caught_up(), context.control.current());
+        // A catalog that is being replayed may lack deployments that exist.
+        if is_caught_up {
+            let existing: BTreeSet<String> = catalog.deployments.keys().map(|name| hash(name)).collect();
+            self.current.deployments.retain(|key, _| existing.contains(key));
+        }
+        if catalog.deployments.is_empty() && self.added.is_empty() {
+            return;
+        }
+        for now in context.metrics.activity().deployments {
+            let before = self
+                .added
+                .insert(now.deployment.clone(), now.clone())
+                .unwrap_or_default();
+            let Some(record) = catalog.deployments.get(&now.deployment) else {
+                continue;
+            };
+            let entry = self.current.deployments.entry(hash(&now.deployment)).or_default();
+            let history = entry.history.get_or_insert_default();
+            add(history, &before, &now, context.clock.now().micros());
+            let model_hash = hash(&record.spec.model);
+            if entry.model_hash.is_empty() {
+                entry.model_hash = model_hash;
+            } else if is_caught_up && entry.model_hash != model_hash {
+                // The numbers are those of another model's versions.
+                history.version_rows.clear();
+                entry.model_hash = model_hash;
+            }
+        }
+    }
+}
+
+fn hash(name: &str) -> String {
+    Digest::of(name.as_bytes()).to_string()
+}
+
+/// Adds the increase between two readings of the counters.
+fn add(
+    history: &mut v1::TrafficHistory,
+    before: &v1::DeploymentActivity,
+    now: &v1::DeploymentActivity,
+    at_micros: i64,
+) {
+    let requests = now.requests.saturating_sub(before.requests);
+    let failed = (now.failed + now.refused).saturating_sub(before.failed + before.refused);
+    history.requests += requests;
+    history.failed += failed;
+    for version in &now.versions {
+        let earlier = before.versions.iter().find(|it| it.version == version.version);
+        let rows = version.rows.saturating_sub(earlier.map_or(0, |it| it.rows));
+        if rows > 0 {
+            *history.version_rows.entry(version.version).or_default() += rows;
+        }
+    }
+    if let Some(durations) = &now.durations {
+        let earlier = before.durations.clone().unwrap_or_default();
+        add_durations(history.durations.get_or_insert_default(), &earlier, durations);
+    }
+    let start_micros = at_micros - at_micros.rem_euclid(HOUR);
+    history
+        .hours
+        .retain(|hour| hour.start_micros > start_micros - HOURS_RETENTION_MICROS);
+    match history
+        .hours
+        .binary_search_by_key(&start_micros, |hour| hour.start_micros)
+    {
+        Ok(index) => {
+            history.hours[index].requests += requests;
+            history.hours[index].failed += failed;
+        }
+        Err(index) if requests + failed > 0 => history.hours.insert(
+            index,
+            Hour {
+                start_micros,
+                requests,
+                failed,
+            },
+        ),
+        Err(_) => {}
+    }
+}
+
+fn add_durations(total: &mut v1::Durations, before: &v1::Durations, now: &v1::Durations) {
+    total.seconds += now.seconds - before.seconds;
+    for range in &now.ranges {
+        let seconds_max = range.seconds_max;
+        let find = |ranges: &[Range]| ranges.binary_search_by(|it| it.seconds_max.total_cmp(&seconds_max));
+        let earlier = find(&before.ranges).map_or(0, |index| before.ranges[index].requests);
+        let requests = range.requests.saturating_sub(earlier);
+        match find(&total.ranges) {
+            Ok(index) => total.ranges[index].requests += requests,
+            Err(index) if requests > 0 => total.ranges.insert(
+                index,
+                Range {
+                    seconds_max,
+                    requests,
+                },
+            ),
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn totals_continue_after_a_restart_and_outlast_their_hours() {
+        let reading = |requests| v1::DeploymentActivity {
+            requests,
+            ..v1::DeploymentActivity::default()
+        };
+        let mut history = v1::TrafficHistory::default();
+        for (before, now, at) in [(0, 3, 1), (3, 5, DAY), (0, 4, DAY + 1), (4, 4, 7 * DAY)] {
+            add(&mut history, &reading(before), &reading(now), at);
+        }
+        assert_eq!(history.requests, 9);
+        assert_eq!(
+            history.hours,
+            [Hour {
+                start_micros: DAY,
+                requests: 6,
+                failed: 0
+            }]
+        );
+    }
+}
