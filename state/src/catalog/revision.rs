@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::access::project::project_of;
 use crate::catalog::rule_features::RuleFeatures;
 use crate::catalog::window::Aggregate;
 use crate::catalog::window::condition::to_text;
@@ -92,7 +93,8 @@ impl ServiceRevision {
     /// The definitions of all features, in vector order.
     pub fn features(&self) -> Vec<FeatureDefinition> {
         let selections = self.service.views.iter();
-        let stored = selections.filter_map(|it| Some(stored_features(self.views.get(&it.view)?, it)));
+        let stored = selections
+            .filter_map(|it| Some(stored_features(self.views.get(&it.view)?, it, &self.service.name)));
         let request = self.service.request.iter().map(|feature| FeatureDefinition {
             name: feature.name.clone(),
             text: format!("{} from the request", feature.data_type),
@@ -141,7 +143,7 @@ impl ServiceRevision {
     }
 }
 
-fn stored_features(view: &InstalledView, selection: &ViewSelection) -> Vec<FeatureDefinition> {
+fn stored_features(view: &InstalledView, selection: &ViewSelection, service: &str) -> Vec<FeatureDefinition> {
     let (declared, all) = (&view.definition, view.definition.feature_names());
     let keys: Vec<&str> = view
         .join_keys
@@ -150,7 +152,7 @@ fn stored_features(view: &InstalledView, selection: &ViewSelection) -> Vec<Featu
         .collect();
     let define = |name: &String| {
         let index = all.iter().position(|known| known == name)?;
-        let (text, columns) = match index.checked_sub(declared.columns.len()) {
+        let (mut text, columns) = match index.checked_sub(declared.columns.len()) {
             Some(index) => describe(&declared.aggregates[index]),
             None => (
                 format!(
@@ -161,10 +163,15 @@ fn stored_features(view: &InstalledView, selection: &ViewSelection) -> Vec<Featu
             ),
         };
         let position = |name: &String| Some((declared.name.clone(), view.stored().column_position(name)?));
+        let columns: Vec<_> = columns.into_iter().filter_map(position).collect();
+        // A count of rows has no column that tells a shared view from one of the same name in another project.
+        if columns.is_empty() && project_of(&declared.name) != project_of(service) {
+            text = format!("{text} of {}", declared.name);
+        }
         Some(FeatureDefinition {
             name: selection.name_of(name),
             text: format!("{}, {text}, by {}", declared.feature_type(index), keys.join(", ")),
-            columns: columns.into_iter().filter_map(position).collect(),
+            columns,
             inputs: selection.lookup_keys().cloned().collect(),
         })
     };

@@ -2,6 +2,7 @@
 
 use crate::access::project::{DEFAULT_PROJECT, SEPARATOR};
 use crate::catalog::evolution::split_dropped;
+use crate::catalog::rule_features::SUFFIX;
 use crate::catalog::window::ALL_ROWS;
 use crate::machine::rejection::Rejection;
 use crate::machine::version::{ClusterFeature, ClusterVersion};
@@ -122,8 +123,8 @@ pub fn check_field_name(version: ClusterVersion, field: &str, name: &str) -> Res
         "is how a vector's component is named".to_owned()
     } else if split_dropped(name).is_some() {
         "is how a dropped column is named".to_owned()
-    } else if name.ends_with("#rules") {
-        "has the reserved suffix `#rules`".to_owned()
+    } else if name.ends_with(SUFFIX) {
+        format!("has the reserved suffix `{SUFFIX}`")
     } else if let Some(prefix) = RESERVED_PREFIXES.into_iter().find(|it| name.starts_with(*it)) {
         format!("has the reserved prefix `{prefix}`")
     } else {
