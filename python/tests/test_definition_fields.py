@@ -19,7 +19,7 @@ CHECKED = {
     "JobSpec": "parameters",
     "Pipeline": "dataset lookback_micros algorithm parameters seed exclude gate_metric text_parameters",
     "Pipeline.Predict": "deployment",
-    "DeploymentSpec": "log_retention_micros log_sample",
+    "DeploymentSpec": "log_retention_micros log_sample rules_service",
     "Ensemble": "service",
     "Rollout": "by",
     "Rollout.Limits": "auc_loss labels_min quality",
@@ -86,6 +86,7 @@ EFFECTIVE = {
         "max_staleness_micros "
         "outputs "
         "retrieval "
+        "rules_revision "
         "name model alias version replicas queue_limit log_predictions ensemble rollout scaling labels"
     ),
     "Ensemble": "steps switch average fallback",

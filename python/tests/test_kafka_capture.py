@@ -12,9 +12,9 @@ import pytest
 from capture.tables import RECORDING, TABLES, Follower
 from launcher import start_in
 from manual import Shell
-from topics.broker import Broker
+from topics.broker import Broker, Topic
 from topics.cluster import Covey
-from topics.log import MILLIS, Record
+from topics.log import MILLIS, Partition, Record
 
 UNAVAILABLE = "__debezium_unavailable_value"
 _times = itertools.count(MILLIS)
@@ -85,6 +85,27 @@ def test_update_that_may_have_changed_the_entity_is_stored_and_reported(node: Co
         assert list(view.reasons()) == [2]
         assert "former entity" in view.reasons()[2]
         node.shell.run("covey feature dead-letters moved --replay || true")
+
+
+def test_changes_of_a_stored_stream_move_and_delete_events_in_its_views(node: Covey, broker: Broker) -> None:
+    log = Partition()
+    broker.topics["orders"] = Topic([log])
+    order, customer = ({"name": name, "type": "int64"} for name in ("id", "customer_id"))
+    member = {"kind": "FeatureView", "stream": "orders", "event_key": "id"}
+    node.apply(
+        {"kind": "Entity", "name": "order", "join_keys": [order]},
+        {"kind": "Entity", "name": "customer", "join_keys": [customer]},
+        {**member, "name": "orders", "entity": "order", "columns": [customer]},
+        {**member, "name": "buyers", "entity": "customer", "columns": [order]},
+    )
+    node.source("orders", f"kafka://{broker.address}/orders", envelope="debezium")
+    # A deletion has only the primary key, and a default in place of the customer.
+    for records in ([change("c", it) for it in (1, 2, 3)], [change("u", 1, 43), change("d", 2, 0)]):
+        log.add(records)
+        node.wait("orders", offset=log.end)
+    rows = node.shell.json("covey sql 'select id, customer_id from history.buyers order by id'")
+    assert rows == [{"id": 1, "customer_id": 43}, {"id": 3, "customer_id": 42}]
+    assert node.reasons("orders") == {}
 
 
 def test_unchanged_value_is_not_taken_from_before_a_rejected_change(node: Covey, broker: Broker) -> None:

@@ -200,6 +200,14 @@ def test_views_of_a_stored_stream_follow_corrections_erasure_and_recreation(clus
     assert run.steps == steps
 
 
+def test_rules_keep_their_own_definitions_until_they_are_applied_again(cluster: Cluster) -> None:
+    names = "push deploy redefine_window pin_rules record build_from_log rename_column predict pin_rules"
+    steps = [Step("declare"), *map(Step, f"{names} replace_service predict erase_card delete_all".split())]
+    run = replay(cluster, steps, EVENTS)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
 def test_an_erased_version_does_not_bring_back_the_one_before_it(cluster: Cluster) -> None:
     corrections = [Step("correct", choice) for choice in range(1, 6)]
     deletions = [Step("delete_event", 3), Step("delete_event", 9), Step("correct", 6)]

@@ -359,6 +359,21 @@ def test_views_follow_the_stream_after_a_restore(tmp_path: Path) -> None:
         check(cluster.client, "kept", versions)
 
 
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_events_expire_with_the_retention_of_their_stream(tmp_path: Path) -> None:
+    with Cluster(tmp_path, nodes=1) as cluster:
+        cluster.client.apply(*ENTITIES, stream("brief"))
+        recent = {**event(2, "k0", "k1", 5, created=38), "event_time": day(38)}
+        cluster.client.push("brief", [event(1, "k0", "k1", 10), recent])
+        assert len(sql(cluster, "select payment from brief")) == 2
+        cluster.client.apply(replace(stream("brief"), ttl="10d", retention="10d"))
+        # A leader looks for expired events when it starts.
+        cluster.restart()
+        wait_until(lambda: sql(cluster, "select payment from brief") == [{"payment": 2}])
+        cluster.client.apply(replace(derived("brief", "card"), aggregates=[], ttl="10d", retention="10d"))
+        assert payments(cluster, "brief") == payments(cluster, "brief_card") == [2]
+
+
 def test_a_partial_restore_derives_the_views_without_erased_events(tmp_path: Path) -> None:
     with Cluster(tmp_path, nodes=1) as cluster:
         client, backup = cluster.client, str(tmp_path / "backup")

@@ -42,9 +42,13 @@ def check_scores(project: Project, requests: list[Version], scored: Predictions)
     for request, row in zip(requests, scored, strict=True):
         features = project.state.features(deployment.pinned, request)
         equal(Invariant.ARRIVAL, project.vector(row, deployment.pinned), features, f"inputs of {request}")
-        reasons = deployment.reasons(features)
-        equal(Invariant.RULES, row["reasons"], reasons, f"reasons for {features}")
-        predictions.append(Prediction(request, deployment.pinned, features, reasons))
+        rules = deployment.rule_definitions
+        inputs = project.state.features(rules, request) if deployment.rules else features
+        reasons = deployment.reasons(inputs)
+        equal(Invariant.RULES, row["reasons"], reasons, f"reasons for {inputs}")
+        served = {key: features[name] for name, key in deployment.pinned.identities.items()}
+        served |= {rules.identities[name]: inputs[name] for name in deployment.rule_inputs.values()}
+        predictions.append(Prediction(request, features, served, reasons))
     return predictions
 
 

@@ -98,7 +98,7 @@ class Project:
         self.client.apply(*views, self._service(), atomic=atomic)
 
     def declaration(self, deployment: Deployment) -> covey.Deployment:
-        inputs = {"TOTAL": "cards__total", "LAST": f"cards__{deployment.pinned.amount}"}
+        inputs = deployment.rule_inputs
         rules = {code: f"{self.column(name)} > {deployment.threshold}" for code, name in inputs.items()}
         default = deployment.default_label
         return covey.Deployment(
@@ -108,6 +108,7 @@ class Project:
             log_predictions=True,
             labels=None if default is None else covey.LabelPolicy(maturity="1h", default=default),
             outputs=[covey.Output("reasons", rules=rules)],
+            rules_service=self.service if deployment.rules else None,
         )
 
     def remove_service(self, name: str) -> None:

@@ -5,7 +5,7 @@ Times are minutes after the project's origin.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import Enum
@@ -58,17 +58,29 @@ class Deployment:
     pinned: Definitions
     threshold: int = 50
     default_label: float | None = None
+    # The definitions that its `rules_service` pinned, if it has one.
+    rules: Definitions | None = None
+
+    @property
+    def rule_definitions(self) -> Definitions:
+        return self.rules or self.pinned
+
+    @property
+    def rule_inputs(self) -> dict[str, str]:
+        """The feature that each rule compares with the threshold."""
+        return {"TOTAL": "cards__total", "LAST": f"cards__{self.rule_definitions.amount}"}
 
     def reasons(self, features: Vector) -> list[str]:
-        inputs = {"TOTAL": features["cards__total"], "LAST": features[f"cards__{self.pinned.amount}"]}
+        inputs = {code: features[name] for code, name in self.rule_inputs.items()}
         return [code for code, value in inputs.items() if value is not None and value > self.threshold]
 
 
 @dataclass(frozen=True)
 class Prediction:
     request: Version
-    pinned: Definitions
     features: Vector
+    # The logged values of the model and the rules, by the identities of their features.
+    served: dict[Hashable, float | None]
     reasons: list[str]
 
 
@@ -159,8 +171,7 @@ class State:
 
     def logged_example(self, prediction: Prediction, *, recompute: bool) -> Vector:
         """The current features of a logged prediction. It supplies only those of the same definition."""
-        served = {key: prediction.features[name] for name, key in prediction.pinned.identities.items()}
-        identities, request = self.definitions.identities, prediction.request
+        identities, request, served = self.definitions.identities, prediction.request, prediction.served
         logged = {name: served[key] for name, key in identities.items() if key in served}
         if not recompute:
             return dict.fromkeys(identities) | logged

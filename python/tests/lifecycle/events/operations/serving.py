@@ -40,12 +40,21 @@ def change_rules(project: Project, choice: int) -> None:
     """The rules keep the version's definitions, with a warning if the service now has another one."""
     deployment, current = project.state.deployment, project.state.definitions
     assert deployment
-    pinned = deployment.pinned
+    deployment, pinned = replace(deployment, rules=None), deployment.pinned
     is_redefined = pinned.identities["cards__total"] != current.identities["cards__total"]
     # A removed service has no current definitions to differ from.
     is_comparable = pinned.service == current.service
     with warns("earlier definition", expected=is_redefined) if is_comparable else nullcontext():
         apply(project, replace(deployment, threshold=pick((20, 80, 2, 150), choice)))
+
+
+@operation(3, when=lambda state: state.deployment)
+def pin_rules(project: Project, choice: int) -> None:
+    """The rules read the current definitions, and the model keeps its own."""
+    deployment, current = project.state.deployment, project.state.definitions
+    assert deployment
+    with warns("earlier definition", expected=False):
+        apply(project, replace(deployment, rules=current, threshold=pick((20, 80, 2, 150), choice)))
 
 
 @operation(3, when=lambda state: state.deployment)
@@ -67,5 +76,7 @@ def log_predictions(project: Project, requests: list[Version]) -> None:
 
 
 def apply(project: Project, deployment: Deployment) -> None:
+    if deployment.rules:
+        deployment = replace(deployment, rules=project.state.definitions)
     project.client.apply(project.declaration(deployment))
     project.state.deployment = deployment

@@ -79,7 +79,7 @@ def _build_from_log(project: Project, choice: int, *, recompute: bool) -> None:
 
 
 def _check_example(project: Project, prediction: Prediction, row: dict[str, Any], *, recompute: bool) -> None:
-    definitions, served = project.state.definitions, prediction.pinned.identities.values()
+    definitions, served = project.state.definitions, prediction.served
     actual = project.vector(row, definitions)
     expected = project.state.logged_example(prediction, recompute=recompute)
     for name, identity in definitions.identities.items():

@@ -6,6 +6,7 @@ use covey_state::access::project::{Project, ProjectCommand, ProjectOrigin, Quota
 use covey_state::access::{
     AccessCommand, AccessSettings, Action, ApiToken, OwnerCommand, RoleBinding, WorkKind, WorkOwner,
 };
+use covey_state::catalog::rule_features::RulesService;
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::governance::audit::{Definition, DefinitionChange, Origin};
 use covey_state::governance::lifecycle::{Declarations, LifecycleCommand};
@@ -13,6 +14,8 @@ use covey_state::jobs::dataset::{DatasetManifest, GridOptions, GridSpine, LabelF
 use covey_state::jobs::pipeline::{Pipeline, Predict, PredictInput};
 use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertSignal};
 use covey_state::rows::suppression::{SuppressionCommand, SuppressionLevel};
+use covey_state::serving::approval::{ApprovalCommand, DeploymentChange};
+use covey_state::serving::deployment::Deployment;
 use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Request};
 
@@ -139,6 +142,8 @@ fn commands() -> Vec<(String, Command)> {
     let suppress = SuppressionCommand::SetAfter([Digest::of(b"card")].into(), SuppressionLevel::Pushes, START);
     let restored = Project { name: "again".to_owned(), description: String::new(), namespace: "default".to_owned(), locations: Vec::new(), created_at: START, quota: Quota::default(), suppression_floor: None, origins: vec![project_origin()] };
     let unbind = AccessCommand::RemoveProjectBinding("ads".to_owned(), "ads.team".to_owned());
+    let rules_service = Some(Box::new(RulesService { name: "rules".to_owned(), revision: Some(2) }));
+    let ruled = Deployment { rules_service, ..samples::deployment(1) };
     let named = vec![
         ("PutView.model_readers", Command::PutView(granted())),
         ("Lifecycle.Apply.model_readers", Command::Lifecycle(LifecycleCommand::Apply(declared))),
@@ -155,6 +160,9 @@ fn commands() -> Vec<(String, Command)> {
         ("PutDataset.recompute", dataset(|it| (it.spec.recompute, it.rules) = (true, Some(ClusterVersion::V4)))),
         ("PutDataset.at_arrival", dataset(|it| it.spec.at_arrival = true)),
         ("PutDataset.GridOptions", dataset(|it| it.spec.spine = Spine::Grid(grid()))),
+        ("PutDataset.keep", dataset(|it| it.spec.keep = vec!["payment_id".to_owned()])),
+        ("PutDeployment.rules_service", Command::PutDeployment(ruled.clone())),
+        ("Approval.Approve.rules_service", Command::Approval(ApprovalCommand::Approve(ruled.name.clone(), DeploymentChange::Apply(Box::new(ruled))))),
         ("Suppress.SetAfter", Command::Suppress(suppress)),
         ("Access.PutRole.Erase", Command::Access(AccessCommand::PutRole(eraser))),
         ("Access.PutProjectBinding", Command::Access(AccessCommand::PutProjectBinding(members()))),
