@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use covey_proto::metadata::HOLDOUT;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -43,8 +44,33 @@ pub(super) async fn unseen_rows(
     if training_span.1 < holdout_span.0 || holdout_span.1 < training_span.0 {
         return Ok(all);
     }
+    let fitted = last_fitted_time(context, champion, &trained_on).await?;
+    let last = fitted.unwrap_or(training_span.1);
     let times = crate::column(context, holdout, crate::time_column(&holdout.spec)).await?;
-    Ok(rows_outside(&times, training_span))
+    Ok(rows_outside(&times, (training_span.0, last)))
+}
+
+/// The time of the last row before those of the champion's `holdout_fraction`, which took no part in its training. `None` if it
+/// has no such rows.
+#[allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "metrics and frames store counts and timestamps as floats"
+)]
+async fn last_fitted_time(
+    context: &Context,
+    champion: &ModelVersion,
+    trained_on: &DatasetManifest,
+) -> Result<Option<i64>, Failure> {
+    let Some(held_out) = champion.spec.metrics.get(&format!("{HOLDOUT}rows")).copied() else {
+        return Ok(None);
+    };
+    let mut times = crate::column(context, trained_on, crate::time_column(&trained_on.spec)).await?;
+    let Some(last) = times.len().saturating_sub(held_out as usize).checked_sub(1) else {
+        return Ok(None);
+    };
+    let (_, time, _) = times.select_nth_unstable_by(last, f64::total_cmp);
+    Ok(Some(*time as i64))
 }
 
 /// The exact times of an erased training set are lost with its file, so this excludes its declared range up to its creation.
