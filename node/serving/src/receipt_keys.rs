@@ -62,7 +62,7 @@ fn column<'a>(table: &'a TableRows, name: &str) -> Option<&'a [Value]> {
         let position = table
             .names()
             .iter()
-            .position(|it| it.eq_ignore_ascii_case(name))?;
+            .position(|it| it.trim().to_lowercase() == name.trim().to_lowercase())?;
         Some(table.columns()[position].as_slice())
     })
 }

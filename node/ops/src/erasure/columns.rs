@@ -211,11 +211,12 @@ fn marks(
 /// Finds a column as the readers of uploaded files do: by its exact name, or else ignoring case and surrounding spaces.
 pub(super) fn position(columns: &[String], name: &str) -> Option<usize> {
     let exact = columns.iter().position(|column| column == name);
-    exact.or_else(|| {
-        columns
-            .iter()
-            .position(|column| column.trim().eq_ignore_ascii_case(name))
-    })
+    exact.or_else(|| columns.iter().position(|column| matches_loosely(column, name)))
+}
+
+/// Whether the readers of uploaded files take two names for the same column.
+pub(super) fn matches_loosely(one: &str, other: &str) -> bool {
+    one.trim().to_lowercase() == other.trim().to_lowercase()
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use covey_state::catalog::{InstalledView, ViewSelection};
 use covey_state::registry::{VersionId, VersionSpec};
 
 use super::Target;
+use super::columns::matches_loosely;
 
 /// Sets of column names, each in the order of [`Target::names`].
 pub(super) type Aliases = BTreeSet<Vec<String>>;
@@ -243,7 +244,7 @@ pub(super) fn has_key(definitions: &ServiceRevision, column: &str) -> bool {
             .get(&selection.view)
             .into_iter()
             .flat_map(|view| &view.join_keys);
-        keys.any(|key| selection.key_name(&key.name).eq_ignore_ascii_case(column))
+        keys.any(|key| matches_loosely(selection.key_name(&key.name), column))
     })
 }
 
