@@ -84,9 +84,10 @@ async fn writers(
             .view_versions
             .keys()
             .all(|it| it == view || local_name(it) != local);
-        let is_source = match input.rsplit_once("__") {
-            Some((prefix, _)) => is_distinct && (prefix == local || prefix.ends_with(&format!("__{local}"))),
-            None => manifest.spec.spine.view() == Some(view),
+        let is_source = if input.contains("__") {
+            is_distinct && format!("__{input}").contains(&format!("__{local}__"))
+        } else {
+            manifest.spec.spine.view() == Some(view)
         };
         if is_source {
             let run = (pipeline.name.as_str(), view);
