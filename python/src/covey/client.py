@@ -12,15 +12,16 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from . import backtesting, local
-from .catalog import applying, lifecycle, objects, projects, shards
+from .calls import checked_plan
+from .catalog import applying, discovery, lifecycle, objects, projects, shards
 from .deployments import approvals, recommending, rollouts, serving
 from .errors import DeadlineError, UnavailableError, UnsupportedError
-from .features import dead_letters, sources, store, vector_search
+from .features import dead_letters, history, sources, store, vector_search
 from .features.feature_stream import AsyncFeatureStream, FeatureStream
 from .governance import audit, erasure, owners, suppression
-from .observability import labeling, monitoring, prediction_log, quality
+from .observability import diagnosis, labeling, monitoring, prediction_log, quality
 from .offline import batches, builds, datasets, jobs, outputs, pipelines, training
-from .registry import aliases, models, reports
+from .registry import aliases, exporting, models, reports
 from .transport import api, effects
 from .transport.asyncio_connection import AsyncConnection
 from .transport.connection import Connection
@@ -41,6 +42,8 @@ T = TypeVar("T")
 
 
 def _blocking(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[Client, P], T]:
+    plan = checked_plan(plan)
+
     @functools.wraps(plan)
     def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
@@ -50,6 +53,8 @@ def _blocking(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[Client, P], T]
 
 
 def _async(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[AsyncClient, P], Awaitable[T]]:
+    plan = checked_plan(plan)
+
     @functools.wraps(plan)
     async def method(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
@@ -81,6 +86,9 @@ class Client:
     lineage = _blocking(read_only(lifecycle.lineage))
     list = _blocking(read_only(objects.list_objects))
     get = _blocking(read_only(objects.get))
+    search = _blocking(read_only(discovery.search))
+    usage = _blocking(discovery.usage)
+    doctor = _blocking(read_only(diagnosis.doctor))
     delete = _blocking(objects.delete)
     rollout = _blocking(rollouts.rollout)
     rollback = _blocking(lifecycle.rollback)
@@ -96,12 +104,15 @@ class Client:
     export_suppression_list = _blocking(suppression.export_suppression_list)
     dead_letters = _blocking(read_only(dead_letters.dead_letters))
     features = _blocking(read_only(store.read_features))
+    profile = _blocking(read_only(history.profile))
+    history = _blocking(history.history)
     nearest = _blocking(read_only(vector_search.nearest))
     index_status = _blocking(read_only(vector_search.index_status))
     wait_for_index = _blocking(vector_search.wait_for_index)
     dataset = _blocking(datasets.dataset)
     build_dataset = _blocking(datasets.build_dataset)
     rebuild_dataset = _blocking(datasets.rebuild_dataset)
+    verify_dataset = _blocking(datasets.verify_dataset)
     submit_dataset = _blocking(builds.submit_dataset)
     scan_dataset = _blocking(outputs.scan_dataset)
     download_dataset = _blocking(outputs.download_dataset)
@@ -119,6 +130,7 @@ class Client:
     pipeline_runs = _blocking(read_only(pipelines.pipeline_runs))
     log_model = _blocking(models.log_model)
     load_model = _blocking(local.load_model)
+    export_model = _blocking(exporting.export_model)
     set_alias = _blocking(aliases.set_alias)
     delete_alias = _blocking(aliases.delete_alias)
     alias_history = _blocking(read_only(aliases.alias_history))
@@ -174,6 +186,9 @@ class AsyncClient:
     lineage = _async(read_only(lifecycle.lineage))
     list = _async(read_only(objects.list_objects))
     get = _async(read_only(objects.get))
+    search = _async(read_only(discovery.search))
+    usage = _async(discovery.usage)
+    doctor = _async(read_only(diagnosis.doctor))
     delete = _async(objects.delete)
     rollout = _async(rollouts.rollout)
     rollback = _async(lifecycle.rollback)
@@ -189,12 +204,15 @@ class AsyncClient:
     export_suppression_list = _async(suppression.export_suppression_list)
     dead_letters = _async(read_only(dead_letters.dead_letters))
     features = _async(read_only(store.read_features))
+    profile = _async(read_only(history.profile))
+    history = _async(history.history)
     nearest = _async(read_only(vector_search.nearest))
     index_status = _async(read_only(vector_search.index_status))
     wait_for_index = _async(vector_search.wait_for_index)
     dataset = _async(datasets.dataset)
     build_dataset = _async(datasets.build_dataset)
     rebuild_dataset = _async(datasets.rebuild_dataset)
+    verify_dataset = _async(datasets.verify_dataset)
     submit_dataset = _async(builds.submit_dataset)
     scan_dataset = _async(outputs.scan_dataset)
     download_dataset = _async(outputs.download_dataset)
@@ -212,6 +230,7 @@ class AsyncClient:
     pipeline_runs = _async(read_only(pipelines.pipeline_runs))
     log_model = _async(models.log_model)
     load_model = _async(local.load_model)
+    export_model = _async(exporting.export_model)
     set_alias = _async(aliases.set_alias)
     delete_alias = _async(aliases.delete_alias)
     alias_history = _async(read_only(aliases.alias_history))

@@ -5,8 +5,11 @@ Every error from a node maps to one of these. `code` is the node's stable error 
 
 from __future__ import annotations
 
+import functools
 import inspect
+import re
 import warnings
+from typing import Any
 
 import grpc
 
@@ -17,7 +20,8 @@ class Error(Exception):
     """The base class of Covey errors. `reason` describes the problem and `next_step` how to fix it."""
 
     def __init__(self, reason: str, next_step: str, code: str = "") -> None:
-        super().__init__(reason, next_step, code)
+        # A second base, such as `OSError`, would give the arguments another meaning.
+        Exception.__init__(self, reason, next_step, code)
         self.reason = reason
         self.next_step = next_step
         self.code = code
@@ -28,6 +32,18 @@ class Error(Exception):
 
 class InvalidError(Error):
     """A value is invalid. Nothing was changed."""
+
+
+class ArgumentTypeError(InvalidError, TypeError):
+    """An argument is missing, unknown or of the wrong type."""
+
+
+class ArgumentValueError(InvalidError, ValueError):
+    """An argument has the right type, but an invalid value."""
+
+
+class ColumnNotFoundError(InvalidError, KeyError):
+    """A table has no such column."""
 
 
 class NotFoundError(Error):
@@ -93,7 +109,7 @@ _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
         "pass a token with covey.connect(..., token=...) or COVEY_TOKEN, or log in with `covey login`",
     ),
     grpc.StatusCode.PERMISSION_DENIED: (PermissionDeniedError, "ask an admin for one of these roles"),
-    grpc.StatusCode.UNAVAILABLE: (UnavailableError, "see `covey status`, and retry"),
+    grpc.StatusCode.UNAVAILABLE: (UnavailableError, "see `Client.doctor` or `covey status`, and retry"),
     grpc.StatusCode.RESOURCE_EXHAUSTED: (UnavailableError, "retry shortly, or send smaller requests"),
     grpc.StatusCode.DEADLINE_EXCEEDED: (
         DeadlineError,
@@ -104,6 +120,42 @@ _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
         "the node runs a different version; compare `covey.__version__` with `covey node list`",
     ),
 }
+# The API's field at the start of a message, and the endings that Python writes differently.
+_FIELD = re.compile(r"^((?:\w+ `[^`]*`: )?)([\w.\[\]]+)(?= is invalid: )")
+_PYTHON_FIELDS = {
+    r"_micros$": "",
+    r"\bdata_type$": "type",
+    r"(?<=\]\.)condition$": "where",
+    r"\bspine\.(view|served|grid)\.(?=from|until)": "spine.",
+    r"(?<=spine\.)from$": "since",
+    r"\bgate_(?=metric|margin)": "gate.",
+    r"\btext_parameters\b": "parameters",
+}
+
+
+def invalid_as(base: type[Exception], reason: str, next_step: str, code: str = "") -> InvalidError:
+    """An `InvalidError` that is also a `base`, for programs that catch that type."""
+    kind: type = base
+    return _combined(kind)(reason, next_step, code)
+
+
+@functools.cache
+def _combined(base: type) -> type[InvalidError]:
+    for declared in (ArgumentTypeError, ArgumentValueError, ColumnNotFoundError):
+        if base in declared.__bases__:
+            return declared
+
+    def reduce(error: Error) -> tuple[Any, ...]:
+        return invalid_as, (base, error.reason, error.next_step, error.code)
+
+    return type(InvalidError.__name__, (InvalidError, base), {"__reduce__": reduce, "__module__": __name__})
+
+
+def _python_field(found: re.Match[str]) -> str:
+    field = found[2]
+    for pattern, replacement in _PYTHON_FIELDS.items():
+        field = re.sub(pattern, replacement, field)
+    return found[1] + field
 
 
 def warn(text: str | Warning) -> None:
@@ -125,4 +177,5 @@ def from_status(status: grpc.StatusCode, details: str, code: str) -> Error:
         next_step = "the owner needs this access, not the caller; see `Client.list_owners`"
     if status == grpc.StatusCode.UNAVAILABLE and "it was garbage-collected" in (details or ""):
         next_step = "attach the new upload to a run or a model version to keep it"
-    return error_type(details or status.name.lower().replace("_", " "), next_step, code)
+    reason = _FIELD.sub(_python_field, details or status.name.lower().replace("_", " "))
+    return error_type(reason, next_step, code)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Container, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from .errors import ColumnNotFoundError
 from .presentation.display import cell_text, printable, table_html
 
 if TYPE_CHECKING:
@@ -63,7 +64,10 @@ class Frame:
     def __getitem__(self, name: str) -> pa.ChunkedArray:
         """Returns a column, which can be assigned to a DataFrame."""
         if name not in self.arrow.column_names:
-            raise KeyError(f"no column `{name}`; available columns: {', '.join(self.columns)}")
+            reason = f"no column `{name}`; available columns: {', '.join(self.columns)}"
+            raise ColumnNotFoundError(
+                reason, "pass one name; to select rows or several columns, call `to_pandas`"
+            )
         return self.arrow.column(name)
 
     def __len__(self) -> int:
@@ -109,3 +113,20 @@ def concat(parts: list[pa.Table]) -> pa.Table:
     if len(parts) < 2:
         return parts[0] if parts else pa.table({})
     return pa.concat_tables(parts, promote_options="permissive")
+
+
+def unused_name(name: str, taken: Container[str], prefix: str = "given_") -> str:
+    """The name, with the prefix as often as it takes to differ from those of the other columns."""
+    while name in taken:
+        name = prefix + name
+    return name
+
+
+def given_columns(given: pa.Table, added: Collection[str]) -> dict[str, pa.ChunkedArray]:
+    """The caller's columns for a result that also has the `added` ones. Only those that clash are renamed."""
+    taken, columns = {*added, *given.column_names}, {}
+    for name, column in zip(given.column_names, given.columns, strict=True):
+        free = unused_name(name, taken) if name in added else name
+        taken.add(free)
+        columns[free] = column
+    return columns

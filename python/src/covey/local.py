@@ -18,6 +18,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from .calls import checked
+from .calls.references import ModelName
 from .deployments.serving import NO_OUTPUTS, Predictions, prediction_table
 from .errors import InvalidError, PermissionDeniedError
 from .importing.arguments import check_exact
@@ -59,6 +61,7 @@ class LocalModel:
         self._scorer = scorer
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
 
+    @checked
     def predict(self, rows: Rows) -> Predictions:
         """Scores rows that contain the model's `inputs`, as `Client.predict` does with `raw=True`."""
         scorer = self._scorer
@@ -111,7 +114,7 @@ class LocalModel:
 
 
 def load_model(
-    model: str,
+    model: ModelName,
     version: int | None = None,
     *,
     alias: str | None = None,
@@ -169,6 +172,7 @@ def load_model(
     return loaded
 
 
+@checked
 def load_directory(path: str | os.PathLike[str]) -> LocalModel:
     """Loads a version that `Client.load_model` or an MLflow client has downloaded.
 

@@ -7,9 +7,11 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 import pyarrow as pa
 
+from ..calls.references import DatasetVersion
 from ..catalog.declared import EVENT_TIME
 from ..definitions.data import numeric_parameters, string_parameters
 from ..errors import Error, InvalidError
+from ..frame import given_columns
 from ..offline import datasets
 from ..presentation.progress import ProgressCallback, progress_callback
 from ..transport.effects import Plan
@@ -28,7 +30,7 @@ _OBJECTIVE = ("objective", "alpha", "quantile", "tweedie_variance_power")
 
 
 def backtest(
-    dataset: str,
+    dataset: DatasetVersion,
     *,
     folds: int = 4,
     step: Duration | None = None,
@@ -158,17 +160,15 @@ def _fold(
     recent.horizons[:] = [1]
     known = yield from workspace.read((yield from workspace.build(recent)))
     values = dict(zip(_phases(known, keys, season), known[spec.label].to_pylist(), strict=True))
-    return pa.table(
-        {
-            **{key: rows[key] for key in keys},
-            "origin": rows[EVENT_TIME],
-            "horizon": rows["horizon"],
-            "target_time": rows["target_time"],
-            "actual": rows[spec.label],
-            "naive": pa.array([values.get(each) for each in _phases(rows, keys, season)], pa.float64()),
-            **forecasts,
-        }
-    )
+    added = {
+        "origin": rows[EVENT_TIME],
+        "horizon": rows["horizon"],
+        "target_time": rows["target_time"],
+        "actual": rows[spec.label],
+        "naive": pa.array([values.get(each) for each in _phases(rows, keys, season)], pa.float64()),
+        **forecasts,
+    }
+    return pa.table(given_columns(rows.select(keys), added) | added)
 
 
 def _phases(rows: pa.Table, keys: Sequence[str], season: int) -> list[tuple[object, ...]]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import grpc
 
+from ..definitions import FeatureView
+from ..deployments.readiness import warn_about_target
 from ..errors import Error, PermissionDeniedError, UnsupportedError, from_status, warn
 from ..offline import datasets, training
 from ..presentation.progress import ProgressCallback, progress_callback
@@ -72,7 +75,9 @@ def apply(
         request.applied.extend(reply.applied)
         removed += [Removed(each.kind, each.name) for each in reply.removed]
         if reply.HasField("failure"):
-            raise _after(error_of(reply.failure), len(request.applied), removed)
+            raise _after(
+                _with_correction(error_of(reply.failure), definitions), len(request.applied), removed
+            )
         if reply.HasField("delegated"):
             try:
                 version = yield from _apply_delegated(request.definitions[reply.delegated], on_progress)
@@ -80,6 +85,8 @@ def apply(
                 raise _after(error, len(request.applied), removed) from None
             request.applied.add(position=reply.delegated, version=version)
     yield from invalidate_schemas()
+    for each in request.definitions:
+        yield from warn_about_target(each.deployment)
     return [
         Applied(*identify(request.definitions[it.position]), it.version) for it in request.applied
     ] + removed
@@ -90,6 +97,16 @@ def error_of(failure: wire.ApplyFailure) -> Error:
     status = next(it for it in grpc.StatusCode if it.value[0] == failure.status)
     error = from_status(status, failure.message, failure.code)
     return type(error)(error.reason, failure.next_step or error.next_step, error.code)
+
+
+def _with_correction(error: Error, definitions: Sequence[Declared]) -> Error:
+    """Adds what to write, if an aggregate was rejected for a common mistake."""
+    views = [each for each in definitions if isinstance(each, FeatureView)]
+    for view in [each for each in views if f"`{each.name}`" in error.reason] or views:
+        for position, aggregate in enumerate(view.aggregates):
+            if f"aggregates[{position}]" in error.reason and (correction := aggregate.correction()):
+                return type(error)(error.reason, correction, error.code)
+    return error
 
 
 def _after(error: Error, applied: int, removed: list[Applied]) -> Error:

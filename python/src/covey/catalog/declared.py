@@ -50,6 +50,8 @@ class Inputs:
     # The shape of one row of each of the model's tensors.
     input_shapes: dict[str, list[int]] = field(default_factory=dict)
     output_shapes: dict[str, list[int]] = field(default_factory=dict)
+    # Whether the deployment or its version does not exist.
+    is_missing: bool = field(default=False, kw_only=True)
 
     def array_columns(self) -> list[str]:
         """The names of an array's columns: a model's raw inputs, in order."""
@@ -139,6 +141,18 @@ def service_inputs(name: str) -> Plan[Inputs]:
     return inputs
 
 
+def with_service_hint(error: NotFoundError, service: str) -> Plan[NotFoundError]:
+    """The error for a missing service, with the definition to apply if that name is a view's."""
+    if f"service `{service}`" not in error.reason or not (yield from view_keys(service)):
+        return error
+    next_step = (
+        f"`{service}` is a view, whose features are read through a service: "
+        f'client.apply(covey.FeatureService("{service}", views=["{service}"])); '
+        f'client.history("{service}") returns its rows'
+    )
+    return NotFoundError(error.reason, next_step, error.code)
+
+
 def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataType]:
     service = next((each for each in catalog.services if each.name == name), None)
     if service is None:
@@ -177,9 +191,9 @@ def deployment_inputs(name: str) -> Plan[Inputs]:
         return cached
     try:
         inputs = yield from _deployment_inputs(name)
-    except (PermissionDeniedError, NotFoundError):
+    except (PermissionDeniedError, NotFoundError) as error:
         # Let the prediction request report the error.
-        return Inputs()
+        return Inputs(is_missing=isinstance(error, NotFoundError))
     cache[f"deployment {name}"] = inputs
     return inputs
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from ..calls.references import DeploymentName, VersionPath
 from ..errors import PermissionDeniedError, UnsupportedError, warn
 from ..presentation.display import Card
 from ..transport import api, effects
@@ -86,7 +87,7 @@ def _change(step: wire.ApplyStep) -> Change:
     )
 
 
-def lineage(of: str = "") -> Plan[list[tuple[str, str]]]:
+def lineage(of: VersionPath = "") -> Plan[list[tuple[str, str]]]:
     """Returns the dependency graph, as pairs of an object and one that it depends on.
 
     Args:
@@ -97,7 +98,9 @@ def lineage(of: str = "") -> Plan[list[tuple[str, str]]]:
     return [(edge.object, edge.depends_on) for edge in reply.edges]
 
 
-def rollback(deployment: str, *, to: int | None = None, reason: str = "manual rollback") -> Plan[int]:
+def rollback(
+    deployment: DeploymentName, *, to: int | None = None, reason: str = "manual rollback"
+) -> Plan[int]:
     """Returns a deployment to its previous version, like `covey rollback`, and returns that version.
 
     Args:

@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeAlias
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 
+from ..calls.references import ObjectName
 from ..deployments.rollouts import find_deployment, pause
 from ..errors import Error, InvalidError, NotFoundError
 from ..frame import Frame
@@ -95,7 +96,7 @@ _VERSIONED = ("dataset", "model")
 _LAG_SECONDS_MAX = 5.0
 
 
-def list_objects(kind: Kind, name: str | None = None) -> Plan[Frame]:
+def list_objects(kind: Kind, name: ObjectName | None = None) -> Plan[Frame]:
     """Lists the objects of a kind, or the versions of one model or dataset.
 
     A model version's `status` is `verified` or `unverified` if it was imported, and otherwise `trained`.
@@ -119,7 +120,9 @@ def list_objects(kind: Kind, name: str | None = None) -> Plan[Frame]:
     return to_frame([{column: _summary(each[column]) for column in columns} for each in records], columns)
 
 
-def get(kind: Kind, name: str, version: int | None = None, *, alias: str | None = None) -> Plan[Record]:
+def get(
+    kind: Kind, name: ObjectName, version: int | None = None, *, alias: str | None = None
+) -> Plan[Record]:
     """Returns an object's definition and state as a dictionary.
 
     Args:
@@ -148,7 +151,7 @@ def get(kind: Kind, name: str, version: int | None = None, *, alias: str | None 
 
 def delete(
     kind: Kind,
-    name: str,
+    name: ObjectName,
     version: int | None = None,
     *,
     from_projects: str | Sequence[str] | None = None,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..calls.references import NamespaceName
 from ..errors import NotFoundError
 from ..transport import api, effects
 from ..transport.effects import Plan
@@ -10,7 +11,7 @@ from ..wire import cluster_pb2 as cluster
 _POLL_SECONDS = 0.3
 
 
-def split_namespace(name: str, groups: int, *, wait: bool = True) -> Plan[int]:
+def split_namespace(name: NamespaceName, groups: int, *, wait: bool = True) -> Plan[int]:
     """Splits a namespace's Raft groups while reads and writes continue, and returns their current number.
 
     Args:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
 
+from ..calls import checked
+from ..calls.references import ColumnName
 from ..definitions import Column, Entity, FeatureView
 from ..errors import InvalidError
-from ..values.arguments import names
+from ..values.arguments import names, one_spelling
 from ..values.casts import cast_table
 from ..values.columns import TIMESTAMP
 from ..values.tables import Rows, require_columns, to_table
@@ -25,8 +28,16 @@ _TYPES = {
 }
 
 
+@checked
 def infer_view(
-    rows: Rows, *, name: str, entity: Entity, event_time: str | None = None, **fields: Any
+    rows: Rows,
+    *,
+    name: str,
+    entity: Entity | str,
+    keys: str | Sequence[ColumnName] = (),
+    time: ColumnName | None = None,
+    event_time: ColumnName | None = None,
+    **fields: Any,
 ) -> FeatureView:
     """Returns a view with every column of the rows, except the join keys and the event time.
 
@@ -35,17 +46,21 @@ def infer_view(
     Args:
         rows: Rows in any form that `Client.push` accepts.
         name: The view name.
-        entity: The entity that the rows describe.
-        event_time: The event time column, if it is not called `event_time`. Pass it to `push` too.
+        entity: The entity that the rows describe, or its name.
+        keys: With the name of an entity, the columns that are its join keys.
+        time: The event time column, if it is not called `event_time`. Pass it to `push` too.
+        event_time: The same as `time`.
         fields: Other `FeatureView` fields, such as `aggregates`. Any `columns` replace the inferred ones of
             the same name.
     """
-    if not isinstance(entity, Entity):
-        raise InvalidError(f"entity {entity!r} is not a definition", "pass a covey.Entity(...)")
+    join_keys = list(entity.join_keys) if isinstance(entity, Entity) else names("keys", keys)
+    if not join_keys and not isinstance(entity, Entity):
+        reason = f"entity {entity!r} is not a definition, so its join keys are unknown"
+        raise InvalidError(reason, 'pass a covey.Entity(...), or add keys=["COLUMN"]')
     table = to_table(rows)
-    required = [*entity.join_keys, *names("event_time", event_time)]
+    required = [*join_keys, *names(*one_spelling(time=time, event_time=event_time))]
     require_columns(table, required)
-    view = FeatureView(name=name, entity=entity.name, columns=fields.pop("columns", ()), **fields)
+    view = FeatureView(name=name, entity=entity, columns=fields.pop("columns", ()), **fields)
     given, event_key = {each.name: each for each in view.columns}, names("event_key", view.event_key)
     skipped = {*required, EVENT_TIME, CREATED_TIME, *([DELETED] if event_key else [])}
     columns = {

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeAlias
 
 from .. import _moved
+from ..calls import checked
 from .catalog import (
     Aggregate,
     Column,
@@ -108,3 +109,7 @@ __all__ = [
     "Training",
     "VectorIndex",
 ]
+
+for _name in __all__:
+    if isinstance(_class := globals()[_name], type):
+        _class.__init__ = checked(_class.__init__, _name)  # type: ignore[misc]

@@ -2,41 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
-from typing import Any, Literal, TypeAlias, get_args
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import KW_ONLY, asdict, dataclass, field
+from typing import Any, Literal, TypeAlias
 
+from ..calls.references import ColumnName, EntityName, NamespaceName, ProjectName, ViewName
 from ..errors import InvalidError
 from ..values.arguments import Normalized
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
 from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2
+from .aggregate import Aggregate as Aggregate
+from .aggregate import Function as Function
+from .type_names import type_name, typed_names
 from .vector_index import VectorIndex
 
 DataType: TypeAlias = Literal["bool", "int64", "float64", "string", "timestamp"]
 # A `DataType`, `int32`, `float32`, `date`, `bytes`, `vector(384)`, or a list such as `list(string)`.
-ColumnType: TypeAlias = str
-Function: TypeAlias = Literal[
-    "count",
-    "sum",
-    "mean",
-    "min",
-    "max",
-    "last",
-    "variance",
-    "stddev",
-    "distinct_count",
-    "quantile",
-    "top_k",
-    "last_n",
-    "first",
-    "time_since_last",
-    "time_since_first",
-]
+# Also a Python or data frame type.
+ColumnType: TypeAlias = str | Any
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Namespace(Normalized):
     """Dedicated groups for the data of some entities and projects, with a survival goal.
 
@@ -45,6 +33,7 @@ class Namespace(Normalized):
     """
 
     name: str
+    _: KW_ONLY
     groups: int = 0
     home: str | None = None
     survive: Literal["zone", "region"] | None = None
@@ -63,18 +52,23 @@ class Namespace(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Entity(Normalized):
     """The object that features describe. `join_keys` maps names to `"string"` or `"int64"`."""
 
     name: str
-    join_keys: Mapping[str, DataType]
+    join_keys: Mapping[str, DataType | Any]
+    _: KW_ONLY
     description: str = ""
     # Defaults to the namespace of its project.
-    namespace: str | None = None
+    namespace: NamespaceName | None = None
     # The responsible owner and search tags. Views and services have the same fields.
     owner: str = ""
     tags: Sequence[str] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "join_keys", typed_names(self.join_keys))
+        super().__post_init__()
 
     def wire(self) -> features_pb2.Entity:
         """Converts this definition to its protobuf message."""
@@ -96,7 +90,7 @@ class Entity(Normalized):
 class Column(Normalized):
     """A column of a view, and the conditions that its values must meet."""
 
-    name: str
+    name: ColumnName
     type: ColumnType
     nullable: bool = False
     min: float | None = None
@@ -105,9 +99,13 @@ class Column(Normalized):
     # Whether the column contains personal data (PII), which requires permission to read.
     pii: bool = False
     # The column's previous name. A renamed column keeps its stored values.
-    renamed_from: str | None = None
+    renamed_from: ColumnName | None = None
     # The projects whose deployed models may use this PII column. It stays masked for their members.
-    model_readers: Sequence[str] = ()
+    model_readers: Sequence[ProjectName] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "type", type_name(self.type))
+        super().__post_init__()
 
     def wire(self) -> features_pb2.Column:
         """Converts this definition to its protobuf message."""
@@ -131,63 +129,33 @@ class Column(Normalized):
 
 
 @dataclass(frozen=True)
-class Aggregate(Normalized):
-    """A window aggregate. Its feature's `name` defaults to `column_function_window`.
+class FeatureView(Normalized):
+    """Typed columns of one entity, and their aggregates over event-time windows.
 
-    `where` filters rows, as in `"channel = 'online' and amount > 10"`. `quantile` is the quantile level, such
-    as `0.95`. `count` is the number of values that `top_k` and `last_n` return. The window start is rounded
-    to `step`. `window` is a duration or `"lifetime"`, and ends `offset` before the read time.
+    `columns` may also map names to types, as in `{"amount": "float64"}`.
     """
 
-    column: str
-    function: Function
-    window: Duration
-    where: str = ""
-    quantile: float | None = None
-    step: Duration | None = None
-    name: str = ""
-    count: int = 0
-    offset: Duration | None = None
-
-    def wire(self) -> features_pb2.Aggregate:
-        """Converts this definition to its protobuf message."""
-        if self.function not in get_args(Function):
-            reason = f"`{self.function}` of column `{self.column}` is not a supported function"
-            raise InvalidError(reason, f"use one of {', '.join(get_args(Function))}")
-        is_lifetime = self.window == "lifetime"
-        return features_pb2.Aggregate(
-            column=self.column,
-            function=f"AGGREGATE_FUNCTION_{self.function.upper()}",
-            window_micros=0 if is_lifetime else duration_micros("window", self.window),
-            lifetime=is_lifetime,
-            offset_micros=duration_micros("offset", self.offset or "0s"),
-            condition=self.where,
-            quantile=self.quantile or 0.0,
-            step_micros=duration_micros("step", self.step or "0s"),
-            name=self.name,
-            count=self.count,
-        )
-
-
-@dataclass(frozen=True, kw_only=True)
-class FeatureView(Normalized):
-    """Typed columns of one entity, and their aggregates over event-time windows."""
-
     name: str
-    entity: str
-    columns: Sequence[Column]
+    entity: EntityName
+    columns: Sequence[Column] | Any
+    _: KW_ONLY
     aggregates: Sequence[Aggregate] = ()
     indexes: Sequence[VectorIndex] = ()
     description: str = ""
     ttl: Duration | None = None
     retention: Duration | None = None
     future_tolerance: Duration = "1h"
-    event_key: str | Sequence[str] = ()
+    event_key: str | Sequence[ColumnName] = ()
     # A push or source with this name writes to every view that declares it. A view that names itself stores
     # the stream, and the others are derived from it.
-    stream: str | None = None
+    stream: ViewName | None = None
     owner: str = ""
     tags: Sequence[str] = ()
+
+    def __post_init__(self) -> None:
+        if hasattr(self.columns, "items"):
+            object.__setattr__(self, "columns", [_column(*each) for each in self.columns.items()])
+        super().__post_init__()
 
     def wire(self) -> features_pb2.FeatureView:
         """Converts this definition to its protobuf message."""
@@ -217,8 +185,8 @@ class Selection(Normalized):
     named `buyer__view__feature`, and `keys` maps the view's join keys to their names in requests.
     """
 
-    view: str
-    features: Sequence[str] = ()
+    view: ViewName
+    features: Sequence[ColumnName] = ()
     role: str = ""
     keys: Mapping[str, str] = field(default_factory=dict)
 
@@ -229,22 +197,37 @@ class Selection(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class FeatureService(Normalized):
     """The features that a model uses.
+
+    Each of the `views` is a `Selection`, or a view or its name for all its features. They may also be a
+    mapping from view names to features.
 
     `request` maps caller-supplied features to their types. `transformations` maps derived features to SQL
     expressions. `pii` lists the request features that hold personal data.
     """
 
     name: str
-    views: Sequence[Selection] = ()
+    _: KW_ONLY
+    views: Sequence[Selection] | Any = ()
     request: Mapping[str, ColumnType] = field(default_factory=dict)
     description: str = ""
     transformations: Mapping[str, str] = field(default_factory=dict)
     owner: str = ""
     tags: Sequence[str] = ()
     pii: Sequence[str] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "request", typed_names(self.request))
+        super().__post_init__()
+        if isinstance(self.views, Mapping):
+            object.__setattr__(self, "views", [Selection(*each) for each in self.views.items()])
+        elif isinstance(self.views, Collection) and not all(
+            isinstance(each, Selection) for each in self.views
+        ):
+            views = [each if isinstance(each, Selection) else Selection(each) for each in self.views]
+            object.__setattr__(self, "views", views)
 
     def wire(self) -> features_pb2.FeatureService:
         """Converts this definition to its protobuf message."""
@@ -270,23 +253,25 @@ class FeatureService(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class IcebergCatalog(Normalized):
     """A table in an Iceberg REST catalog. `connection` names credentials that are configured on the nodes."""
 
     url: str
     table: str
+    _: KW_ONLY
     warehouse: str = ""
     connection: str = ""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Source(Normalized):
     """A location from which the cluster ingests a view's rows. `address` corresponds to `from` in YAML."""
 
     name: str
-    view: str
+    view: ViewName
     address: str
+    _: KW_ONLY
     rename: Mapping[str, str] = field(default_factory=dict)
     every: Duration = "1m"
     skip_lost: bool = False
@@ -344,6 +329,11 @@ class Source(Normalized):
             options.start = options.START_TIMESTAMP
             options.start_at_micros = timestamp_micros("start", self.start)
         return options
+
+
+def _column(name: object, declared: Any) -> Column:
+    """The column for an entry of a mapping, whose value is its type or its other fields."""
+    return Column(name, **declared) if isinstance(declared, Mapping) else Column(name, declared)
 
 
 def _choice(option: str, prefix: str, choice: str | None) -> dict[str, Any]:

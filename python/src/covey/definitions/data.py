@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, InitVar, dataclass, field
 from typing import Literal
 
+from ..calls.references import ColumnName, DatasetName, DeploymentName, ModelName, ServiceName, ViewName
 from ..errors import InvalidError
-from ..values.arguments import Normalized, is_scalar
+from ..values.arguments import Normalized, is_scalar, one_spelling
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import training_pb2 as training
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Grid(Normalized):
     """Makes a spine a forecasting grid: every entity of the view at regular origins, times the horizons.
 
@@ -24,6 +25,7 @@ class Grid(Normalized):
 
     period: Duration
     horizons: Sequence[int]
+    _: KW_ONLY
     every: Duration | None = None
     function: Literal["sum", "count", "mean", "min", "max", "last"] = "sum"
     delay: Duration = "0s"
@@ -36,12 +38,13 @@ class Grid(Normalized):
         """Converts this definition to its protobuf message, for a view and a range in microseconds."""
         if not all(isinstance(each, int) and 0 <= each < 2**32 for each in self.horizons):
             raise InvalidError(f"horizons: {list(self.horizons)} is not valid", "pass integers from 1")
+        period = duration_micros("period", self.period)
         return features.Spine.GridSpine(
             view=view,
             from_micros=since,
             until_micros=until,
-            every_micros=duration_micros("every", self.period if self.every is None else self.every),
-            period_micros=duration_micros("period", self.period),
+            every_micros=period if self.every is None else duration_micros("every", self.every),
+            period_micros=period,
             horizons=self.horizons,
             function=self.function,
             delay_micros=duration_micros("delay", self.delay),
@@ -50,13 +53,14 @@ class Grid(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Spine(Normalized):
     """The examples of a training set: a view's rows or a deployment's prediction log."""
 
-    view: str | None = None
-    deployment: str | None = None
-    timestamp: str | None = None
+    view: ViewName | None = None
+    _: KW_ONLY
+    deployment: DeploymentName | None = None
+    timestamp: ColumnName | None = None
     since: Timestamp | None = None
     until: Timestamp | None = None
     # Whether all rows of the view that share an entity and event time are examples, instead of only the last.
@@ -66,6 +70,12 @@ class Spine(Normalized):
     recompute: bool = False
     # Whether a row of the view also sees the earlier events that arrived up to its `created_time`.
     at_arrival: bool = False
+    # The view's column with the time of each example; the same as `timestamp`.
+    time: InitVar[ColumnName | None] = None
+
+    def __post_init__(self, time: str | None) -> None:
+        object.__setattr__(self, "timestamp", one_spelling(time=time, timestamp=self.timestamp)[1])
+        super().__post_init__()
 
     def wire(self) -> features.Spine:
         """Converts this definition to its protobuf message."""
@@ -122,15 +132,18 @@ class NegativeSampling(Normalized):
         return features.NegativeSampling(fraction=self.fraction, seed=self.seed)
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Dataset(Normalized):
     """A training set: a point-in-time join of examples with a service's features, plus a label."""
 
     name: str
-    service: str
+    service: ServiceName
     spine: Spine
-    label: str | None = None
+    _: KW_ONLY
+    label: ColumnName | None = None
     negative_sampling: NegativeSampling | None = None
+    # Other columns of the spine's view to copy into the set. Models do not train on them.
+    keep: Sequence[ColumnName] = ()
 
     def wire(self) -> features.DatasetSpec:
         """Converts this definition to its protobuf message."""
@@ -139,6 +152,7 @@ class Dataset(Normalized):
             service=self.service,
             spine=self.spine.wire(),
             label=self.label or "",
+            keep=self.keep,
             negative_sampling=self.negative_sampling.wire() if self.negative_sampling else None,
         )
 
@@ -188,14 +202,15 @@ class Search(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Training(Normalized):
     """A training job that produces a new model version."""
 
     id: str
-    dataset: str
+    dataset: DatasetName
     algorithm: str
-    model: str
+    model: ModelName
+    _: KW_ONLY
     dataset_version: int = 0
     parameters: Mapping[str, float | str | None] = field(default_factory=dict)
     search: Search | None = None
@@ -247,10 +262,10 @@ class Predict(Normalized):
     of the dataset `grid`.
     """
 
-    deployment: str
-    into: str = field(kw_only=True)
-    entities: str | None = field(default=None, kw_only=True)
-    grid: str | None = field(default=None, kw_only=True)
+    deployment: DeploymentName
+    into: ViewName = field(kw_only=True)
+    entities: ViewName | None = field(default=None, kw_only=True)
+    grid: DatasetName | None = field(default=None, kw_only=True)
 
     def wire(self) -> monitoring.Pipeline.Predict:
         """Converts this definition to its protobuf message."""
@@ -259,7 +274,7 @@ class Predict(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Pipeline(Normalized):
     """Retraining that is gated against the champion or, with `predict`, a batch prediction into a view.
 
@@ -267,9 +282,10 @@ class Pipeline(Normalized):
     """
 
     name: str
-    model: str | None = None
+    _: KW_ONLY
+    model: ModelName | None = None
     alias: str | None = None
-    dataset: str | None = None
+    dataset: DatasetName | None = None
     algorithm: str | None = None
     holdout: Duration | None = None
     gate: Gate | None = None

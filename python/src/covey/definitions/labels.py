@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
 from ..errors import InvalidError
 from ..values.arguments import Normalized
@@ -11,12 +11,13 @@ from ..values.durations import Duration, duration_micros
 from ..wire import labels_pb2 as labels
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class LabelPolicy(Normalized):
     """When a deployment's labels are complete, and what a missing label means."""
 
     # A prediction is mature once its event time is this old.
     maturity: Duration
+    _: KW_ONLY
     # The label of a mature prediction that has received none: a number, a boolean or a class name.
     default: float | str | None = None
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
+from ..calls.references import DeploymentName, PipelineName
 from ..errors import InvalidError
 from ..values.arguments import Normalized
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
@@ -39,13 +40,14 @@ class DriftReference(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Monitor(Normalized):
     """Drift detection on a deployment."""
 
     name: str
-    deployment: str
+    deployment: DeploymentName
     window: Duration
+    _: KW_ONLY
     rows_min: int = 200
     psi_threshold: float | None = None
     js_threshold: float | None = None
@@ -55,7 +57,7 @@ class Monitor(Normalized):
     watch: Sequence[str] = ()
     segments: Sequence[str] = ()
     reference: DriftReference | None = None
-    pipeline: str | None = None
+    pipeline: PipelineName | None = None
     quality: Quality | None = None
 
     def wire(self) -> monitoring.Monitor:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import KW_ONLY, asdict, dataclass
 
+from ..calls.references import NamespaceName, ProjectName, ViewName
 from ..values.arguments import Normalized
 from ..wire import projects_pb2
 from .roles import Limits
@@ -17,7 +18,7 @@ class Quota(Limits):
     running_jobs: int | None = None
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Project(Normalized):
     """The owner of a team's objects.
 
@@ -26,8 +27,9 @@ class Project(Normalized):
     """
 
     name: str
+    _: KW_ONLY
     description: str = ""
-    namespace: str = "default"
+    namespace: NamespaceName = "default"
     locations: Sequence[str] = ()
     quota: Quota | None = None
 
@@ -43,12 +45,12 @@ class Project(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Share(Normalized):
     """Lets other projects read a view. `projects` replaces the previous list; `[]` ends the share."""
 
-    view: str
-    projects: Sequence[str]
+    view: ViewName
+    projects: Sequence[ProjectName]
 
     @property
     def name(self) -> str:

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
+from ..calls.references import ColumnName, ViewName
 from ..errors import InvalidError
 from ..values.arguments import Normalized
 from ..wire import serving_pb2 as serving
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Nearest(Normalized):
     """The `count` items of a view whose vectors in `column` are nearest to the feature or step `query`."""
 
-    view: str
-    column: str
+    view: ViewName
+    column: ColumnName
     query: str
+    _: KW_ONLY
     count: int = 100
     # A SQL condition on the view's columns, applied during the search.
     filter: str = ""
@@ -32,12 +34,13 @@ class Nearest(Normalized):
         )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Retrieval(Normalized):
     """The candidates that a deployment ranks for `Client.recommend`."""
 
     # The join key that identifies a candidate.
     item: str
+    _: KW_ONLY
     # Searches, and names of list features. Without any, each request has its own candidates.
     sources: Sequence[Nearest | str] = ()
     # A SQL condition on the service's features that a candidate must meet.

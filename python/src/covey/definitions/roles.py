@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import KW_ONLY, asdict, dataclass
 
+from ..calls.references import ProjectName, RoleName
+from ..errors import ArgumentValueError
 from ..values.arguments import Normalized
 from ..wire import access_pb2 as access
 
@@ -30,15 +32,18 @@ class Limits:
     def __post_init__(self) -> None:
         for name, limit in asdict(self).items():
             if limit is not None and limit < 1:
-                raise ValueError(f"{name} is {limit}, which would reject every request; omit it for no limit")
+                raise ArgumentValueError(
+                    f"{name} is {limit}, which would reject every request", "omit it for no limit"
+                )
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Role(Normalized):
     """A named set of permissions."""
 
     name: str
     grants: Sequence[Grant]
+    _: KW_ONLY
     description: str = ""
     limits: Limits | None = None
 
@@ -49,14 +54,15 @@ class Role(Normalized):
         return access.Role(name=self.name, description=self.description, grants=grants, limits=limits)
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class RoleBinding(Normalized):
     """Grants a role to subjects, written as `user:NAME` or `group:NAME`, optionally in one project."""
 
     name: str
-    role: str
+    role: RoleName
     subjects: Sequence[str]
-    project: str | None = None
+    _: KW_ONLY
+    project: ProjectName | None = None
 
     def wire(self) -> access.RoleBinding:
         """Converts this definition to its protobuf message."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
+from ..calls.references import ModelName, ServiceName
 from ..errors import InvalidError
 from ..values.arguments import Normalized
 from ..values.durations import Duration, duration_micros
@@ -16,13 +17,14 @@ from .monitor import Monitor as Monitor  # Pickles of release 0.2 name this modu
 from .retrieval import Retrieval
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Model(Normalized):
     """A model file saved by another library. For an in-memory model, use `Client.log_model`."""
 
     name: str
     file: str | os.PathLike[str]
-    service: str | None = None
+    _: KW_ONLY
+    service: ServiceName | None = None
     inputs: Sequence[str] = ()
     reference: str | os.PathLike[str] | None = None
     alias: str | None = None
@@ -32,7 +34,7 @@ class Model(Normalized):
 class Member(Normalized):
     """An additional model in a deployment's ensemble."""
 
-    model: str
+    model: ModelName
     alias: str | None = None
     version: int | None = None
 
@@ -196,12 +198,13 @@ class Output(Normalized):
         return proto(name=self.name, expression=self.expression or "", rules=rules)
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Deployment(Normalized):
     """A served model."""
 
     name: str
-    model: str
+    model: ModelName
+    _: KW_ONLY
     alias: str | None = None
     version: int | None = None
     replicas: int | Scaling = 1
@@ -212,9 +215,9 @@ class Deployment(Normalized):
     max_staleness: Duration | None = None
     labels: LabelPolicy | None = None
     outputs: Sequence[Output] = ()
-    rules_service: str | None = None
+    rules_service: ServiceName | None = None
     rules_revision: int | None = None
-    service: str | None = None
+    service: ServiceName | None = None
     steps: Sequence[Step] = ()
     switch: Switch | None = None
     average: Average | None = None

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, TypeAlias, get_args
 
+from ..calls.references import ColumnName
 from ..errors import InvalidError
 from ..values.arguments import Normalized
 from ..wire import features_pb2
@@ -29,7 +30,7 @@ class VectorIndex(Normalized):
     that an insertion and a search keep. `filter_columns` limits the columns that are held in memory.
     """
 
-    column: str
+    column: ColumnName
     _: KW_ONLY
     similarity: Similarity = "cosine"
     connectivity: int | None = None

@@ -7,20 +7,22 @@ from collections.abc import Iterable
 
 import pyarrow as pa
 
-from ..catalog.declared import deployment_inputs
+from ..calls.references import DeploymentName
 from ..definitions.retrieval import checked_count
 from ..errors import InvalidError
 from ..features import freshness
 from ..features.freshness import Consistency, by_group, staleness
-from ..frame import Frame
+from ..frame import Frame, given_columns, unused_name
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.arguments import listed, plain
-from ..values.durations import Timestamp, timestamp_micros
+from ..values.durations import Timestamp
 from ..values.tables import Rows, to_original_table
+from ..values.timestamps import TimeArgument, resolve_as_of
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
+from . import readiness
 
 
 class Recommendations(Frame):
@@ -32,11 +34,9 @@ class Recommendations(Frame):
             "position": pa.array(range(1, len(reply.scores) + 1), pa.int64()),
             items.column_names[0]: items.column(0),
         }
-        results = [("score", pa.array(list(reply.scores), pa.float64()))]
-        results.append(("id", pa.array(list(reply.ids), pa.string())))
-        for name, column in (*results, *zip(features.column_names, features.columns, strict=True)):
-            arrays[f"given_{name}" if name in arrays else name] = column
-        super().__init__(pa.table(arrays))
+        arrays[unused_name("score", arrays)] = pa.array(list(reply.scores), pa.float64())
+        arrays[unused_name("id", arrays)] = pa.array(list(reply.ids), pa.string())
+        super().__init__(pa.table(arrays | given_columns(features, arrays)))
         # The items' join keys, and the IDs under which clicks are recorded with `Client.label`.
         self.items: list[int | str] = items.column(0).to_pylist()
         self.ids = list(reply.ids)
@@ -53,12 +53,13 @@ class Recommendations(Frame):
 
 
 def recommend(
-    deployment: str,
+    deployment: DeploymentName,
     context: Rows | None = None,
     *,
     candidates: Iterable[int | str] | None = None,
     count: int | None = None,
     request_id: str | None = None,
+    time: Timestamp | None = None,
     as_of: Timestamp | None = None,
     features: bool = False,
     consistency: Consistency = None,
@@ -72,17 +73,25 @@ def recommend(
         candidates: The items to rank, instead of those from the deployment's sources.
         count: The number of items to return. Defaults to the deployment's.
         request_id: The ID that groups the impressions in the prediction log. Defaults to a new one.
-        as_of: When to read features. Defaults to now. Searches always use the current vectors.
+        time: When to read features: a timestamp, or a column of `context`. Defaults to now.
+            Searches always use the current vectors.
+        as_of: The same as `time`.
         features: Whether to include the features by which the items were ranked.
         consistency: The consistency level of the reads. Defaults to read-your-writes.
     """
     read_consistency = yield from freshness.consistency(consistency)
-    inputs = yield from deployment_inputs(deployment)
-    row = (
-        pa.table({})
-        if context is None
-        else (yield from conversion.prepare_read(to_original_table(context), inputs.types))
+    inputs = yield from readiness.served_inputs(deployment)
+    row, at = (
+        pa.table({}) if context is None else to_original_table(context),
+        TimeArgument.of(time=time, as_of=as_of),
     )
+    name = at.column(row)
+    if name is None:
+        micros = None if at.is_now(row) else at.micros(row)
+    else:
+        micros = next(iter((yield from resolve_as_of(at, row)).page(0, 1)), None)
+        row = row if name in inputs.types else row.drop_columns([name])
+    row = yield from conversion.prepare_read(row, inputs.types)
     request = serving.RecommendRequest(
         deployment=deployment,
         context=columns.encode(row),
@@ -90,7 +99,7 @@ def recommend(
         count=0 if count is None else checked_count(plain(count)),
         # Generated here, so that a retry does not log the impressions under a second ID.
         request_id=request_id or uuid.uuid4().hex,
-        as_of_micros=None if as_of is None else timestamp_micros("as_of", as_of),
+        as_of_micros=micros,
         consistency=read_consistency,
         return_features=features,
     )

@@ -6,20 +6,29 @@ import uuid
 
 import pyarrow as pa
 
-from ..catalog.declared import Inputs, view_columns
-from ..errors import InvalidError
+from ..catalog.declared import EVENT_TIME, Inputs, view_columns
+from ..errors import InvalidError, warn
 from ..features.freshness import by_group, record_writes
+from ..features.store import with_event_time
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import conversion
+from ..values.tables import require_columns
+from ..values.timestamps import AsOf, TimeArgument
 from ..wire import serving_pb2 as serving
 
 
-def event_table(destination: str, table: pa.Table, inputs: Inputs) -> Plan[pa.Table]:
+def event_table(destination: str, table: pa.Table, inputs: Inputs, time: AsOf = None) -> Plan[pa.Table]:
     """Prepares events for the types of their stream or view and of the deployment's inputs."""
+    at = TimeArgument("time", time)
+    time_column = at.column(table)
+    table = yield from with_event_time(table, at)
+    require_columns(table, [EVENT_TIME], 'name the time column with time="COLUMN", or pass time="now"')
     # Naming an input that no view stores would bypass the schema cache on every call.
-    stored = [name for name in table.column_names if name not in inputs.types]
+    stored = [name for name in table.column_names if name not in inputs.types and name != time_column]
     types = yield from view_columns(destination, stored)
+    if time_column is not None and types and time_column not in inputs.types | types:
+        table = table.drop_columns([time_column])
     return (yield from conversion.prepare_read(table, inputs.types | types))
 
 
@@ -36,4 +45,10 @@ def send(
     if not reply.ids:
         raise InvalidError("the node scored the events but cannot record them", "upgrade it to 0.3 or later")
     yield from record_writes(by_group(reply.recorded))
+    # A retry is scored again, and has no read point if the stored result replaces a different one.
+    if reply.replayed and not reply.HasField("read_point"):
+        warn(
+            f"request `{request.request_id}` returns its first result, by `{reply.model}@{reply.version}`, "
+            "which the deployment no longer reproduces; to score the event again, omit `record`"
+        )
     return reply

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Literal, TypeAlias, get_args
 
+from ..calls.references import DeploymentName
 from ..catalog.declared import invalidate_schemas
 from ..errors import DeadlineError, Error, InvalidError, StateError, warn
 from ..presentation.records import Record, to_record
@@ -17,7 +18,7 @@ Action: TypeAlias = Literal["pause", "resume", "promote", "promote_fully", "abor
 _POLL_SECONDS = 0.05
 
 
-def rollout(deployment: str, action: Action | None = None, *, reason: str = "") -> Plan[Record]:
+def rollout(deployment: DeploymentName, action: Action | None = None, *, reason: str = "") -> Plan[Record]:
     """Returns the status of a deployment's rollout, after applying an optional action.
 
     The status has the `stable` and `candidate` versions, `stage`, `step`, `share`, `waits_for`, `evidence`

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date
 
@@ -12,27 +12,28 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..calls.references import DeploymentName, ViewName
 from ..catalog.declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from ..errors import InvalidError, warn
 from ..features import freshness
 from ..features.freshness import Consistency, by_group, staleness
-from ..frame import Frame, concat
+from ..frame import Frame, concat, given_columns, unused_name
 from ..importing.signature import EMBEDDING, is_vector
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion, mixed, tensors
 from ..values.casts import cast_table
 from ..values.tables import Rows, Types, array, pages
-from ..values.timestamps import AsOf, Timestamps, resolve_as_of
+from ..values.timestamps import AsOf, TimeArgument, Timestamps, resolve_as_of, warn_about_unused_times
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
-from . import recording
+from . import readiness, recording
 
 # Rows per request, without and with explanations.
 _ROWS_MAX, _ROWS_EXPLAINED = 10_000, 100
 _PREDICTION, _REASON, _ANSWERED_BY = "prediction", "reason", "answered_by"
-# The column for the most probable class, and its alternative name if a class has the same name.
-_LABEL, _OTHER_LABEL = "label", "predicted_label"
+# The column for the most probable class, and that for the base value of an explanation.
+_LABEL, _EXPECTED = "label", "expected"
 # The version of the outputs if the deployment has none, but its model has typed columns.
 NO_OUTPUTS = "none"
 
@@ -112,9 +113,10 @@ class _Options:
 
 
 def predict(
-    deployment: str,
+    deployment: DeploymentName,
     rows: Rows,
     *,
+    time: AsOf = None,
     as_of: AsOf = None,
     ids: str | Iterable[object] | None = None,
     raw: bool | None = None,
@@ -122,7 +124,7 @@ def predict(
     explain: bool = False,
     row_by_row: bool = False,
     consistency: Consistency = None,
-    record: str | None = None,
+    record: ViewName | None = None,
     request_id: str | None = None,
     params: Mapping[str, object] | None = None,
 ) -> Plan[Predictions]:
@@ -132,8 +134,9 @@ def predict(
         deployment: The deployment name.
         rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns, a list of rows or one row.
             For a model that takes tensors: an array, or a mapping of arrays.
-        as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
+        time: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
             the `event_time` column if present, otherwise to now.
+        as_of: The same as `time`, but not with `record`.
         ids: One ID per row, or an ID column's name, for recording labels later.
         raw: Whether the rows contain the model's inputs directly. Defaults to true for a model without a
             feature service.
@@ -141,22 +144,24 @@ def predict(
         explain: Whether to include each input's contribution to the predictions (exact SHAP values).
         row_by_row: Whether a row that cannot be scored gets a `reason` instead of failing the whole request.
         consistency: The consistency level of the feature read. Defaults to read-your-writes.
-        record: A stream or view to write the rows to, as events. Each is scored as of its `event_time`, and
+        record: A stream or view to write the rows to, as events. Each is scored as of its `time`, and
             `consistency` defaults to linearizable. At most 1,000 rows.
         request_id: With `record`, the idempotency key, such as a payment's ID. For a day, a call with the
             same key records nothing again, and returns the first result.
         params: Inference parameters of an MLflow model. Warns about those that the model does not declare.
     """
     read_consistency = yield from freshness.consistency(consistency)
-    inputs = yield from deployment_inputs(deployment)
+    inputs = yield from readiness.served_inputs(deployment)
+    at = TimeArgument.of(time=time, as_of=as_of)
     parameters = {str(name): _parameter(name, value) for name, value in (params or {}).items()}
     table, shapes = tensors.to_flat_table(rows, inputs.array_columns())
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
-        use_event_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
-        at = EVENT_TIME if use_event_time and not is_raw else as_of
-        times = yield from resolve_as_of(at, table, row_by_row=row_by_row)
+        has_event_time = EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
+        read_at = replace(at, value=EVENT_TIME) if at.value is None and has_event_time and not is_raw else at
+        yield from warn_about_unused_times(read_at, table, () if is_raw else inputs.types)
+        times = yield from resolve_as_of(read_at, table, row_by_row=row_by_row)
         # A service's schema does not apply to raw model inputs.
         schema = inputs if is_raw == inputs.raw else Inputs()
         selected = schema.select(table)
@@ -184,7 +189,7 @@ def predict(
         options = _Options(
             deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [], parameters
         )
-        events = yield from recording.event_table(record, table, inputs)
+        events = yield from recording.event_table(record, table, inputs, time)
         request = options.request((yield from resolve_as_of(as_of, table)), 0, events)
         if consistency is None:
             request.ClearField("consistency")
@@ -257,18 +262,13 @@ def _predictions(options: _Options, input_table: pa.Table, times: Timestamps) ->
             start += page.num_rows
 
     replies: list[serving.PredictReply] = []
-    tables: list[pa.Table] = []
-    explanations: list[pa.Table] = []
-
-    def on_response(reply: serving.PredictReply) -> None:
-        replies.append(reply)
-        tables.append(prediction_table(reply, columns.decode(reply.features)))
-        explanations.append(_explanation_table(reply.explanations))
-
     if input_table.num_rows:
-        yield from effects.call_each(api.PREDICT, requests(), on_response)
+        yield from effects.call_each(api.PREDICT, requests(), replies.append)
         _warn_about_ignored(replies)
-        scores, explained = concat(tables), concat(explanations)
+        added = {name for reply in replies for name in _annotations(reply)}
+        added |= set() if times.reasons is None else {_REASON}
+        scores = concat([prediction_table(each, columns.decode(each.features), added) for each in replies])
+        explained = concat([_explanation_table(each.explanations) for each in replies])
     else:
         scores, explained = pa.table({_PREDICTION: pa.array([], pa.float64())}), pa.table({})
     if times.reasons is not None:
@@ -291,37 +291,45 @@ def _with_unsent_rows(
     return scores, explained.take(rows) if explained.num_columns else explained
 
 
-def prediction_table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
-    """Returns a page's predictions and the features as they were scored."""
+def prediction_table(reply: serving.PredictReply, scored: pa.Table, added: Collection[str] = ()) -> pa.Table:
+    """Returns a page's predictions and its features as scored. Other pages have the `added` columns."""
     predictions = np.asarray(reply.predictions, dtype=np.float64)
     arrays = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
     outputs = np.asarray(reply.values, dtype=np.float64).reshape(
         len(predictions), -1 if len(predictions) else len(reply.outputs)
     )
     if reply.classes and outputs.shape[1]:
-        name = _OTHER_LABEL if _LABEL in reply.outputs else _LABEL
+        name = unused_name(_LABEL, reply.outputs, "predicted_")
         arrays[name] = _predicted_classes(list(reply.outputs), outputs)
-    arrays |= _output_columns(list(reply.outputs), outputs)
+    annotations, computed = _annotations(reply), columns.decode(reply.output_values.table)
+    # A class or target gets a prefix if another column has its name.
+    prefix = "probability_" if reply.classes else f"{_PREDICTION}_"
+    reserved = {*annotations, *added, *([_PREDICTION] if reply.classes else [])}
+    taken = {*reserved, *reply.outputs, *computed.column_names}
+    for name, column in _output_columns(list(reply.outputs), outputs).items():
+        arrays[unused_name(name, taken, prefix) if name in reserved else name] = column
+    arrays |= annotations
+    described = reply.output_values.columns
+    for name, column, about in zip(computed.column_names, computed.columns, described, strict=True):
+        if about.from_model:
+            free = unused_name(name, taken, "output_") if name in (_REASON, _ANSWERED_BY) else name
+            arrays[free] = tensors.nested(column, about.shape)
+            continue
+        if name in arrays:
+            arrays[unused_name(name, taken, prefix)] = arrays.pop(name)
+        arrays[name] = column
+    return pa.table(arrays | given_columns(scored, {*arrays, *added}))
+
+
+def _annotations(reply: serving.PredictReply) -> dict[str, pa.Array]:
+    """The columns that only some pages have: why a row has no prediction, and which model scored it."""
+    arrays = {}
     if reply.reasons:
         arrays[_REASON] = pa.array([reason or None for reason in reply.reasons], pa.string())
     if reply.answered:
         models = [f"{each.model}/{each.version}" for each in reply.answered_by]
         arrays[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
-    computed = columns.decode(reply.output_values.table)
-    described = reply.output_values.columns
-    for name, column, about in zip(computed.column_names, computed.columns, described, strict=True):
-        if about.from_model:
-            arrays[f"output_{name}" if name in (_REASON, _ANSWERED_BY) else name] = tensors.nested(
-                column, about.shape
-            )
-            continue
-        if name in arrays:
-            # A class or target has the name of an output.
-            arrays[f"{'probability' if reply.classes else _PREDICTION}_{name}"] = arrays.pop(name)
-        arrays[name] = column
-    for name, column in zip(scored.column_names, scored.columns, strict=True):
-        arrays[f"given_{name}" if name in arrays else name] = column
-    return pa.table(arrays)
+    return arrays
 
 
 def _output_columns(names: list[str], outputs: npt.NDArray[np.float64]) -> dict[str, pa.Array]:
@@ -342,7 +350,8 @@ def _predicted_classes(classes: list[str], probabilities: npt.NDArray[np.float64
 
 def _explanation_table(explanations: serving.Explanations) -> pa.Table:
     """Returns one column per input and one for the base value, repeated for each margin."""
-    inputs = [*explanations.inputs, "expected"]
+    given = list(explanations.inputs)
+    inputs = [*(unused_name(it, given) if it == _EXPECTED else it for it in given), _EXPECTED]
     margins = list(explanations.margins)
     if not margins:
         return pa.table({})

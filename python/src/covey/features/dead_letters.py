@@ -7,13 +7,14 @@ from typing import Any
 
 import pyarrow as pa
 
+from ..calls.references import SourceName, ViewName
 from ..errors import InvalidError
 from ..frame import Frame
 from ..transport import api, effects
 from ..transport.effects import Method, Plan
+from ..values import cells
 from ..values.arguments import plain
 from ..values.columns import TIMESTAMP
-from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
 
 _LIMIT_MAX = 10_000
@@ -28,19 +29,6 @@ _ORIGIN = pa.schema(
         "raw_key": pa.binary(),
     }
 )
-# Arrow types by the first word of a `Value` field's name.
-_TYPES = {
-    "bool": pa.bool_(),
-    "int32": pa.int32(),
-    "int64": pa.int64(),
-    "float32": pa.float32(),
-    "float64": pa.float64(),
-    "string": pa.string(),
-    "bytes": pa.binary(),
-    "timestamp": TIMESTAMP,
-    "date": pa.date32(),
-    "vector": pa.float32(),
-}
 
 
 @dataclass(frozen=True)
@@ -57,7 +45,7 @@ class Replayed:
     skipped: int
 
 
-def dead_letters(view: str, *, limit: int = 100) -> Plan[Frame]:
+def dead_letters(view: ViewName, *, limit: int = 100) -> Plan[Frame]:
     """Returns a view's most recently rejected rows, oldest first.
 
     The columns are `at`, `event_time`, `reason` and `row`, a struct of the join keys and values. A field
@@ -75,9 +63,9 @@ def dead_letters(view: str, *, limit: int = 100) -> Plan[Frame]:
         raise InvalidError(f"limit: {limit!r} is out of range", f"pass an integer from 1 to {_LIMIT_MAX}")
     request = features.ListDeadLettersRequest(view=view, limit=limit)
     letters = (yield from effects.call(api.LIST_DEAD_LETTERS, request)).letters
-    rows = [{each.name: _scalar(each.values[0]) for each in letter.row.columns} for letter in letters]
+    rows = [{each.name: cells.scalar(each.values[0]) for each in letter.row.columns} for letter in letters]
     names = list(dict.fromkeys(name for row in rows for name in row))
-    fields = [_column([row.get(name, pa.NA) for row in rows]) for name in names]
+    fields = [cells.column([row.get(name, pa.NA) for row in rows]) for name in names]
     columns = {
         "at": pa.array([each.at_micros for each in letters], TIMESTAMP),
         "event_time": pa.array([each.event_time_micros for each in letters], TIMESTAMP),
@@ -88,7 +76,7 @@ def dead_letters(view: str, *, limit: int = 100) -> Plan[Frame]:
     return Frame(pa.table(columns | {name: origins[name] for name in _ORIGIN.names}))
 
 
-def replay_dead_letters(view: str, *, source: str | None = None) -> Plan[Replayed]:
+def replay_dead_letters(view: ViewName, *, source: SourceName | None = None) -> Plan[Replayed]:
     """Decodes and validates a view's dead letters again, and stores the rows that are now valid.
 
     It uses the current definitions of the view and its sources. No row is stored twice, even if the replay
@@ -108,7 +96,7 @@ def replay_dead_letters(view: str, *, source: str | None = None) -> Plan[Replaye
     )
 
 
-def discard_dead_letters(view: str, *, source: str | None = None) -> Plan[int]:
+def discard_dead_letters(view: ViewName, *, source: SourceName | None = None) -> Plan[int]:
     """Permanently deletes a view's dead letters, and returns their number.
 
     Args:
@@ -136,22 +124,3 @@ def _origin(letter: features.DeadLetter) -> dict[str, Any]:
     position = ("file", "line") if origin.file else ("partition", "offset")
     content = {"source": origin.source, "raw": origin.raw or None, "raw_key": origin.raw_key or None}
     return content | {name: getattr(origin, name) for name in position}
-
-
-def _scalar(value: common.Value) -> pa.Scalar:
-    kind = value.WhichOneof("kind")
-    if kind is None:
-        return pa.NA
-    content: Any = getattr(value, kind)
-    element = _TYPES[kind.partition("_")[0]]
-    if hasattr(content, "values"):
-        return pa.scalar(list(content.values), pa.list_(element))
-    return pa.scalar(content.value if kind == "bytes_value" else content, element)
-
-
-def _column(values: list[pa.Scalar]) -> pa.Array:
-    """Combines values, which need not have the column's type because they were rejected."""
-    types = {each.type for each in values if each.is_valid} or {pa.null()}
-    if len(types) > 1:
-        return pa.array([str(each.as_py()) if each.is_valid else None for each in values], pa.string())
-    return pa.array([each if each.is_valid else None for each in values], types.pop())

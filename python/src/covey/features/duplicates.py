@@ -16,8 +16,9 @@ from ..values.columns import TIMESTAMP, is_bytes, is_list, is_text, is_uuid
 from ..values.tables import Types
 from . import bulk
 
-_ROW = "__covey_row"
-_ERROR = "__covey_error_"
+_ROW = "row"
+# No column can have this prefix.
+_ERROR = "covey.error:"
 # Larger integers can share a float.
 _EXACT_MAX = 1 << 53
 
@@ -61,6 +62,7 @@ def ordinals(table: pa.Table) -> Ordinals:
     table = table if keys_are_unique else _comparable(table)
     if keys_are_unique or _is_unique(table, table.column_names):
         return Ordinals(np.ones(table.num_rows, np.intp), all_unique=True)
+    table = _numbered(table)
     indexed = table.append_column(_ROW, pa.array(np.arange(table.num_rows)))
     groups = indexed.group_by(table.column_names, use_threads=False).aggregate([(_ROW, "list")])
     lists = groups.column(f"{_ROW}_list").combine_chunks()
@@ -138,4 +140,10 @@ def _positive_zeros(items: object) -> object:
 
 def _is_unique(table: pa.Table, names: list[str]) -> bool:
     """Whether no two rows have the same values in these columns."""
-    return bool(names) and table.group_by(names).aggregate([]).num_rows == table.num_rows
+    keys = _numbered(table.select(names))
+    return bool(names) and keys.group_by(keys.column_names).aggregate([]).num_rows == table.num_rows
+
+
+def _numbered(table: pa.Table) -> pa.Table:
+    """Names the columns by position, because Arrow reads some names as paths."""
+    return table.rename_columns([str(position) for position in range(table.num_columns)])

@@ -19,6 +19,8 @@ import grpc
 import grpc.aio
 
 from .. import errors
+from ..calls import checked_plan
+from ..calls.references import ServiceName
 from ..transport import api, retry
 from ..transport.access import Access
 from ..transport.effects import Call
@@ -38,7 +40,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _STATUSES = {status.value[0]: status for status in grpc.StatusCode}
-_read_features = read_only(store.read_features)
+_read_features = checked_plan(read_only(store.read_features))
 
 
 class FeatureStream:
@@ -51,10 +53,16 @@ class FeatureStream:
         self._is_closed = False
 
     def features(
-        self, service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
+        self,
+        service: ServiceName,
+        entities: Rows,
+        *,
+        time: AsOf = None,
+        as_of: AsOf = None,
+        consistency: Consistency = None,
     ) -> Features:
         """Reads a feature service, like `Client.features`."""
-        plan = _read_features(service, entities, as_of=as_of, consistency=consistency)
+        plan = _read_features(service, entities, time=time, as_of=as_of, consistency=consistency)
         return self._connection.run(plan, self._call)
 
     def _call(self, rpc: Call[T]) -> T | None:
@@ -101,10 +109,16 @@ class AsyncFeatureStream:
         self._is_closed = False
 
     async def features(
-        self, service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
+        self,
+        service: ServiceName,
+        entities: Rows,
+        *,
+        time: AsOf = None,
+        as_of: AsOf = None,
+        consistency: Consistency = None,
     ) -> Features:
         """Reads a feature service, like `AsyncClient.features`."""
-        plan = _read_features(service, entities, as_of=as_of, consistency=consistency)
+        plan = _read_features(service, entities, time=time, as_of=as_of, consistency=consistency)
         return await self._connection.run(plan, self._call)
 
     async def _call(self, rpc: Call[T]) -> T | None:

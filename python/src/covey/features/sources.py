@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..calls.references import SourceName
 from ..definitions import Source
 from ..errors import UnsupportedError
 from ..presentation.records import Record, to_record
@@ -25,7 +26,7 @@ def declare_source(source: sources.Source) -> Plan[None]:
         )
 
 
-def source_status(name: str) -> Plan[Record]:
+def source_status(name: SourceName) -> Plan[Record]:
     """Returns a source's definition, `state`, counters and lag.
 
     `parts` lists its failed and skipped files, or its partitions with their offsets and errors.

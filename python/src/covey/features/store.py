@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..calls.references import ServiceName, ViewName
 from ..catalog.declared import (
     CREATED_TIME,
     EVENT_TIME,
@@ -19,8 +20,9 @@ from ..catalog.declared import (
     invalidate_schemas,
     service_inputs,
     view_keys,
+    with_service_hint,
 )
-from ..errors import InvalidError, warn
+from ..errors import InvalidError, NotFoundError, warn
 from ..frame import Frame, concat
 from ..presentation.display import Card
 from ..transport import api, effects
@@ -28,9 +30,15 @@ from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.columns import TIMESTAMP
 from ..values.conventions import Option, options, replace_options, with_conventions
-from ..values.durations import Timestamp, timestamp_micros
+from ..values.durations import Timestamp
 from ..values.tables import Rows, Types, pages, to_original_table
-from ..values.timestamps import AsOf, resolve_as_of
+from ..values.timestamps import (
+    AsOf,
+    TimeArgument,
+    remember_time_column,
+    resolve_as_of,
+    warn_about_unused_times,
+)
 from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
 from . import bulk, duplicates, loads
@@ -88,9 +96,10 @@ class Features(Frame):
 
 
 def push(
-    view: str,
+    view: ViewName,
     rows: Rows,
     *,
+    time: str | Timestamp | None = None,
     event_time: str | Timestamp | None = None,
     count_again: bool = False,
     replace: bool = False,
@@ -108,7 +117,8 @@ def push(
     Args:
         view: The name of a feature view, or of a stream to write to all its views.
         rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns or a list of rows.
-        event_time: For rows without `event_time`: the column to use, or one timestamp for all rows.
+        time: For rows without `event_time`: the column to use, or one timestamp for all rows.
+        event_time: The same as `time`.
         count_again: Whether to count already stored rows again.
         replace: Whether to atomically replace all of the view's rows, including their history. If any row is
             rejected, the view is unchanged.
@@ -127,17 +137,20 @@ def push(
         )
     if partial:
         require_same_columns(rows)
-    if event_time is not None:
-        table = _with_event_time(table, event_time)
+    given_time = TimeArgument.of(time=time, event_time=event_time)
+    time_column = given_time.column(table)
+    table = yield from with_event_time(table, given_time)
     types, members = yield from destination_columns(view, table.column_names)
     unknown = [name for name in table.column_names if types and name not in types]
-    unreported = [name for name in unknown if name != event_time]
+    unreported = [name for name in unknown if name != time_column]
     if unreported:
         warn(f"view `{view}` has no column {_quoted(unreported)}: ignored")
     if not table.num_rows and not replace:
         return Pushed()
     if EVENT_TIME not in table.column_names and table.num_rows:
-        next_step = "specify it with push(..., event_time=COLUMN), or pass one timestamp for all rows"
+        next_step = (
+            "specify it with push(..., time=COLUMN) or event_time=COLUMN, or pass one timestamp for all rows"
+        )
         raise InvalidError("the rows have no column `event_time`", next_step)
     types = {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP} | types
     table = _with_counters_as_times(table.drop_columns(unknown))
@@ -208,12 +221,15 @@ def _replace(template: features.PushRequest, table: pa.Table, types: Types) -> P
     return totals.result(view)
 
 
-def _with_event_time(table: pa.Table, event_time: str | Timestamp) -> pa.Table:
-    """Sets the table's event time from a column or a timestamp."""
-    if isinstance(event_time, str) and event_time in table.column_names:
-        times, table = table.column(event_time), replace_options(table, EVENT_TIME, event_time)
+def with_event_time(table: pa.Table, time: TimeArgument) -> Plan[pa.Table]:
+    """Sets the table's event time from a column or a timestamp, if one is given."""
+    if time.value is None:
+        return table
+    if (name := time.column(table)) is not None:
+        yield from remember_time_column(name)
+        times, table = table.column(name), replace_options(table, EVENT_TIME, name)
     else:
-        at = pa.scalar(timestamp_micros("event_time", event_time), pa.int64()).cast(TIMESTAMP)
+        at = pa.scalar(time.micros(table), pa.int64()).cast(TIMESTAMP)
         times, table = pa.repeat(at, table.num_rows), replace_options(table, EVENT_TIME, None)
     others = table.drop_columns([name for name in table.column_names if name == EVENT_TIME])
     return others.append_column(EVENT_TIME, times)
@@ -388,36 +404,46 @@ def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
 
 
 def read_features(
-    service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
+    service: ServiceName,
+    entities: Rows,
+    *,
+    time: AsOf = None,
+    as_of: AsOf = None,
+    consistency: Consistency = None,
 ) -> Plan[Features]:
     """Reads a feature service, returning one feature vector per row.
 
     Args:
         service: The feature service name.
         entities: Rows with the join keys and request features. Other columns are ignored.
-        as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
+        time: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
             now.
+        as_of: The same as `time`.
         consistency: The consistency level. Defaults to read-your-writes.
     """
     table = to_original_table(entities)
     inputs = yield from service_inputs(service)
+    at = TimeArgument.of(time=time, as_of=as_of)
+    yield from warn_about_unused_times(at, table, inputs.types)
     try:
-        return (yield from _features(service, table, as_of, consistency, inputs))
+        return (yield from _features(service, table, at, consistency, inputs))
+    except NotFoundError as error:
+        raise (yield from with_service_hint(error, service)) from None
     except InvalidError:
         # The service may have been changed since its inputs were read.
         yield from invalidate_schemas()
         refreshed = yield from service_inputs(service)
         if refreshed == inputs:
             raise
-    return (yield from _features(service, table, as_of, consistency, refreshed))
+    return (yield from _features(service, table, at, consistency, refreshed))
 
 
 def _features(
-    service: str, table: pa.Table, as_of: AsOf, requested: Consistency, inputs: Inputs
+    service: str, table: pa.Table, time: TimeArgument, requested: Consistency, inputs: Inputs
 ) -> Plan[Features]:
     if not table.num_columns and not table.num_rows:
         table = pa.schema(inputs.types).empty_table()
-    times = yield from resolve_as_of(as_of, table)
+    times = yield from resolve_as_of(time, table)
     read_consistency = yield from consistency(requested)
     input_table = yield from conversion.prepare_read(inputs.select(table), inputs.types)
 

@@ -7,10 +7,11 @@ from collections.abc import Iterable
 
 import pyarrow as pa
 
+from ..calls.references import ColumnName, ViewName
 from ..catalog.declared import view_columns
 from ..definitions.vector_index import Similarity, similarity_name
 from ..errors import DeadlineError, InvalidError, NotFoundError, StateError
-from ..frame import Frame
+from ..frame import Frame, given_columns
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
@@ -34,14 +35,15 @@ class Neighbors(Frame):
 
     def __init__(self, reply: features.FindNearestReply) -> None:
         scores = pa.array(list(reply.scores), pa.float64())
-        super().__init__(columns.decode(reply.entities).append_column("similarity", scores))
+        keys = given_columns(columns.decode(reply.entities), ["similarity"])
+        super().__init__(pa.table(keys | {"similarity": scores}))
         self.approximate = reply.approximate
         self.index_state = _state_name(reply.index_state) if reply.index_state else None
 
 
 def nearest(
-    view: str,
-    column: str,
+    view: ViewName,
+    column: ColumnName,
     *,
     vector: Iterable[float] | None = None,
     entity: Rows | None = None,
@@ -95,7 +97,7 @@ def nearest(
     return Neighbors((yield from effects.call(api.FIND_NEAREST, request)))
 
 
-def index_status(view: str) -> Plan[Frame]:
+def index_status(view: ViewName) -> Plan[Frame]:
     """Returns the state of a view's vector indexes on the node that responds, with one row per index."""
     catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
     found = next((each for each in catalog.views if each.definition.name == view), None)
@@ -118,7 +120,7 @@ def index_status(view: str) -> Plan[Frame]:
     return Frame(pa.Table.from_pylist(rows))
 
 
-def wait_for_index(view: str, *, timeout: Duration = "1h") -> Plan[Frame]:
+def wait_for_index(view: ViewName, *, timeout: Duration = "1h") -> Plan[Frame]:
     """Waits until a view's vector indexes are ready on the node that responds, and returns their status.
 
     Raises `StateError` if one does not fit in memory, and `DeadlineError` after the timeout.

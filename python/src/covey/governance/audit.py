@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 
+from ..calls.references import ObjectPath, ProjectName
 from ..presentation.display import Card
 from ..transport import api, effects
 from ..transport.effects import Plan
@@ -36,11 +37,11 @@ class AuditRecord(Card):
 
 
 def audit(
-    of: str = "",
+    of: ObjectPath = "",
     *,
     by: str = "",
     operation: str = "",
-    project: str = "",
+    project: ProjectName = "",
     start: Timestamp | None = None,
     end: Timestamp | None = None,
 ) -> Plan[list[AuditRecord]]:

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from ..calls.references import DeploymentName
+from ..deployments.readiness import warn_without_log
 from ..errors import InvalidError
 from ..presentation.display import Card
 from ..transport import api, effects
@@ -38,7 +40,11 @@ class Labelled(Card):
 
 
 def label(
-    deployment: str, ids: int | Iterable[object], labels: float | Iterable[Any], *, correct: bool = False
+    deployment: DeploymentName,
+    ids: int | Iterable[object],
+    labels: float | Iterable[Any],
+    *,
+    correct: bool = False,
 ) -> Plan[Labelled]:
     """Records ground-truth labels for predictions that were requested with IDs.
 
@@ -72,6 +78,8 @@ def label(
     yield from effects.call_each(api.RECORD_LABELS, requests(), replies.append, in_flight=in_flight)
     if correct and not all(reply.HasField("corrected") for reply in replies):
         raise InvalidError("the node does not support corrections", "upgrade the cluster")
+    if any(reply.unmatched for reply in replies) and not any(reply.joined for reply in replies):
+        yield from warn_without_log(deployment)
     repeated = sum(reply.repeated for reply in replies)
     if repeated and not correct:
         logging.getLogger("covey").warning(

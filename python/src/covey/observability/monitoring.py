@@ -6,6 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from ..calls.references import DeploymentName, ModelName
 from ..errors import InvalidError, PermissionDeniedError
 from ..frame import Frame
 from ..transport import api, effects
@@ -65,7 +66,7 @@ _BIN_COLUMNS = pa.schema(
 
 
 def drift(
-    deployment: str,
+    deployment: DeploymentName,
     *,
     flush: bool = False,
     segment: str | None = None,
@@ -94,7 +95,7 @@ def drift(
 
 
 def drift_alerts(
-    deployment: str,
+    deployment: DeploymentName,
     *,
     segment: str | None = None,
     since: Timestamp | None = None,
@@ -127,12 +128,12 @@ def drift_alerts(
 
 
 def drift_distribution(
-    deployment: str,
+    deployment: DeploymentName,
     feature: str,
     *,
     window: Timestamp | None = None,
     segment: str | None = None,
-    model: str | None = None,
+    model: ModelName | None = None,
     version: int | None = None,
 ) -> Plan[Frame]:
     """Returns the reference and current distribution of a feature in one window, with one row per bin.

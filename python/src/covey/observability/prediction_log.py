@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-import pyarrow as pa
-import pyarrow.parquet as pq
-
+from ..calls.references import DeploymentName
 from ..frame import Frame
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values.durations import Timestamp, timestamp_micros
+from ..values.tables import from_parquet
 from ..wire import monitoring_pb2 as monitoring
 
 
 def prediction_log(
-    deployment: str, *, since: Timestamp | None = None, until: Timestamp | None = None, flush: bool = False
+    deployment: DeploymentName,
+    *,
+    since: Timestamp | None = None,
+    until: Timestamp | None = None,
+    flush: bool = False,
 ) -> Plan[Frame]:
     """Downloads a deployment's logged predictions, with their keys, features, outputs and labels.
 
@@ -32,4 +35,4 @@ def prediction_log(
         request.until_micros = timestamp_micros("until", until)
     parts: list[bytes] = []
     yield from effects.watch(api.EXPORT_PREDICTIONS, request, lambda reply: parts.append(reply.data))
-    return Frame(pq.ParquetFile(pa.BufferReader(b"".join(parts))).read())
+    return Frame(from_parquet(parts))

@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from ..calls.references import DeploymentName
 from ..errors import InvalidError
 from ..frame import Frame
 from ..transport import api, effects
@@ -48,7 +49,7 @@ _BINS = pa.schema(
 
 
 def performance(
-    deployment: str,
+    deployment: DeploymentName,
     *,
     metrics: Names = None,
     since: Timestamp | None = None,
@@ -91,7 +92,7 @@ def performance(
 
 
 def calibration(
-    deployment: str,
+    deployment: DeploymentName,
     *,
     since: Timestamp | None = None,
     until: Timestamp | None = None,

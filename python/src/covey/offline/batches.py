@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 
+from ..calls.references import DatasetVersion, DeploymentName, JobName
 from ..catalog.declared import EVENT_TIME, deployment_inputs
 from ..errors import InvalidError, PermissionDeniedError
 from ..frame import Frame
@@ -14,21 +14,23 @@ from ..transport.effects import Plan
 from ..values import conventions, conversion, mixed, tensors
 from ..values.casts import cast_table, has_wide_integers
 from ..values.columns import TIMESTAMP, is_uuid
-from ..values.durations import Timestamp, timestamp_micros
-from ..values.tables import Rows, Types, to_parquet
+from ..values.durations import Timestamp
+from ..values.tables import Rows, Types, from_parquet, to_parquet
+from ..values.timestamps import TimeArgument, warn_about_unused_times
 from ..wire import training_pb2 as training
 from .datasets import parse_reference
 from .training import run_job
 
 
 def predict_all(
-    deployment: str,
+    deployment: DeploymentName,
     rows: Rows | None = None,
     *,
-    dataset: str | None = None,
+    dataset: DatasetVersion | None = None,
+    time: str | Timestamp | None = None,
     as_of: str | Timestamp | None = None,
     raw: bool | None = None,
-    job: str = "",
+    job: JobName = "",
     progress: bool | ProgressCallback = True,
 ) -> Plan[Frame]:
     """Scores a data frame or training set of any size with a batch job on all nodes.
@@ -40,14 +42,15 @@ def predict_all(
         deployment: The deployment name.
         rows: Input rows in any form that `predict` accepts.
         dataset: A training set to score instead of rows, as NAME or NAME@VERSION.
-        as_of: The timestamp at which to read features, or a timestamp column's name. Defaults to the
+        time: The timestamp at which to read features, or a timestamp column's name. Defaults to the
             `event_time` column if present, otherwise to now.
+        as_of: The same as `time`.
         raw: Whether the rows contain the model's inputs directly. Defaults to true for a model without a
             feature service.
         job: A job ID. Resubmitting the same job with this ID waits for the existing job.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
-    spec, given = yield from job_spec(deployment, rows, dataset, as_of, raw)
+    spec, given = yield from job_spec(deployment, rows, dataset, TimeArgument.of(time=time, as_of=as_of), raw)
     finished = yield from run_job(job, spec, progress_callback(progress))
     if not finished.output and not finished.HasField("erased_at_micros"):
         raise PermissionDeniedError(
@@ -57,7 +60,7 @@ def predict_all(
     data = b""
     for part in finished.output:
         data += yield from artifacts.download(part)
-    result = pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None)
+    result = from_parquet([data])
     for index, name in enumerate(given.column_names if given.num_rows == result.num_rows else ()):
         if result.column_names[index] == name:
             result = result.set_column(index, name, given[name])
@@ -70,7 +73,7 @@ def predict_all(
 
 
 def job_spec(
-    deployment: str, rows: Rows | None, dataset: str | None, as_of: str | Timestamp | None, raw: bool | None
+    deployment: str, rows: Rows | None, dataset: str | None, time: TimeArgument, raw: bool | None
 ) -> Plan[tuple[training.JobSpec, pa.Table]]:
     """Uploads the rows, and returns the job's specification and the input columns for its result."""
     if (rows is None) == (dataset is None):
@@ -78,7 +81,7 @@ def job_spec(
     inputs = yield from deployment_inputs(deployment)
     batch = training.BatchPrediction(deployment=deployment, raw=inputs.raw if raw is None else raw)
     spec = training.JobSpec(batch=batch)
-    names, given = [], pa.table({})
+    given = pa.table({})
     if dataset is not None:
         spec.dataset, spec.dataset_version = parse_reference(dataset)
     else:
@@ -86,19 +89,21 @@ def job_spec(
         tensors.check(shapes, inputs.input_shapes)
         # A service's schema does not apply to raw model inputs.
         types: Types = inputs.types if batch.raw == inputs.raw else {}
-        time = EVENT_TIME if as_of is None else as_of
-        times = {time: TIMESTAMP} if isinstance(time, str) else {}
+        column = EVENT_TIME if time.value is None else time.column(given)
+        times = {column: TIMESTAMP} if column else {}
+        if not batch.raw and EVENT_TIME not in given.column_names:
+            yield from warn_about_unused_times(time, given, types)
         table = given
         if batch.raw:
             table, types = conversion.raw_inputs(given, types)
         table = yield from conversion.prepare_read(table, {**times, **types})
         given = _for_result(given, {} if batch.raw else types)
-        names = table.column_names
         spec.batch.file.extend((yield from artifacts.upload_parts("rows.parquet", to_parquet(table))))
-    if isinstance(as_of, str) and (as_of in names or (dataset is not None and not as_of[:1].isdigit())):
-        spec.batch.as_of_column = as_of
-    elif as_of is not None:
-        spec.batch.as_of_micros = timestamp_micros("as_of", as_of)
+    is_name = isinstance(time.value, str) and not time.value[:1].isdigit() and not time.is_now(given)
+    if (column := time.value if dataset is not None and is_name else time.column(given)) is not None:
+        spec.batch.as_of_column = column
+    elif time.value is not None:
+        spec.batch.as_of_micros = time.micros(given)
     return spec, given
 
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 
-from ..catalog.declared import EVENT_TIME, invalidate_schemas, service_inputs
+from ..calls.references import ColumnName, DatasetName, ServiceName
+from ..catalog.declared import EVENT_TIME, invalidate_schemas, service_inputs, with_service_hint
 from ..definitions.data import NegativeSampling
 from ..errors import (
+    Error,
     InvalidError,
     NotFoundError,
     PermissionDeniedError,
@@ -20,13 +23,15 @@ from ..errors import (
 )
 from ..frame import Frame
 from ..presentation.progress import ProgressCallback, clear_progress, progress_callback
+from ..presentation.records import Record, to_record
 from ..registry import artifacts
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import conversion
+from ..values.arguments import Names, check_version, names
 from ..values.mixed import with_typed
-from ..values.tables import Rows, require_columns, to_original_table, to_parquet
-from ..values.timestamps import converted_times
+from ..values.tables import Rows, from_parquet, require_columns, to_original_table, to_parquet
+from ..values.timestamps import TimeArgument, converted_times
 from ..wire import features_pb2 as features
 from ..wire import training_pb2 as training
 from .waiting import wait_for_success
@@ -49,6 +54,8 @@ class TrainingSet(Frame):
         # The features that are null because its builder may not read them; see `Client.log_model`.
         self.masked = list(manifest.masked)
         self.label = manifest.spec.label or None
+        # The other columns of the spine, which are not features.
+        self.kept = list(manifest.spec.keep)
         # With negative sampling, the column with the row weights.
         self.weight_column = manifest.weight_column or None
         # The column with the time of each example.
@@ -71,7 +78,7 @@ def parse_reference(dataset: str) -> tuple[str, int]:
     return name, int(version or 0)
 
 
-def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
+def dataset(name: DatasetName, version: int | None = None) -> Plan[TrainingSet]:
     """Downloads a training set into memory, by default its newest version. See also `scan_dataset`.
 
     Args:
@@ -80,7 +87,7 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
     """
     manifest = yield from readable(name, version)
     data = yield from artifacts.download(manifest.artifact)
-    return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
+    return TrainingSet(from_parquet([data]), manifest)
 
 
 def readable(name: str, version: int | None) -> Plan[features.DatasetManifest]:
@@ -104,12 +111,14 @@ def readable(name: str, version: int | None) -> Plan[features.DatasetManifest]:
 
 
 def build_dataset(
-    name: str,
+    name: DatasetName,
     rows: Rows,
     *,
-    service: str,
-    label: str | None = None,
-    timestamp: str = EVENT_TIME,
+    service: ServiceName,
+    label: ColumnName | None = None,
+    time: ColumnName | None = None,
+    timestamp: ColumnName | None = None,
+    keep: bool | Sequence[ColumnName] | str = False,
     negative_sampling: NegativeSampling | None = None,
     progress: bool | ProgressCallback = True,
 ) -> Plan[TrainingSet]:
@@ -118,40 +127,51 @@ def build_dataset(
     Args:
         name: The training set name, for `Client.train`.
         rows: The examples, with the service's join keys and request features, a timestamp and the label.
-            Other columns are ignored.
         service: The feature service to join.
         label: The label column.
-        timestamp: The column with the time of each example.
+        time: The column with the time of each example. Defaults to `event_time`.
+        timestamp: The same as `time`.
+        keep: Other columns to copy into the set, such as an ID, or `True` for all. Models do not train on
+            them.
         negative_sampling: Keeps only a fraction of the negative examples, and adds a weight column.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
-    spec = yield from upload_examples(name, rows, service, label, timestamp)
+    spec = yield from upload_examples(
+        name, rows, service, label, TimeArgument.of(time=time, timestamp=timestamp), keep
+    )
     if negative_sampling:
         spec.negative_sampling.CopyFrom(negative_sampling.wire())
     return (yield from dataset(name, (yield from build(spec, progress_callback(progress)))))
 
 
 def upload_examples(
-    name: str, rows: Rows, service: str, label: str | None, timestamp: str
+    name: str, rows: Rows, service: str, label: str | None, time: TimeArgument, keep: bool | Names = False
 ) -> Plan[features.DatasetSpec]:
     """Uploads examples, and returns the specification of a training set with them as its spine."""
     table = to_original_table(rows)
+    timestamp = time.required_column(table, EVENT_TIME)
+    require_columns(table, [label or timestamp], "pass the label column as `label`")
     times = yield from converted_times(table, timestamp)
     table = table.set_column(table.column_names.index(timestamp), timestamp, times)
     yield from invalidate_schemas()
     types = (yield from service_inputs(service)).types
     required = list(dict.fromkeys([*types, timestamp, label or timestamp]))
     require_columns(table, required)
+    wanted = table.column_names if keep is True else names("keep", keep or None)
+    require_columns(table, wanted, "correct `keep`")
+    kept = [each for each in dict.fromkeys(wanted) if each not in required]
+    required += kept
     table = with_typed(
-        table, [name for name in table.column_names if name not in types and (types or name == label)]
+        table,
+        [name for name in table.column_names if name not in types and (types or name in (label, *kept))],
     )
     examples = yield from conversion.prepare_read(table.select(required) if types else table, types)
     file = yield from artifacts.upload("spine.parquet", to_parquet(examples))
     spine = features.Spine(file=features.Spine.FileSpine(artifact=file, timestamp=timestamp))
-    return features.DatasetSpec(name=name, service=service, spine=spine, label=label or "")
+    return features.DatasetSpec(name=name, service=service, spine=spine, label=label or "", keep=kept)
 
 
-def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> Plan[int]:
+def rebuild_dataset(name: DatasetName, *, progress: bool | ProgressCallback = True) -> Plan[int]:
     """Builds a new version of a training set with the current rows and definitions, and returns its number.
 
     Args:
@@ -190,6 +210,31 @@ def up_to_date(spec: features.DatasetSpec, *, definitions_only: bool = False) ->
     return reply.version
 
 
+def warn_about_new_rows(name: str) -> Plan[None]:
+    """Warns if views have changed since the newest version was built. A failed check is not an error."""
+    with suppress(Error):
+        yield from up_to_date((yield from find(name, None)).spec)
+
+
+def verify_dataset(name: DatasetName, version: int | None = None) -> Plan[Record]:
+    """Rebuilds a version from its manifest, and returns whether the result is `identical`, with both hashes.
+
+    Args:
+        name: The training set name.
+        version: The version number. Defaults to the newest.
+    """
+    check_version(version)
+    request = features.VerifyDatasetRequest(name=name, version=version)
+    return to_record((yield from effects.call(api.VERIFY_DATASET, request, is_long=True)))
+
+
+def require_support(spec: features.DatasetSpec) -> Plan[None]:
+    """Rejects kept columns if a node of an earlier release would ignore them."""
+    # Both came with the same cluster version.
+    if spec.keep and not (yield from conversion.is_supported(is_required=True)):
+        raise StateError("`keep` needs cluster version 4", "upgrade the cluster, or omit it")
+
+
 def versions(name: str, *, chunks_of: int | None = None) -> Plan[list[features.DatasetManifest]]:
     """Returns the manifests of a training set's versions. With `chunks_of`, only that one lists chunks."""
     request = features.ListDatasetsRequest(name=name, chunks_of=chunks_of)
@@ -199,6 +244,7 @@ def versions(name: str, *, chunks_of: int | None = None) -> Plan[list[features.D
 
 def build(spec: features.DatasetSpec, on_progress: ProgressCallback, part_rows: int = 0) -> Plan[int]:
     """Builds a new version, and returns its number. Follows the job on another node if this one fails."""
+    yield from require_support(spec)
     last = features.BuildDatasetProgress()
 
     def on_update(progress: features.BuildDatasetProgress) -> None:
@@ -209,6 +255,8 @@ def build(spec: features.DatasetSpec, on_progress: ProgressCallback, part_rows: 
     request = features.BuildDatasetRequest(spec=spec, part_rows=part_rows)
     try:
         yield from effects.watch(api.BUILD_DATASET, request, on_update)
+    except NotFoundError as error:
+        raise (yield from with_service_hint(error, spec.service)) from None
     except UnavailableError:
         if not last.job:
             raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..calls.references import JobName
 from ..presentation.progress import ProgressCallback, progress_callback
 from ..presentation.records import Record, label_metrics, to_record
 from ..registry.aliases import wait_until_served
@@ -16,7 +17,7 @@ def get_job(job: str) -> Plan[Record]:
     return _describe((yield from effects.call(api.GET_JOB, training_pb2.GetJobRequest(id=job))))
 
 
-def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[Record]:
+def wait_for_job(job: JobName, *, progress: bool | ProgressCallback = True) -> Plan[Record]:
     """Waits until a job has succeeded and returns it. Raises `StateError` if it fails or is cancelled.
 
     Args:
@@ -29,12 +30,12 @@ def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[
     return _describe(finished)
 
 
-def cancel_job(job: str) -> Plan[Record]:
+def cancel_job(job: JobName) -> Plan[Record]:
     """Cancels a job by ID and returns it. Interrupting a call that waits for a job leaves the job running."""
     return _describe((yield from effects.call(api.CANCEL_JOB, training_pb2.GetJobRequest(id=job))))
 
 
-def job_log(job: str) -> Plan[str]:
+def job_log(job: JobName) -> Plan[str]:
     """Returns the last 128 KiB of a custom job's output."""
     return (yield from effects.call(api.GET_JOB_LOG, training_pb2.GetJobRequest(id=job))).text
 

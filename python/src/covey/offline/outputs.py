@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
+from ..calls.references import DatasetName, JobName
 from ..errors import PermissionDeniedError, StateError, UnavailableError
 from ..registry import artifacts
 from ..transport import api, effects
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 _CHUNK_BYTES = 1 << 20
 
 
-def scan_dataset(name: str, version: int | None = None) -> Plan[ds.Dataset]:
+def scan_dataset(name: DatasetName, version: int | None = None) -> Plan[ds.Dataset]:
     """Opens a training set as a `pyarrow.dataset.Dataset` that downloads only what is scanned.
 
     Each part file is one fragment. Scans block, also with the asyncio client.
@@ -46,7 +47,7 @@ def scan_dataset(name: str, version: int | None = None) -> Plan[ds.Dataset]:
     return _open(source, _parts([manifest.artifact], manifest.parts))
 
 
-def scan_predictions(job: str) -> Plan[ds.Dataset]:
+def scan_predictions(job: JobName) -> Plan[ds.Dataset]:
     """Opens the result of a batch prediction like `scan_dataset`.
 
     Args:
@@ -71,7 +72,9 @@ def _readable_job(job: str) -> Plan[training.Job]:
     raise StateError(f"job `{job}` has no result", "name a batch prediction that has succeeded")
 
 
-def download_dataset(name: str, path: str | os.PathLike[str], version: int | None = None) -> Plan[None]:
+def download_dataset(
+    name: DatasetName, path: str | os.PathLike[str], version: int | None = None
+) -> Plan[None]:
     """Saves a training set as one Parquet file, without holding it in memory.
 
     Args:
@@ -88,7 +91,7 @@ def download_dataset(name: str, path: str | os.PathLike[str], version: int | Non
         unfinished.replace(target)
 
 
-def export_dataset(name: str, location: str, version: int | None = None) -> Plan[None]:
+def export_dataset(name: DatasetName, location: str, version: int | None = None) -> Plan[None]:
     """Has a node write a training set's part files and `_manifest.json` to a directory or bucket.
 
     Args:
@@ -99,7 +102,7 @@ def export_dataset(name: str, location: str, version: int | None = None) -> Plan
     yield from _export(registry.ExportOutputRequest(dataset=name, version=version or 0, location=location))
 
 
-def export_predictions(job: str, location: str) -> Plan[None]:
+def export_predictions(job: JobName, location: str) -> Plan[None]:
     """Exports the result of a batch prediction like `export_dataset`.
 
     Args:

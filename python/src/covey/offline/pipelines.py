@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 
+from ..calls.references import PipelineName
 from ..catalog import objects
 from ..errors import DeadlineError, InvalidError, NotFoundError, PermissionDeniedError, StateError, warn
 from ..frame import Frame
@@ -19,7 +20,7 @@ _COLUMNS = [field.name.removesuffix("_micros") for field in monitoring.PipelineR
 _POLL_SECONDS = 0.2
 
 
-def start_pipeline(name: str, *, as_of: Timestamp | None = None, reason: str = "") -> Plan[Record]:
+def start_pipeline(name: PipelineName, *, as_of: Timestamp | None = None, reason: str = "") -> Plan[Record]:
     """Starts a pipeline run and returns it without waiting.
 
     Raises `StateError` while another run is in progress, or during the cooldown.
@@ -34,7 +35,7 @@ def start_pipeline(name: str, *, as_of: Timestamp | None = None, reason: str = "
     return _record((yield from effects.call(api.START_PIPELINE, request)))
 
 
-def pipeline_runs(name: str | None = None) -> Plan[Frame]:
+def pipeline_runs(name: PipelineName | None = None) -> Plan[Frame]:
     """Lists the runs of one pipeline or of all pipelines, newest first."""
     runs = yield from _runs(name or "")
     if name and not runs:
@@ -44,7 +45,7 @@ def pipeline_runs(name: str | None = None) -> Plan[Frame]:
 
 
 def wait_for_pipeline(
-    name: str, number: int | None = None, *, timeout: float | Duration | None = None
+    name: PipelineName, number: int | None = None, *, timeout: float | Duration | None = None
 ) -> Plan[Record]:
     """Waits until a run's `stage` is `promoted`, `kept` or `written`. Raises `StateError` if it fails.
 

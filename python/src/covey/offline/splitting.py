@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import numpy as np
 
+from ..calls import checked
+from ..calls.references import ColumnName
 from ..catalog.declared import EVENT_TIME
 from ..errors import InvalidError
 from ..frame import Frame
 from ..values.durations import Timestamp, timestamp_micros
 from ..values.tables import Rows, to_table
-from ..values.timestamps import timestamp_column
+from ..values.timestamps import TimeArgument, timestamp_column
 from .datasets import TrainingSet
 
 
+@checked
 def split_by_time(
     rows: Rows,
     at: Timestamp | None = None,
     *,
     test_fraction: float | None = None,
-    timestamp: str | None = None,
+    time: ColumnName | None = None,
+    timestamp: ColumnName | None = None,
 ) -> tuple[Frame, Frame]:
     """Returns the earlier and the later rows, each in their original order.
 
@@ -28,10 +32,12 @@ def split_by_time(
         rows: A training set, or rows in any form that `Client.push` accepts.
         at: The start of the later part.
         test_fraction: Instead of `at`, the approximate fraction of rows in the later part.
-        timestamp: The timestamp column. Defaults to that of a training set, otherwise to `event_time`.
+        time: The timestamp column. Defaults to that of a training set, otherwise to `event_time`.
+        timestamp: The same as `time`.
     """
     table = to_table(rows)
-    name = timestamp or (rows.timestamp if isinstance(rows, TrainingSet) else EVENT_TIME)
+    default = rows.timestamp if isinstance(rows, TrainingSet) else EVENT_TIME
+    name = TimeArgument.of(time=time, timestamp=timestamp or None).required_column(table, default)
     times = np.asarray(timestamp_column(table, name).cast("int64"))
     if at is not None and test_fraction is None:
         start = timestamp_micros("at", at)

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from ..calls.references import ColumnName, DatasetVersion, JobName, ModelName, ModelVersion
 from ..definitions.data import Search, numeric_parameters, string_parameters
 from ..errors import InvalidError, warn
 from ..presentation.display import Card
 from ..presentation.progress import ProgressCallback, progress_callback
 from ..registry import aliases
-from ..registry.models import Logged
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import arguments
 from ..wire import training_pb2 as training
-from .datasets import TrainingSet, parse_reference
+from .datasets import parse_reference, warn_about_new_rows
 from .waiting import wait_for_success
 
 _HOLDOUT = "holdout_"
@@ -51,19 +51,19 @@ class Evaluation(Card):
 
 
 def train(
-    dataset: str | TrainingSet,
+    dataset: DatasetVersion,
     *,
     algorithm: str,
-    model: str,
+    model: ModelName,
     alias: str | None = None,
     parameters: Mapping[str, float | str | None] | None = None,
     holdout_fraction: float | None = None,
-    weight_column: str | None = None,
+    weight_column: ColumnName | None = None,
     search: Search | None = None,
     dataset_version: int = 0,
     seed: int = 0,
     exclude: arguments.Names = (),
-    job: str = "",
+    job: JobName = "",
     progress: bool | ProgressCallback = True,
 ) -> Plan[Trained]:
     """Trains a new model version on all nodes and waits for the result.
@@ -104,12 +104,14 @@ def train(
         model=model,
         alias=alias or "",
     )
+    if not dataset_version:
+        yield from warn_about_new_rows(name)
     return (yield from submit(job, spec, progress_callback(progress)))
 
 
 def evaluate(
-    model: str | Trained | Logged,
-    dataset: str | TrainingSet,
+    model: ModelVersion,
+    dataset: DatasetVersion,
     *,
     version: int | None = None,
     alias: str | None = None,
@@ -128,10 +130,9 @@ def evaluate(
         dataset_version: The dataset version; 0 means the newest.
     """
     arguments.check_version(version)
-    reference = model if isinstance(model, str) else f"{model.model}@{model.version}"
-    name, _, suffix = reference.partition("@")
+    name, _, suffix = model.partition("@")
     if suffix and not suffix.isdecimal():
-        raise InvalidError(f"`{reference}` is not NAME or NAME@VERSION", "pass an alias as `alias`")
+        raise InvalidError(f"`{model}` is not NAME or NAME@VERSION", "pass an alias as `alias`")
     number = int(suffix or 0)
     if number and version not in (None, number):
         raise InvalidError(f"`version` is {version}, but `model` is version {number}", "leave one out")
@@ -144,11 +145,11 @@ def evaluate(
     return Evaluation(reply.model, reply.version, reference, reply.in_sample, metrics)
 
 
-def _dataset_version(dataset: str | TrainingSet, version: int) -> tuple[str, int]:
-    if not isinstance(dataset, (str, TrainingSet)):
+def _dataset_version(dataset: object, version: int) -> tuple[str, int]:
+    if not isinstance(dataset, str):
         reason = f"`dataset` is a {type(dataset).__name__}"
         raise InvalidError(reason, "pass the name of a dataset, or create one with `build_dataset`")
-    name, number = parse_reference(dataset) if isinstance(dataset, str) else (dataset.name, dataset.version)
+    name, number = parse_reference(dataset)
     if number and version not in (0, number):
         reason = f"`dataset_version` is {version}, but `dataset` is version {number}"
         raise InvalidError(reason, "leave one out")

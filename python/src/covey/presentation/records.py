@@ -17,7 +17,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 # Fields whose contents are merged into their parent.
 _INLINED = ("spec", "definition", "source")
 # The endings of the `_micros` fields that are timestamps. The others are durations.
-_TIMESTAMPS = ("_at", "_from", "_until", "_since", "_as_of", "_timestamp")
+_TIMESTAMPS = ("_at", "_from", "_until", "_since", "_as_of", "_timestamp", "_oldest", "_newest")
 
 
 class Record(dict[str, Any]):

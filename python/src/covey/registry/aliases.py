@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
+from ..calls.references import ModelName
 from ..catalog.declared import invalidate_schemas
 from ..deployments.rollouts import find_deployment, pause, pending_replica
 from ..errors import Error, InvalidError, StateError, warn
@@ -19,7 +20,7 @@ from ..wire import serving_pb2 as serving
 
 
 def set_alias(
-    model: str,
+    model: ModelName,
     alias: str,
     version: int,
     *,
@@ -51,7 +52,7 @@ def set_alias(
     yield from wait_until_served(model, alias, version)
 
 
-def delete_alias(model: str, alias: str, *, force: bool = False, reason: str = "") -> Plan[None]:
+def delete_alias(model: ModelName, alias: str, *, force: bool = False, reason: str = "") -> Plan[None]:
     """Removes an alias.
 
     Args:
@@ -64,7 +65,7 @@ def delete_alias(model: str, alias: str, *, force: bool = False, reason: str = "
     yield from effects.call(api.SET_ALIAS, request)
 
 
-def alias_history(model: str, alias: str, *, at: Timestamp | None = None) -> Plan[Frame]:
+def alias_history(model: ModelName, alias: str, *, at: Timestamp | None = None) -> Plan[Frame]:
     """Returns an alias's moves, oldest first. Version 0 means that the alias did not exist.
 
     Args:
@@ -78,18 +79,20 @@ def alias_history(model: str, alias: str, *, at: Timestamp | None = None) -> Pla
     return to_frame([to_record(each) for each in reply.moves], ["at", "version", "previous", "by", "reason"])
 
 
-def protect_alias(model: str, alias: str) -> Plan[None]:
+def protect_alias(model: ModelName, alias: str) -> Plan[None]:
     """Requires that one user approves each move of an alias, and that another user performs it."""
     yield from effects.call(api.PROTECT_ALIAS, registry.ProtectAliasRequest(model=model, alias=alias))
 
 
-def unprotect_alias(model: str, alias: str) -> Plan[None]:
+def unprotect_alias(model: ModelName, alias: str) -> Plan[None]:
     """Removes an alias's protection and its pending approval."""
     request = registry.ProtectAliasRequest(model=model, alias=alias, lift=True)
     yield from effects.call(api.PROTECT_ALIAS, request)
 
 
-def approve_alias(model: str, alias: str, version: int | None = None, *, delete: bool = False) -> Plan[None]:
+def approve_alias(
+    model: ModelName, alias: str, version: int | None = None, *, delete: bool = False
+) -> Plan[None]:
     """Approves one move of a protected alias for another user to perform, replacing any earlier approval.
 
     Args:

@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from ..calls.references import ModelName, ServiceName
 from ..catalog import declared
 from ..catalog.projects import local_name
 from ..errors import Error, InvalidError, PermissionDeniedError, StateError, warn
@@ -68,9 +69,9 @@ class Logged(Card):
 def log_model(
     model: Any,
     *,
-    name: str,
+    name: ModelName,
     alias: str | None = None,
-    service: str | None = None,
+    service: ServiceName | None = None,
     service_revision: int | None = None,
     inputs: arguments.Names = (),
     masked_inputs: arguments.Names = (),

@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from ..calls.references import ModelName
 from ..errors import InvalidError
 from ..frame import Frame
 from ..presentation.display import Card
@@ -51,7 +52,7 @@ class Report(Card):
     warnings: list[str] = field(default_factory=list, repr=False)
 
 
-def report(model: str, version: int | None = None, *, alias: str | None = None) -> Plan[Report]:
+def report(model: ModelName, version: int | None = None, *, alias: str | None = None) -> Plan[Report]:
     """Returns a version's evaluation report from training: metrics, worst slices and feature importance.
 
     Args:

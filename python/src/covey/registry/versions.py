@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pyarrow as pa
+
 from ..errors import InvalidError, NotFoundError, PermissionDeniedError
-from ..frame import Frame
+from ..frame import Frame, given_columns
 from ..presentation.records import Record, label_metrics, to_frame, to_record
 from ..transport import api, effects
 from ..transport.effects import Plan
@@ -39,10 +41,9 @@ def list_versions(model: str) -> Plan[Frame]:
     aliases = yield from _aliases(model)
     records = [_describe(each, aliases) for each in reply.versions]
     metrics = sorted({name for each in records for name in each["metrics"]})
-    return to_frame(
-        [each | each["metrics"] | {name: each[name] for name in _COLUMNS} for each in records],
-        [*_COLUMNS, *metrics],
-    )
+    values = given_columns(to_frame([each["metrics"] for each in records], metrics).arrow, _COLUMNS)
+    own = to_frame(records, _COLUMNS)
+    return Frame(pa.table({name: own[name] for name in _COLUMNS} | values))
 
 
 def _aliases(model: str) -> Plan[dict[str, int] | None]:

@@ -13,7 +13,7 @@ import grpc.aio
 from .. import errors
 from . import retry, stale_reads
 from .access import Access
-from .effects import Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
+from .effects import Block, Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
 T = TypeVar("T")
 Intercept = Callable[[Call[Any]], Awaitable[Any]]
@@ -80,6 +80,8 @@ class AsyncConnection:
                 return await self._send(effect)
             case Sleep():
                 return await asyncio.sleep(effect.seconds)
+            case Block():
+                return await asyncio.to_thread(effect.function)
             case GetAccess():
                 return self.access
             case GetCache():

@@ -14,7 +14,7 @@ import grpc
 from .. import errors
 from . import retry, stale_reads
 from .access import Access
-from .effects import Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
+from .effects import Block, Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
 T = TypeVar("T")
 Intercept = Callable[[Call[Any]], Any]
@@ -81,6 +81,8 @@ class Connection:
                 return self._send(effect)
             case Sleep():
                 return time.sleep(effect.seconds)
+            case Block():
+                return effect.function()
             case GetAccess():
                 return self.access
             case GetCache():

@@ -92,6 +92,13 @@ class Sleep:
 
 
 @dataclass(frozen=True)
+class Block(Generic[R]):
+    """Calls a function that blocks. The asyncio client does so in a thread."""
+
+    function: Callable[[], R]
+
+
+@dataclass(frozen=True)
 class GetAccess:
     """Returns the client's endpoints and credentials."""
 
@@ -137,6 +144,12 @@ def send(method: Method[R], messages: Iterator[Message]) -> Plan[R]:
 def sleep(seconds: float) -> Plan[None]:
     """Waits."""
     yield Sleep(seconds)
+
+
+def block(function: Callable[[], R]) -> Plan[R]:
+    """Returns the result of a function that blocks."""
+    result: R = yield Block(function)
+    return result
 
 
 def access() -> Plan[Access]:

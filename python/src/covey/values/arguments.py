@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 import numpy as np
 import pyarrow as pa
 
-from ..errors import InvalidError
+from ..errors import ArgumentTypeError, InvalidError
 
 # One name, or several as a list, array, index or series.
 Names: TypeAlias = str | Iterable[str] | None
@@ -84,3 +84,11 @@ def check_version(version: int | None) -> None:
     """Rejects anything but a version number or `None`."""
     if version is not None and (type(plain(version)) is not int or not 1 <= version < 2**64):
         raise InvalidError(f"version {plain(version)!r} is not valid", "versions start at 1")
+
+
+def one_spelling(**spellings: Any) -> tuple[str, Any]:
+    """The spelling of an argument that the caller used, and its value; or else the first one, and `None`."""
+    given = [(name, value) for name, value in spellings.items() if value is not None]
+    if len(given) > 1:
+        raise ArgumentTypeError(f"`{given[0][0]}` and `{given[1][0]}` mean the same", "pass only one of them")
+    return given[0] if given else (next(iter(spellings)), None)

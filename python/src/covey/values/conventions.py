@@ -7,6 +7,7 @@ from typing import TypeAlias
 
 import pyarrow as pa
 
+from ..calls import checked
 from ..errors import InvalidError
 from .columns import METADATA_PREFIX, OPTIONS, metadata
 from .tables import Rows, require_columns, to_original_table
@@ -15,6 +16,7 @@ from .tables import Rows, require_columns, to_original_table
 Option: TypeAlias = str | Mapping[str, str] | None
 
 
+@checked
 def with_conventions(
     rows: Rows,
     *,
@@ -42,7 +44,7 @@ def with_conventions(
     options: dict[str, str] = {}
     for name, option in zip(OPTIONS, given, strict=True):
         if isinstance(option, Mapping):
-            require_columns(table, option)
+            require_columns(table, map(str, option))
             options |= {f"{name}.{column}": _string(name, value) for column, value in option.items()}
         elif option is not None:
             options[name] = _string(name, option)

@@ -4,20 +4,33 @@ from __future__ import annotations
 
 import re
 from datetime import date, datetime, timedelta, timezone
+from fractions import Fraction
 from typing import TypeAlias
 
 import numpy as np
 
-from ..errors import InvalidError
+from ..errors import ArgumentValueError, InvalidError
 from .arguments import plain
 
-# `"90m"`, `timedelta(minutes=90)`.
+# `"90m"`, `"1h30m"`, `"7D"`, `"2 weeks"` or `timedelta(minutes=90)`.
 Duration: TypeAlias = str | timedelta
 # `"2026-01-01T00:00:00Z"`, a `datetime` or a `date`; without a zone it is UTC.
 Timestamp: TypeAlias = str | date | np.datetime64
 
-_UNITS = {"ms": 1_000, "s": 1_000_000, "m": 60_000_000, "h": 3_600_000_000, "d": 86_400_000_000}
-_DURATION = re.compile(r"^(\d+)(ms|s|m|h|d)$")
+NOW = "now"
+SECOND, MINUTE, HOUR, DAY = 1_000_000, 60_000_000, 3_600_000_000, 86_400_000_000
+
+# `M` and `MS` are left out, because they mean months in pandas.
+_SPELLINGS = {
+    1_000: "ms millisecond milliseconds",
+    SECOND: "s S sec secs second seconds",
+    MINUTE: "m T min Min mins minute minutes",
+    HOUR: "h H hr hrs hour hours",
+    DAY: "d D day days",
+    7 * DAY: "w W week weeks",
+}
+_UNITS = {unit: micros for micros, units in _SPELLINGS.items() for unit in units.split()}
+_TERM = re.compile(r"\s*(\d{1,30}(?:\.\d{1,30})?)\s*([A-Za-z]+)\s*")
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MICROSECOND = timedelta(microseconds=1)
 
@@ -25,13 +38,28 @@ _MICROSECOND = timedelta(microseconds=1)
 def duration_micros(field: str, duration: Duration) -> int:
     """Converts a duration to microseconds."""
     duration = plain(duration)
-    if isinstance(duration, timedelta):
-        return duration // _MICROSECOND
-    match = _DURATION.match(duration) if isinstance(duration, str) else None
-    if not match:
-        next_step = "use an integer and a unit, such as 500ms, 90s, 15m, 3h or 7d"
+    micros = Fraction(duration // _MICROSECOND) if isinstance(duration, timedelta) else _parse(duration)
+    if micros is None or micros.denominator != 1:
+        next_step = (
+            "use a number and a unit, such as 500ms, 90s, 15m, 3h, 7d or 2w; write months and years in days"
+        )
         raise InvalidError(f"{field}: `{duration}` is not a valid duration", next_step)
-    return int(match[1]) * _UNITS[match[2]]
+    if abs(micros) >= 2**63:
+        raise ArgumentValueError(f"{field}: `{duration}` is too long", "pass a shorter duration")
+    return int(micros)
+
+
+def _parse(text: object) -> Fraction | None:
+    terms = _TERM.findall(text) if isinstance(text, str) and not _TERM.sub("", text) else []
+    if not terms or any(unit not in _UNITS for _, unit in terms):
+        return None
+    return sum((Fraction(number) * _UNITS[unit] for number, unit in terms), Fraction())
+
+
+def format_duration(micros: int) -> str:
+    """Writes a duration in the largest unit that divides it, as feature names do."""
+    unit = next((each for each in ("d", "h", "m", "s", "ms") if micros % _UNITS[each] == 0), None)
+    return f"{micros // _UNITS[unit]}{unit}" if unit else f"{micros / 1_000}ms"
 
 
 def duration_seconds(field: str, duration: float | Duration) -> float:
@@ -48,7 +76,9 @@ def duration_seconds(field: str, duration: float | Duration) -> float:
 def timestamp_micros(field: str, timestamp: Timestamp) -> int:
     """Converts a timestamp to microseconds since 1970 in UTC."""
     parsed: object = plain(timestamp)
-    if isinstance(parsed, str):
+    if isinstance(parsed, str) and parsed == NOW:
+        parsed = datetime.now(timezone.utc)
+    elif isinstance(parsed, str):
         # Python 3.10 cannot parse the `Z` suffix.
         text = parsed.strip()
         text = f"{text[:-1]}+00:00" if text[-1:] in ("Z", "z") else text

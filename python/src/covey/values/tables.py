@@ -6,7 +6,7 @@ Accepts pandas and Polars DataFrames, Arrow tables, mappings of columns, lists o
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -20,7 +20,7 @@ from .arguments import is_scalar, plain
 from .columns import is_list, with_own_metadata
 
 # A data frame, an Arrow table, `{"card": ["c1", "c2"]}`, `[{"card": "c1"}]` or `{"card": "c1"}`.
-Rows: TypeAlias = object
+Rows: TypeAlias = Annotated[object, "a data frame, a mapping of columns or a list of rows"]
 # The types of columns by name.
 Types: TypeAlias = Mapping[str, pa.DataType]
 
@@ -79,7 +79,7 @@ def _from_rows(rows: Any, names: Sequence[str]) -> pa.Table:
 
 
 def _from_pandas(frame: Any) -> pa.Table:
-    renamed = frame.rename(columns=str)
+    renamed = frame.set_axis([str(label) for label in frame.columns], axis="columns")
     try:
         table = _convert_pandas(renamed)
     except (pa.ArrowInvalid, pa.ArrowTypeError, ValueError) as error:
@@ -168,7 +168,7 @@ def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
     if rows != 1:
         arrays |= {name: pa.repeat(arrays[name][0], rows) for name in scalars}
     try:
-        return pa.table({str(name): values for name, values in arrays.items()})
+        return pa.table(list(arrays.values()), names=[str(name) for name in arrays])
     except pa.ArrowInvalid as error:
         raise InvalidError(
             f"columns differ in length: {error}", "provide one value per row in each column"
@@ -179,7 +179,7 @@ def _from_records(rows: Sequence[Any]) -> pa.Table:
     invalid = next((row for row in rows if not isinstance(row, Mapping)), None)
     if invalid is not None:
         raise InvalidError(f"`{invalid!r}` is not a row", 'pass rows like {"card": "c1"}')
-    names = list(dict.fromkeys(str(name) for row in rows for name in row))
+    names = list(dict.fromkeys(name for row in rows for name in row))
     return _from_mapping({name: [row.get(name) for row in rows] for name in names} if rows else {})
 
 
@@ -207,12 +207,12 @@ def array(name: str, values: Any) -> pa.Array:
         raise InvalidError(f"column `{name}`: {error}", "use a single type for the column") from None
 
 
-def require_columns(table: pa.Table, names: Iterable[str]) -> None:
+def require_columns(table: pa.Table, names: Iterable[str], fix: str = "add or rename columns") -> None:
     """Rejects a table that lacks one of these columns."""
     present = set(table.column_names)
     missing = ", ".join(f"`{name}`" for name in names if name not in present)
     if missing:
-        next_step = f"add or rename columns; the rows have: {', '.join(table.column_names)}"
+        next_step = f"{fix}; the rows have: {', '.join(table.column_names)}"
         raise InvalidError(f"the rows have no column {missing}", next_step)
 
 
@@ -256,6 +256,15 @@ def to_parquet(table: pa.Table) -> bytes:
     schema = pa.schema(fields, with_own_metadata(table).metadata)
     pq.write_table(table.cast(schema), out, row_group_size=_ROW_GROUP_SIZE)
     return bytes(out.getvalue())
+
+
+def from_parquet(parts: Iterable[bytes]) -> pa.Table:
+    """Decodes a Parquet file from its consecutive parts."""
+    # Arrow's threads may release the buffer while Python exits, which aborts the process if Python owns it.
+    copy = pa.BufferOutputStream()
+    for part in parts:
+        copy.write(part)
+    return pq.ParquetFile(pa.BufferReader(copy.getvalue())).read().replace_schema_metadata(None)
 
 
 def pages(table: pa.Table, rows_max: int) -> Iterator[pa.Table]:

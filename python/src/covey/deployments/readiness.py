@@ -1,0 +1,64 @@
+"""Explains why a deployment cannot do what a call expects of it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from ..catalog.declared import Inputs, deployment_inputs
+from ..errors import Error, NotFoundError, UnavailableError, warn
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..wire import registry_pb2 as registry
+from ..wire import serving_pb2 as serving
+from ..wire import training_pb2 as training
+from .rollouts import find_deployment
+
+
+def warn_about_target(spec: serving.DeploymentSpec) -> Plan[None]:
+    """Warns if an applied deployment follows an alias that does not exist."""
+    with suppress(Error):
+        if missing := (yield from _missing_alias(spec)):
+            warn(str(missing))
+
+
+def served_inputs(deployment: str) -> Plan[Inputs]:
+    """A deployment's inputs. Raises if it has nothing to serve, because a request would only time out."""
+    inputs, missing = (yield from deployment_inputs(deployment)), None
+    if not inputs.is_missing:
+        return inputs
+    with suppress(Error):
+        found = yield from find_deployment(deployment)
+        if not found.spec.ensemble.HasField("fallback") and not any(each.version for each in found.replicas):
+            missing = yield from _missing_alias(found.spec)
+    if missing:
+        raise missing
+    return inputs
+
+
+def warn_without_log(deployment: str) -> Plan[None]:
+    """Warns if a deployment logs no predictions that labels could be joined to."""
+    with suppress(Error):
+        if not (yield from find_deployment(deployment)).spec.log_predictions:
+            warn(
+                f"deployment `{deployment}` logs no predictions, so these labels match none\n"
+                "next: apply it with log_predictions=True, and pass `ids` to `predict`"
+            )
+
+
+def _missing_alias(spec: serving.DeploymentSpec) -> Plan[UnavailableError | None]:
+    """The error for an alias that has never been set, unless a job is about to set it."""
+    if not spec.alias:
+        return None
+    with suppress(NotFoundError):
+        request = registry.AliasHistoryRequest(model=spec.model, alias=spec.alias)
+        if (yield from effects.call(api.ALIAS_HISTORY, request)).moves:
+            return None
+    jobs = (yield from effects.call(api.LIST_JOBS, training.ListJobsRequest())).jobs
+    active = (it.spec for it in jobs if it.state in (training.JOB_STATE_PENDING, training.JOB_STATE_RUNNING))
+    if any(each.model == spec.model for each in active):
+        return None
+    return UnavailableError(
+        f"deployment `{spec.name}` has no version to serve: alias `{spec.model}@{spec.alias}` does not exist",
+        f'call client.set_alias("{spec.model}", "{spec.alias}", VERSION), or deploy another `alias`',
+        "unavailable",
+    )
