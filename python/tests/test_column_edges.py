@@ -26,3 +26,16 @@ def test_erasure_finds_a_non_ascii_join_key_in_another_case(node: covey.Client) 
     node.apply(covey.Deployment(name=name, model=name, alias="live"))
     node.predict_all(name, {"ÉLÈVE": keys[:2]}, job="grades")
     assert ("batch prediction", "grades") in node.erase({"élève": ["p1"]}).erased
+
+
+def test_a_partial_push_sends_all_filter_columns_of_a_row_count_or_none(node: covey.Client) -> None:
+    name, columns = "filtered", [Column(it, "int64", nullable=True) for it in "abc"]
+    count = Aggregate("*", "count", "1d", name="both", where="a > 0 and b > 0")
+    node.apply(
+        Entity(name=name, join_keys={"id": "int64"}),
+        FeatureView(name=name, entity=name, columns=columns, aggregates=[count]),
+    )
+    node.push(name, [{"id": 1, "a": 1, "b": 1}], event_time=NOW, partial=True)
+    node.push(name, [{"id": 1, "c": 1}], event_time=NOW, partial=True)
+    with pytest.raises(covey.InvalidError, match="both columns or neither"):
+        node.push(name, [{"id": 1, "a": 2}], event_time=NOW, partial=True)

@@ -66,13 +66,23 @@ fn check_filters(view: &InstalledView, rows: &TableRows) -> Result<(), Failure> 
         .aggregates
         .iter()
         .filter(|_| definition.event_key.is_empty());
-    for aggregate in aggregates.filter(|it| !it.counts_rows() && !is_omitted(&it.column)) {
+    for aggregate in aggregates {
+        // A count of rows has only the columns of its filter.
+        let sent = if aggregate.counts_rows() {
+            aggregate
+                .conditions
+                .iter()
+                .map(|it| &it.column)
+                .find(|it| !is_omitted(it))
+        } else {
+            Some(&aggregate.column).filter(|it| !is_omitted(it))
+        };
+        let Some(sent) = sent else { continue };
         if let Some(condition) = aggregate.conditions.iter().find(|it| is_omitted(&it.column)) {
             let reason = format!(
-                "aggregate `{}` of view `{}` filters `{}` by `{}`, so a partial push must send both columns or neither",
+                "aggregate `{}` of view `{}` filters `{sent}` by `{}`, so a partial push must send both columns or neither",
                 aggregate.name(),
                 definition.name,
-                aggregate.column,
                 condition.column
             );
             return Err(Failure::invalid("rows", reason));
