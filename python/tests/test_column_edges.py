@@ -39,3 +39,11 @@ def test_a_partial_push_sends_all_filter_columns_of_a_row_count_or_none(node: co
     node.push(name, [{"id": 1, "c": 1}], event_time=NOW, partial=True)
     with pytest.raises(covey.InvalidError, match="both columns or neither"):
         node.push(name, [{"id": 1, "a": 2}], event_time=NOW, partial=True)
+
+
+def test_a_column_cannot_be_named_like_a_bare_index(node: covey.Client) -> None:
+    """PII masking would take its feature `indexed__[0]` for a component of the vector `indexed__`."""
+    name = "indexed"
+    node.apply(Entity(name=name, join_keys={"id": "int64"}))
+    with pytest.raises(covey.InvalidError, match="component"):
+        node.apply(FeatureView(name=name, entity=name, columns=[Column("[0]", "float64", pii=True)]))

@@ -119,7 +119,8 @@ pub fn check_field_name(version: ClusterVersion, field: &str, name: &str) -> Res
         "has a control character".to_owned()
     } else if name == ALL_ROWS {
         "stands for all rows".to_owned()
-    } else if component::split(name).is_some() {
+    } else if component::split(&format!("view__{name}")).is_some() {
+        // Even `[0]` is one after the name of its view.
         "is how a vector's component is named".to_owned()
     } else if split_dropped(name).is_some() {
         "is how a dropped column is named".to_owned()
