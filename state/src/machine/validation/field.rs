@@ -119,8 +119,7 @@ pub fn check_field_name(version: ClusterVersion, field: &str, name: &str) -> Res
         "has a control character".to_owned()
     } else if name == ALL_ROWS {
         "stands for all rows".to_owned()
-    } else if component::split(&format!("view__{name}")).is_some() {
-        // Even `[0]` is one after the name of its view.
+    } else if names_components(name) {
         "is how a vector's component is named".to_owned()
     } else if split_dropped(name).is_some() {
         "is how a dropped column is named".to_owned()
@@ -136,6 +135,12 @@ pub fn check_field_name(version: ClusterVersion, field: &str, name: &str) -> Res
         abbreviate(name).escape_debug()
     );
     Err(invalid(field, reason))
+}
+
+/// Whether a column's feature would be read as a vector's component, or as a range of them.
+fn names_components(column: &str) -> bool {
+    let names = component::expand(&[format!("view__{column}")]);
+    names.iter().any(|it| component::split(it).is_some())
 }
 
 /// Validates the name of a join key. One with two underscores would refer to a feature.
