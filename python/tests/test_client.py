@@ -76,7 +76,7 @@ def test_both_clients_have_the_same_methods(client: covey.Client) -> None:
     blocking, awaitable = (
         {name for name in vars(each) if name[0] != "_"} for each in (covey.Client, covey.AsyncClient)
     )
-    assert blocking == awaitable
+    assert blocking == awaitable | {"events", "table", "endpoint"}
 
     async def entity() -> object:
         assert client.node

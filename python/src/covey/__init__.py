@@ -87,6 +87,13 @@ from .errors import (
     UnavailableError,
     UnsupportedError,
 )
+from .expressions.endpoint import Endpoint
+from .expressions.events import Events
+from .expressions.expression import Expression, horizon, prediction, reasons, target_date, target_time, when
+from .expressions.model import FittedModel
+from .expressions.retraining import Retrained
+from .expressions.table import Table
+from .expressions.training_data import TrainingData
 from .governance.audit import AuditRecord
 from .importing.text import OnnxEncoder
 from .local import LocalModel
@@ -246,11 +253,15 @@ __all__ = [
     "Definition",
     "Deployment",
     "DriftReference",
+    "Endpoint",
     "Entity",
     "Error",
+    "Events",
+    "Expression",
     "Fallback",
     "FeatureService",
     "FeatureView",
+    "FittedModel",
     "Gate",
     "Grant",
     "Grid",
@@ -275,6 +286,7 @@ __all__ = [
     "Quality",
     "Quota",
     "Removed",
+    "Retrained",
     "Retrieval",
     "Role",
     "RoleBinding",
@@ -290,7 +302,9 @@ __all__ = [
     "StateError",
     "Step",
     "Switch",
+    "Table",
     "Training",
+    "TrainingData",
     "UnauthenticatedError",
     "UnavailableError",
     "UnsupportedError",
@@ -298,8 +312,14 @@ __all__ = [
     "Verification",
     "connect",
     "connect_async",
+    "horizon",
     "infer_view",
+    "prediction",
+    "reasons",
     "split_by_time",
     "start",
+    "target_date",
+    "target_time",
+    "when",
     "with_conventions",
 ]

@@ -1,4 +1,4 @@
-"""The blocking and asyncio clients, which have the same methods.
+"""The blocking and asyncio clients, which have the same methods, except that expressions only block.
 
 Each operation is written once, as a plan (see `covey.transport`). Both clients expose it as a method with the
 plan's parameters and docstring.
@@ -12,10 +12,13 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from . import backtesting, local
-from .calls import checked_plan
+from .calls import checked, checked_plan
 from .catalog import applying, discovery, lifecycle, objects, projects, shards
 from .deployments import approvals, recommending, rollouts, serving
 from .errors import DeadlineError, UnavailableError, UnsupportedError
+from .expressions.endpoint import Endpoint
+from .expressions.events import Events
+from .expressions.table import Table
 from .features import dead_letters, history, sources, store, vector_search
 from .features.feature_stream import AsyncFeatureStream, FeatureStream
 from .governance import audit, erasure, owners, suppression
@@ -63,6 +66,16 @@ def _async(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[AsyncClient, P], 
     return method
 
 
+def _opening(handle: Callable[Concatenate[Client, P], T]) -> Callable[Concatenate[Client, P], T]:
+    """A class whose first argument is the client, as a method."""
+
+    @functools.wraps(handle, updated=())
+    def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return handle(client, *args, **kwargs)
+
+    return checked(method, handle.__name__.lower())
+
+
 def _set_signature(method: Any, plan: Callable[..., object]) -> None:
     """Sets a method's public signature, with the plan's result as its return type."""
     signature = inspect.signature(plan)
@@ -81,6 +94,9 @@ class Client:
         # The node that was started with the client.
         self.node = node
 
+    events = _opening(Events)
+    table = _opening(Table)
+    endpoint = _opening(Endpoint)
     apply = _blocking(applying.apply)
     plan = _blocking(lifecycle.plan)
     lineage = _blocking(read_only(lifecycle.lineage))

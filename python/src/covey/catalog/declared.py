@@ -105,8 +105,8 @@ def destination_columns(
 
 def _view_types(catalog: features.Catalog, view: features.FeatureView) -> dict[str, pa.DataType]:
     types = _key_types(catalog, {view.entity})
-    types |= {column.renamed_from: _arrow_type(column) for column in view.columns if column.renamed_from}
-    types |= {column.name: _arrow_type(column) for column in view.columns}
+    types |= {column.renamed_from: arrow_type(column) for column in view.columns if column.renamed_from}
+    types |= {column.name: arrow_type(column) for column in view.columns}
     types |= {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP}
     if view.event_key:
         types[DELETED] = pa.bool_()
@@ -165,10 +165,10 @@ def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataTyp
         types |= {selection.keys.get(name, name): kind for name, kind in keys.items()}
     # A key that is named like a feature is looked up in an earlier view, so callers do not supply it.
     types = {name: kind for name, kind in types.items() if "__" not in name}
-    return types | {feature.name: _arrow_type(feature) for feature in service.request}
+    return types | {feature.name: arrow_type(feature) for feature in service.request}
 
 
-def _arrow_type(
+def arrow_type(
     column: features.Column | features.RequestFeature | serving.DeploymentSignature.Input,
 ) -> pa.DataType:
     """Returns the Arrow input type of a column."""
@@ -204,7 +204,7 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
         return Inputs()
     spec, signature = reply.deployments[0].spec, reply.deployments[0].signature
     if signature.version and not (signature.raw and spec.HasField("ensemble")):
-        types = {each.name: _arrow_type(each) for each in (*signature.inputs, *signature.candidate_inputs)}
+        types = {each.name: arrow_type(each) for each in (*signature.inputs, *signature.candidate_inputs)}
         optional = frozenset(each.name for each in signature.candidate_inputs)
         tensors = (signature.input_tensors, signature.output_tensors)
         return Inputs(

@@ -65,14 +65,15 @@ def infer_view(
     skipped = {*required, EVENT_TIME, CREATED_TIME, *([DELETED] if event_key else [])}
     columns = {
         each.name: given.get(each.name)
-        or Column(each.name, _column_type(each.name, each.type), nullable=each.name not in event_key)
+        or Column(each.name, inferred_type(each.name, each.type), nullable=each.name not in event_key)
         for each in table.schema
         if each.name not in skipped
     }
     return replace(view, columns=list((columns | given).values()))
 
 
-def _column_type(name: str, kind: pa.DataType) -> str:
+def inferred_type(name: str, kind: pa.DataType) -> str:
+    """The column type that stores values of an Arrow type."""
     if pa.types.is_date(kind):
         return "date"
     if pa.types.is_fixed_size_list(kind) and pa.types.is_float32(kind.value_type):

@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import pyarrow as pa
 
 from ..calls.references import ModelName, ServiceName
 from ..catalog import declared
 from ..catalog.projects import local_name
-from ..errors import Error, InvalidError, PermissionDeniedError, StateError, warn
+from ..errors import ArgumentTypeError, Error, InvalidError, PermissionDeniedError, StateError, warn
 from ..importing import mlflow_models, native, original
 from ..importing.inputs import to_arrow
 from ..importing.options import TOLERANCE, Options
@@ -28,6 +28,10 @@ from ..values.tables import Rows, to_parquet
 from ..wire import features_pb2 as features
 from ..wire import registry_pb2 as registry
 from . import aliases, artifacts
+
+if TYPE_CHECKING:
+    from ..expressions.endpoint import Endpoint
+    from ..expressions.training_data import TrainingData
 
 # Errors about these fields concern one conversion, so another may succeed.
 _CONVERSION_ERROR = re.compile(r"(file|verification) is invalid")
@@ -65,11 +69,17 @@ class Logged(Card):
     runtime: Literal["native", "python"] = field(default="native", compare=False)
     verification: Verification | None = field(default=None, compare=False)
 
+    def deploy(self, *_: Any, **__: Any) -> Endpoint:
+        """Serves a version that was registered with `data`; see `covey.FittedModel.deploy`."""
+        reason = f"version {self.version} of `{self.model}` was registered without `data`"
+        raise InvalidError(reason, "pass the result of `training_set` as `data`, or apply a covey.Deployment")
+
 
 def log_model(
     model: Any,
     *,
-    name: ModelName,
+    name: ModelName | None = None,
+    data: TrainingData | None = None,
     alias: str | None = None,
     service: ServiceName | None = None,
     service_revision: int | None = None,
@@ -98,6 +108,8 @@ def log_model(
             pyfunc. For text embeddings: a `SentenceTransformer`, its Hugging Face name or directory, or an
             `OnnxEncoder`. Their input is `text`, and their output is a vector.
         name: The registered model's name. It is created if it does not exist.
+        data: The result of `Events.training_set` that the model was fitted on. It supplies the name, the
+            service, the inputs and the example, and the result can be deployed with `deploy`.
         alias: An alias to point to the new version, such as the one that a deployment serves.
         service: The feature service that provides the inputs. Without one, callers pass them to `predict`.
         service_revision: The revision that the model was trained on, from `TrainingSet.service_revision`.
@@ -128,6 +140,14 @@ def log_model(
         timeout: For the Python runtime: how long a call may take before its worker is replaced. Defaults to
             `2m`.
     """
+    if data is not None:
+        _check_data(data, service or service_revision or arguments.names("inputs", inputs))
+        inputs, fitted_on = data.import_arguments(model)
+        name, example = name or data.service, fitted_on if example is None else example
+        service, service_revision = data.service, data.service_revision
+        masked_inputs = [*arguments.names("masked_inputs", masked_inputs), *set(inputs) & set(data.masked)]
+    if name is None:
+        raise ArgumentTypeError("log_model: `name` is missing", "pass the model's `name`, or its `data`")
     if runtime not in ("auto", "native", "python"):
         raise InvalidError(f"runtime: `{runtime}` is unknown", "use `auto`, `native` or `python`")
     names, labels = arguments.names("inputs", inputs), arguments.listed("classes", classes)
@@ -167,17 +187,29 @@ def log_model(
         request.typed_signature.CopyFrom(recorded.typed_signature())
     yield from _upload_expected(recorded, request)
     if recorded.reference is not None:
-        data = to_parquet(to_arrow(recorded.reference, recorded.names))
-        request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
+        file = to_parquet(to_arrow(recorded.reference, recorded.names))
+        request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", file)))
     result = yield from _import_best(recorded, request, runtime, worker)
+    _warn_about(result, worker)
+    if alias:
+        yield from aliases.wait_until_served(name, alias, result.version)
+    return result if data is None else data.imported(result)
+
+
+def _warn_about(result: Logged, worker: WorkerOptions) -> None:
     if result.runtime == "native" and worker.given():
         ignored = " and ".join(f"`{each}`" for each in worker.given())
         warn(f'the version is served natively, which ignores {ignored}; to override, pass runtime="python"')
     if result.verification is None:
         warn("the version is unverified, because the cluster has not been upgraded to version 3")
-    if alias:
-        yield from aliases.wait_until_served(name, alias, result.version)
-    return result
+
+
+def _check_data(data: object, conflicting: object) -> None:
+    if not hasattr(data, "import_arguments"):
+        next_step = "pass the result of `Events.training_set`, or pass rows as `example`"
+        raise ArgumentTypeError(f"`data` is a {type(data).__name__}", next_step)
+    if conflicting:
+        raise InvalidError("`data` supplies `service`, `service_revision` and `inputs`", "omit them")
 
 
 def register(

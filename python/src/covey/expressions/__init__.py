@@ -1,0 +1,9 @@
+"""Features as expressions: a layer over ordinary definitions and stored streams.
+
+    payments = client.events("payments", frame, id="payment_id", time="ts")
+    data = payments.training_set([payments.by("card_id").count("1h")], label="fraud")
+    endpoint = data.train().deploy()
+
+Expressions are immutable values, and building one sends no request. `compiler` turns them into views and a
+feature service, which `declaring` merges into the catalog. All state is in the cluster.
+"""

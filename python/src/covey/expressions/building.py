@@ -1,0 +1,129 @@
+"""Builds the training sets of expressions."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+import numpy as np
+
+from ..definitions import Grid
+from ..errors import ConflictError, InvalidError, PermissionDeniedError, StateError, warn
+from ..offline import datasets
+from ..presentation.progress import progress_callback
+from ..values.arguments import listed, plain
+from ..values.durations import Timestamp, duration_micros, timestamp_micros
+from ..wire import features_pb2 as wire
+from .compiler import Compiled, Compiler, Target
+from .declaring import Catalog, annotation, declare, name_in_use, run
+from .expression import Expression
+from .grouping import Group
+from .names import checked_name, find_column, object_name, stored_name
+from .training_data import TrainingData
+from .versions import micros, now
+
+if TYPE_CHECKING:
+    from .events import Events
+
+# The arguments `since` and `until`.
+Period: TypeAlias = tuple[Timestamp | None, Timestamp | None]
+
+
+def event_set(
+    events: Events, features: Iterable[Expression], label: object, period: Period, name: str | None
+) -> TrainingData:
+    """See `Events.training_set`."""
+    events.refresh()
+    target = Target(events, None if label is None else find_column("label", label, events.columns))
+    default = object_name(f"{events.name}_{'features' if label is None else label}")
+    compiled = compile_features(target, features, default if name is None else checked_name(name))
+    return build(target, compiled, spine(target, period))
+
+
+def forecast_set(
+    group: Group,
+    features: Iterable[Expression],
+    label: object,
+    grid: dict[str, Any],
+    period: Period,
+    name: str | None,
+) -> TrainingData:
+    """See `Group.training_set`."""
+    events, horizons = group.events, plain(grid["horizons"])
+    if group.code != events.by(*group.keys).code:
+        raise InvalidError(f"`{group}` cannot be forecast", "use a group without `where` and `join`")
+    for unknown in grid.keys() - {it.name for it in fields(Grid)}:
+        raise InvalidError(f"`training_set` has no argument `{unknown}`", "see the fields of `covey.Grid`")
+    numbers = list(range(1, horizons + 1)) if isinstance(horizons, int) else listed("horizons", horizons)
+    if not numbers or duration_micros("period", grid["period"]) <= 0:
+        raise InvalidError(f"`horizons` is {horizons} and `period` {grid['period']}", "pass positive values")
+    target = Target(events, group[label].column, Grid(**grid | {"horizons": numbers}), tuple(group.keys))
+    default = object_name(f"{group.view}_{label}")
+    compiled = compile_features(target, features, default if name is None else checked_name(name))
+    return build(target, compiled, spine(target, period))
+
+
+def compile_features(target: Target, features: Iterable[Expression], name: str) -> Compiled:
+    """Compiles the service of a model."""
+    events = target.events
+    compiler = Compiler(Catalog(events.client), target)
+    compiler.add_inputs(features)
+    if target.grid and target.label is not None:
+        compiler.derive(events.by(*target.keys), [target.label])
+    return compiler.finish(name, annotation(source=events.name, label=target.label, keys=target.keys))
+
+
+def spine(target: Target, period: Period) -> wire.Spine:
+    """The examples in a period, which defaults to that of the labeled events."""
+    (since, until), events, label = period, target.events, target.label
+    history = events.history(since=since, until=until)
+    times = micros(history[events.time])
+    labeled = times if label is None else times[np.asarray(history[label].is_valid(), bool)]
+    if not len(labeled):
+        subject = "events" if label is None else f"events with a value of `{label}`"
+        raise InvalidError(f"`{events.name}` has no {subject}", "store some, or change `since` and `until`")
+    first, last = int(labeled[0]), int(labeled[-1])
+    if target.grid:
+        length = duration_micros("period", target.grid.period)
+        start = first - first % length if since is None else timestamp_micros("since", since)
+        end = min(last + length, now()) if until is None else timestamp_micros("until", until)
+        end -= (end - start) % length if until is None else 0
+        return wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end))
+    if missing := np.count_nonzero((times >= first) & (times <= last)) - len(labeled):
+        warn(
+            f"{missing} events have no `{label}` and are left out; if only positives are reported, label the "
+            "others too, or deploy with labels=covey.LabelPolicy(maturity=..., default=False) and retrain"
+        )
+    return wire.Spine(view=wire.Spine.ViewSpine(view=events.name, from_micros=first, until_micros=last + 1))
+
+
+def build(
+    target: Target, compiled: Compiled, examples: wire.Spine, *, name: str = "", as_newest: bool = False
+) -> TrainingData:
+    """Builds a training set. An identical version is reused: any, or with `as_newest` only the newest."""
+    client, service = target.events.client, compiled.service.name
+    label = "" if target.label is None else stored_name(target.label)
+    spec = wire.DatasetSpec(name=name or service, service=service, spine=examples, label=label)
+    earlier = sorted(run(client, datasets.versions(spec.name)), key=lambda it: it.version)
+    if any(it.spec.service != service for it in earlier):
+        raise name_in_use("dataset", spec.name)
+    declare(client, compiled.entities, compiled.views, compiled.service)
+    version = run(client, datasets.build(spec, progress_callback(True)))
+    built = run(client, datasets.find(spec.name, version))
+    declared = Catalog(client).services[service]
+    if declared.transformations != compiled.service.transformations or compiled.inputs.keys() - built.columns:
+        reason = f"another client changed the features of `{service}` during the build"
+        raise ConflictError(reason, "try again, or pass your own `name`")
+    for each in earlier[-1:] if as_newest else earlier:
+        if _content(each) == _content(built) and not each.HasField("erased_at_micros"):
+            with contextlib.suppress(PermissionDeniedError, StateError):
+                client.delete("dataset", spec.name, version)
+            built = each
+            break
+    return TrainingData(target, compiled, built)
+
+
+def _content(manifest: wire.DatasetManifest) -> tuple[object, ...]:
+    return manifest.spec, manifest.service_revision, manifest.content_sha256

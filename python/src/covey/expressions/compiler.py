@@ -1,0 +1,238 @@
+"""Compiles expressions to a feature service and the views that it reads. Sends no request.
+
+Each feature becomes a transformation with the expression's name, so models, logs and drift reports use it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import TYPE_CHECKING
+
+from ..definitions import Column, FeatureService, Grid, Selection, VectorIndex
+from ..errors import ArgumentTypeError, InvalidError, NotFoundError
+from ..values.durations import duration_micros
+from ..wire import features_pb2 as wire
+from .columns import Field, Lookup, Neighbors
+from .declaring import Catalog, extend
+from .expression import Constant, Expression, Operation, Variable, horizon, prediction, reasons
+from .grouping import Group, Lag, Window
+from .names import object_name, quoted, stored_name
+
+if TYPE_CHECKING:
+    from .events import Events
+
+# Request features have no narrow types.
+_REQUEST_TYPES = {"int32": "int64", "float32": "float64", "date": "timestamp"}
+
+
+@dataclass(frozen=True)
+class Target:
+    """What a model predicts: a column of each event or, with a grid, its future periods for some keys."""
+
+    events: Events
+    label: str | None
+    grid: Grid | None = None
+    keys: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Compiled:
+    """A service, and the parts of views that it needs."""
+
+    entities: list[wire.Entity]
+    views: list[wire.FeatureView]
+    service: wire.FeatureService
+    # The user's name of each model input, by its name in the service.
+    inputs: dict[str, str]
+
+    @property
+    def intermediates(self) -> list[str]:
+        """The features of the service that are not model inputs."""
+        names = [_feature(it.role, it.view, name) for it in self.service.views for name in it.features]
+        names += [it.name for it in self.service.request] + [it.name for it in self.service.transformations]
+        return [it for it in names if it not in self.inputs]
+
+
+class Compiler:
+    """Collects the definitions that some expressions need."""
+
+    def __init__(self, catalog: Catalog, target: Target) -> None:
+        self._catalog, self._target = catalog, target
+        # The variables that a deployment has computed so far.
+        self.results: set[str] = set()
+        self._entities: dict[str, wire.Entity] = {}
+        self._views: dict[str, wire.FeatureView] = {}
+        self._selected: dict[tuple[str, str], tuple[dict[str, str], dict[str, None]]] = {}
+        self._request: dict[str, str] = {}
+        self._transformations: dict[str, str] = {}
+        self._inputs: dict[str, str] = {}
+
+    def add_inputs(self, features: Iterable[Expression]) -> None:
+        """Adds a model's features. A repeated one counts once."""
+        defined: dict[str, str] = {}
+        for feature in _checked(features):
+            sql, name = self.sql(feature), stored_name(feature.name)
+            if defined.setdefault(name, sql) != sql:
+                raise InvalidError(f"two features are named `{feature.name}`", f"write {feature}.alias(NAME)")
+            if feature.type.startswith(("vector", "list")):
+                name = self.reference("features", feature)
+            elif sql != quoted(name):
+                if feature.name in self._target.events.columns:
+                    reason = f"feature `{feature}` has the name of the column `{feature.name}`"
+                    raise InvalidError(reason, "give it another name with `alias`")
+                self._transformations[name] = sql
+            self._inputs[name] = feature.name
+
+    def sql(self, node: Expression) -> str:
+        """An expression in SQL, over the features of the service."""
+        match node:
+            case Constant():
+                return node.sql
+            case Operation():
+                return node.sql.format(*map(self.sql, node.operands))
+            case Lag():
+                return self._lag(node)
+            case Field() if (node.events.name, node.column) == (self._target.events.name, node.events.time):
+                return "now()"
+        return quoted(self.reference("features", node))
+
+    def reference(self, argument: str, node: Expression) -> str:
+        """Selects a stored or supplied value, and returns its name in the service."""
+        match node:
+            case Variable() if node.column in self.results:
+                return node.column
+            case Field() | Variable():
+                name = self._supplied(node)
+                self._request[name] = _REQUEST_TYPES.get(node.type, node.type)
+                return name
+            case Lookup():
+                self._stored_view(node.table.name)
+                return self._select(node.table.name, node.table.keys, node, stored_name(node.column))
+            case Window():
+                self._check_window(node)
+                view = self.derive(node.group, node.columns)
+                extend(view, wire.FeatureView(aggregates=[node.aggregate.wire()]))
+                return self._select(view.name, node.group.keys, node, node.aggregate.name)
+        raise InvalidError(f"`{argument}` cannot be `{node}`", "pass a column or a window, without operators")
+
+    def derive(self, group: Group, columns: Iterable[str]) -> wire.FeatureView:
+        """The view of a group, with at least these columns."""
+        events, name = group.events, group.view
+        stream = self._stored_view(events.name)
+        if name not in self._views:
+            self._entities[name] = events.entity(name, list(group.keys))
+            self._entities[name].namespace = self._catalog.entities[stream.entity].namespace
+            self._views[name] = wire.FeatureView(
+                name=name,
+                entity=name,
+                description=f"Windows over {events.name} by {', '.join(group.keys)}",
+                stream=stream.name,
+                event_key=stream.event_key,
+                ttl_micros=stream.ttl_micros,
+                retention_micros=stream.retention_micros,
+                future_tolerance_micros=stream.future_tolerance_micros,
+            )
+        personal = {it.name for it in stream.columns if it.pii}
+        for each in (events.id, *columns):
+            stored = stored_name(each)
+            column = Column(stored, events.columns[each], nullable=each != events.id, pii=stored in personal)
+            extend(self._views[name], wire.FeatureView(columns=[column.wire()]))
+        return self._views[name]
+
+    def index(self, search: Neighbors) -> None:
+        """Adds the vector index for a search."""
+        name = search.vectors.table.name
+        index = VectorIndex(stored_name(search.vectors.column), similarity=search.similarity)
+        view = self._views.setdefault(
+            name, wire.FeatureView(name=name, entity=self._stored_view(name).entity)
+        )
+        extend(view, wire.FeatureView(indexes=[index.wire()]))
+
+    def finish(self, name: str, description: str) -> Compiled:
+        """The definitions, with this name for the service."""
+        columns = self._stored_view(self._target.events.name).columns
+        service = FeatureService(
+            name=name,
+            description=description,
+            views=[
+                Selection(view, list(features), role, keys)
+                for (role, view), (keys, features) in self._selected.items()
+            ],
+            request=self._request,
+            transformations=self._transformations,
+            pii=[it.name for it in columns if it.pii and it.name in self._request],
+        )
+        return Compiled([*self._entities.values()], [*self._views.values()], service.wire(), self._inputs)
+
+    def _stored_view(self, name: str) -> wire.FeatureView:
+        if name not in self._catalog.views:
+            raise NotFoundError(f"`{name}` does not exist in this project", "store its rows again")
+        return self._catalog.views[name]
+
+    def _select(self, view: str, keys: Iterable[str], node: Expression, feature: str) -> str:
+        values = [
+            self._supplied(it) if isinstance(it, (Field, Variable)) else self.reference("on", it)
+            for it in node.operands
+        ]
+        renamed = {key: it for key, it in zip(map(stored_name, keys), values, strict=True) if key != it}
+        role = object_name(f"on_{'_and_'.join(values)}") if renamed else ""
+        self._selected.setdefault((role, view), (renamed, {}))[1][feature] = None
+        return _feature(role, view, feature)
+
+    def _supplied(self, node: Field | Variable) -> str:
+        """The name of a request's column, if its value is known when a prediction is made."""
+        target, events = self._target, self._target.events
+        if isinstance(node, Variable):
+            if node.column in (prediction.column, reasons.column):
+                raise InvalidError(f"`{node}` is not known here", "use it in the `outputs` of `deploy`")
+            if not target.grid:
+                raise InvalidError(f"`{node}` exists only in forecasts", "use `by(KEY).training_set`")
+        elif node.events.name != events.name:
+            next_step = f"join those events, as in {events.name}.join({node.events.name}.by(KEY))"
+            raise InvalidError(f"`{node}` is not a column of `{events.name}`", next_step)
+        elif target.grid and node.column not in target.keys:
+            raise InvalidError(f"a forecast has no event to read `{node}` from", "use a window or a `lag`")
+        elif node.column == target.label or node.column in events.late_columns:
+            reason = f"`{node}` is not known when the event is scored, so it would leak the label"
+            raise InvalidError(reason, "remove it, or use a window over earlier events")
+        return stored_name(node.column)
+
+    def _check_window(self, node: Window) -> None:
+        events, label = self._target.events, self._target.label
+        reads_label = node.group.events.name == events.name and label in (*node.columns, *node.group.keys)
+        if reads_label and not (self._target.grid or label in events.known or node.aggregate.offset):
+            raise InvalidError(
+                f"`{node}` reads the labels of earlier events, which may leak labels that were not known yet",
+                f"store the events with known={{{label!r}: TIME_COLUMN_OR_DELAY}}, or give the window an "
+                "`offset` after which every label is known",
+            )
+
+    def _lag(self, node: Lag) -> str:
+        if not (grid := self._target.grid):
+            raise InvalidError(f"`{node}` exists only in forecasts", "use a window with an `offset`")
+        period, function = duration_micros("period", grid.period), getattr(node.values, grid.function)
+        if node.micros % period or node.micros < min(grid.horizons) * period:
+            next_step = "pass a multiple of `period` that is at least the first horizon"
+            raise InvalidError(f"`{node}` is not a period before the origin", next_step)
+        cases = [
+            f"when {it} then {self.sql(function(grid.period, offset=timedelta(microseconds=offset)))}"
+            for it in grid.horizons
+            if (offset := node.micros - it * period) >= 0
+        ]
+        return f"(case {self.sql(horizon)} {' '.join(cases)} end)"
+
+
+def _feature(role: str, view: str, name: str) -> str:
+    return "__".join(filter(None, (role, view, name)))
+
+
+def _checked(features: object) -> list[Expression]:
+    is_list = isinstance(features, Iterable) and not isinstance(features, str)
+    given = list(features) if is_list else [features]  # type: ignore[call-overload] # checked above
+    for each in given or [given]:
+        if not isinstance(each, Expression):
+            next_step = 'pass expressions, such as events["amount"] and events.by("card")["amount"].sum("1d")'
+            raise ArgumentTypeError(f"`features` has {each!r:.200}, which is not an expression", next_step)
+    return given

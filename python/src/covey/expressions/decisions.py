@@ -1,0 +1,82 @@
+"""Compiles a deployment's rules, outputs and retrieval."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ..definitions import Nearest, Output, Retrieval
+from ..errors import ArgumentTypeError, InvalidError
+from .columns import Field, Neighbors
+from .compiler import Compiler, Target
+from .expression import Expression, expression, prediction, reasons, require
+from .names import find_column, stored_name
+
+
+@dataclass(frozen=True, eq=False)
+class Decisions:
+    """The arguments of `FittedModel.deploy` that have expressions."""
+
+    rules: Mapping[str, Expression] | None
+    outputs: Mapping[str, Expression] | None
+    item: object
+    candidates: Neighbors | Expression | Sequence[Neighbors | Expression] | None
+    where: Expression | None
+    exclude: Expression | Sequence[Expression] | None
+
+    @property
+    def is_given(self) -> bool:
+        """Whether they replace those of an existing deployment."""
+        return any(it is not None for it in vars(self).values())
+
+    def compile_outputs(self, compiler: Compiler) -> list[Output]:
+        """The reason codes, followed by the other outputs."""
+        compiler.results.add(prediction.column)
+        rules = {
+            code: compiler.sql(require(f"rules[{code!r}]", it, ("bool",)))
+            for code, it in _named("rules", self.rules).items()
+        }
+        if rules:
+            compiler.results.add(reasons.column)
+        others = _named("outputs", self.outputs).items()
+        outputs = [Output(name, compiler.sql(expression(it))) for name, it in others]
+        return [Output(reasons.column, rules=rules), *outputs] if rules else outputs
+
+    def compile_retrieval(self, compiler: Compiler, target: Target) -> Retrieval | None:
+        """The retrieval, if the deployment recommends."""
+        if all(it is None for it in (self.item, self.candidates, self.where, self.exclude)):
+            return None
+        items = set() if self.item is None else {find_column("item", self.item, target.events.columns)}
+        sources: list[Nearest | str] = []
+        for each in _listed(self.candidates):
+            if isinstance(each, Neighbors):
+                compiler.index(each)
+                items |= {it.column for it in each.vectors.operands if isinstance(it, Field)}
+                view, column = each.vectors.table.name, stored_name(each.vectors.column)
+                query = compiler.reference("query", each.query)
+                sources.append(Nearest(view=view, column=column, query=query, count=each.count))
+            else:
+                sources.append(compiler.reference("candidates", require("candidates", each, ("list",))))
+        if len(items) != 1:
+            reason = f"a recommendation needs one `item` column, and has {sorted(items)}"
+            raise InvalidError(reason, "pass `item`, and search only tables that are joined on it")
+        excluded = [require("exclude", it, ("list",)) for it in _listed(self.exclude)]
+        return Retrieval(
+            item=stored_name(items.pop()),
+            sources=sources,
+            filter="" if self.where is None else compiler.sql(require("where", self.where, ("bool",))),
+            exclude=[compiler.reference("exclude", it) for it in excluded],
+        )
+
+
+def _listed(value: object) -> list[Any]:
+    return [] if value is None else list(value) if isinstance(value, (list, tuple)) else [value]
+
+
+def _named(argument: str, given: object) -> Mapping[str, Expression]:
+    if given is None:
+        return {}
+    if isinstance(given, Mapping) and all(isinstance(it, Expression) for it in given.values()):
+        return given
+    raise ArgumentTypeError(f"`{argument}` is {given!r:.200}", "pass a mapping from names to expressions")

@@ -1,0 +1,138 @@
+"""Adds definitions to the catalog. Views only grow, and keep the settings that were made in other ways."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterable, Sequence
+from copy import deepcopy
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from ..catalog.applying import error_of
+from ..catalog.declared import invalidate_schemas
+from ..errors import AlreadyExistsError, ConflictError, InvalidError, StateError, warn
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..wire import definitions_pb2 as wire
+from ..wire import features_pb2 as features
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+T = TypeVar("T")
+_MARKER = "covey.expressions: "
+_ATTEMPTS_MAX = 5
+
+
+def run(client: Client, plan: Plan[T]) -> T:
+    """Runs a plan that is not a method of the client."""
+    return client._connection.run(plan)  # noqa: SLF001 (package-internal)
+
+
+class Catalog:
+    """The project's entities, views and services by name."""
+
+    def __init__(self, client: Client) -> None:
+        reply = run(client, effects.call(api.GET_CATALOG, features.GetCatalogRequest()))
+        self.entities = {it.name: it for it in reply.entities}
+        self.views = {it.definition.name: it.definition for it in reply.views}
+        self.services = {it.name: it for it in reply.services}
+
+
+def annotation(**fields: object) -> str:
+    """A description that marks an object as generated, and holds the arguments that it came from."""
+    return _MARKER + json.dumps(fields, ensure_ascii=False, sort_keys=True)
+
+
+def annotated(definition: features.Entity | features.FeatureService | None) -> dict[str, Any]:
+    """The fields of an object's annotation, which may follow other text. Empty if it has none."""
+    with contextlib.suppress(ValueError, TypeError):
+        return dict(json.loads(definition.description.partition(_MARKER)[2])) if definition else {}
+    return {}
+
+
+def declare(
+    client: Client,
+    entities: Sequence[features.Entity],
+    views: Sequence[features.FeatureView],
+    service: features.FeatureService,
+) -> None:
+    """Applies a service, and atomically adds what its views lack."""
+    changes = _changes(Catalog(client), entities, views, service)
+    for remaining in reversed(range(_ATTEMPTS_MAX)):
+        try:
+            apply(client, changes, atomic=True)
+            break
+        except (InvalidError, StateError, ConflictError):
+            # Another client may have added a feature, which its service keeps us from dropping.
+            previous, changes = changes, _changes(Catalog(client), entities, views, service)
+            if changes == previous or not remaining:
+                raise
+
+
+def apply(client: Client, definitions: Iterable[wire.Definition], *, atomic: bool = False) -> None:
+    """Applies definitions in their wire form, in which stored ones are read and edited."""
+    project = run(client, effects.access()).project
+    request = wire.ApplyRequest(definitions=definitions, project=project, atomic=atomic)
+    reply = wire.ApplyReply(done=not request.definitions)
+    while not reply.done:
+        reply = run(client, effects.call(api.APPLY, request, is_long=True))
+        run(client, invalidate_schemas())
+        if reply.HasField("failure"):
+            raise error_of(reply.failure)
+        for warning in reply.warnings:
+            warn(warning)
+        request.applied.extend(reply.applied)
+
+
+def extend(view: features.FeatureView, added: features.FeatureView) -> None:
+    """Adds the columns, aggregates and indexes that a view lacks, and marks further columns as PII."""
+    columns = {it.name: it for it in view.columns}
+    for column in added.columns:
+        if column.name not in columns:
+            view.columns.append(column)
+        elif column.pii:
+            columns[column.name].pii = True
+    aggregates = {it.name: it for it in view.aggregates}
+    view.aggregates.extend(it for it in added.aggregates if it.name not in aggregates)
+    indexes = {it.column: it.similarity for it in view.indexes}
+    for index in added.indexes:
+        if index.column not in indexes:
+            view.indexes.append(index)
+        elif indexes[index.column] != index.similarity:
+            reason = f"`{index.column}` of `{view.name}` is indexed with another `similarity`"
+            raise StateError(reason, "pass that similarity, or store the vectors in another column")
+
+
+def name_in_use(kind: str, name: str) -> AlreadyExistsError:
+    """The error for an object that expressions must not overwrite."""
+    return AlreadyExistsError(f"{kind} `{name}` exists, and has another purpose", "pass another `name`")
+
+
+def _changes(
+    catalog: Catalog,
+    entities: Sequence[features.Entity],
+    views: Sequence[features.FeatureView],
+    service: features.FeatureService,
+) -> list[wire.Definition]:
+    changes = []
+    for entity in entities:
+        merged = deepcopy(catalog.entities.get(entity.name, entity))
+        if merged.join_keys != entity.join_keys:
+            raise name_in_use("entity", entity.name)
+        if annotated(merged) != annotated(entity):
+            merged.description = merged.description.partition(_MARKER)[0] + entity.description
+        if merged != catalog.entities.get(entity.name):
+            changes.append(wire.Definition(entity=merged))
+    for view in views:
+        grown = deepcopy(catalog.views.get(view.name, view))
+        if (grown.entity, grown.stream) != (view.entity, view.stream):
+            raise name_in_use("view", view.name)
+        extend(grown, view)
+        # An unchanged view is applied too, which waits for a backfill that is in progress.
+        changes.append(wire.Definition(feature_view=grown))
+    stored, service = catalog.services.get(service.name, service), deepcopy(service)
+    if annotated(stored) != annotated(service):
+        raise name_in_use("service", service.name)
+    service.description, service.owner, service.tags[:] = stored.description, stored.owner, stored.tags
+    return [*changes, wire.Definition(feature_service=service)]

@@ -1,0 +1,60 @@
+"""Deletes the objects that expressions have created. Repeating an interrupted deletion completes it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from ..catalog.objects import Kind
+from ..errors import NotFoundError, StateError
+from .declaring import Catalog, annotated
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+
+def delete_endpoint(client: Client, name: str) -> None:
+    """Deletes a deployment, and the objects that only it uses."""
+    services = Catalog(client).services.values()
+    own = [it.name for it in services if annotated(it).get("endpoint") == name]
+    forecasts = [it for it in own if it == f"{name}_forecasts"]
+    _delete(client, "monitor", [it["name"] for it in client.list("monitor") if it["deployment"] == name])
+    _delete(client, "pipeline", [f"{name}_retrain", *forecasts])
+    _delete(client, "deployment", [name])
+    _delete(client, "service", own)
+    _delete(client, "view", forecasts)
+    _delete(client, "entity", forecasts)
+
+
+def delete_source(client: Client, name: str) -> None:
+    """Deletes events or a table with all that was generated from them, unless another object uses any."""
+    catalog = Catalog(client)
+    services = [it.name for it in catalog.services.values() if annotated(it).get("source") == name]
+    views = [it.name for it in catalog.views.values() if it.stream == name != it.name == it.entity]
+    datasets = {it["name"] for it in client.list("dataset") if it["service"] in services}
+    models = [
+        model
+        for model in client.list("model")["name"].to_pylist()
+        if (used := set(client.list("model", model)["service"].to_pylist())) and used <= set(services)
+    ]
+    owned: dict[Kind, Iterable[str]] = {
+        "model": models,
+        "dataset": datasets,
+        "service": services,
+        "view": [*views, name],
+        "entity": [*views, name],
+    }
+    objects = {f"{kind}/{it}" for kind, names in owned.items() for it in names}
+    edges = [(user.partition("@")[0], used.partition("@")[0]) for user, used in client.lineage()]
+    if users := sorted({user for user, used in edges if used in objects and user not in objects}):
+        next_step = "nothing has changed; first call `delete()` on the endpoints and events that use it"
+        raise StateError(f"`{name}` is used by {', '.join(users)}", next_step)
+    for kind, names in owned.items():
+        _delete(client, kind, names)
+
+
+def _delete(client: Client, kind: Kind, names: Iterable[str]) -> None:
+    for name in names:
+        with contextlib.suppress(NotFoundError):
+            client.delete(kind, name)

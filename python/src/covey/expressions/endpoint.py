@@ -1,0 +1,250 @@
+"""A deployed model of expressions: scoring, labels, retraining and rollback."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+import pyarrow as pa
+
+from ..calls import checked
+from ..definitions import Gate
+from ..deployments.recommending import Recommendations
+from ..deployments.rollouts import find_deployment
+from ..deployments.serving import Predictions
+from ..errors import InvalidError, StateError
+from ..frame import Frame
+from ..observability.labeling import Labelled
+from ..offline import datasets
+from ..registry.versions import find_version
+from ..transport import api, effects
+from ..values.durations import Duration, Timestamp, timestamp_micros
+from ..wire import definitions_pb2 as wire
+from ..wire import features_pb2, monitoring_pb2, registry_pb2, serving_pb2
+from . import deletion, deploying, export, forecasts, labeling, retraining, scoring, versions, yaml_text
+from .compiler import Compiled, Target
+from .declaring import Catalog, annotated, run
+from .events import Events
+from .expression import Expression
+from .model import FittedModel
+from .names import user_name
+from .training_data import Parameters
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+
+class Endpoint:
+    """Opens an endpoint that `deploy` has created, also in another process.
+
+    Args:
+        client: The client.
+        name: The endpoint's name, which is also that of its deployment and its monitor.
+    """
+
+    def __init__(self, client: Client, name: str) -> None:
+        self.client, self.name = client, name
+        # The features of the versions that this object has deployed or trained.
+        self._features: dict[int, Compiled] = {}
+        self.service = self.serving().spec.service
+        origin = annotated(Catalog(client).services.get(self.service))
+        if "label" not in origin:
+            raise InvalidError(f"deployment `{name}` was not made from expressions", "use `Client.predict`")
+        self.events = Events(client, origin["source"])
+        grid = forecasts.grid_of(self._grid()) if origin["keys"] else None
+        self.target = Target(self.events, origin["label"], grid, tuple(origin["keys"]))
+
+    @property
+    def version(self) -> int:
+        """The model version that serves. During a rollout, it is the stable one."""
+        return self.serving().number
+
+    @checked
+    def score(
+        self,
+        rows: object,
+        *,
+        record: bool = False,
+        features: bool = False,
+        explain: bool = False,
+        request_id: str | None = None,
+    ) -> Predictions:
+        """Scores events as of their times, or as of now. Those with an ID are logged.
+
+        Args:
+            rows: One event or several, in any form that `Client.events` accepts. For a forecast, rows with
+                the keys, the origin as their time, and a `horizon`.
+            record: Whether to store the events, so that later windows and training sets have them.
+            features: Whether to return the features too.
+            explain: Whether to compute each feature's contribution, in `explanations`.
+            request_id: With `record`, makes a retry return the first result, as in `Client.predict`. It also
+                saves the read that looks for stored events, so the rows must be complete.
+        """
+        table = self.events.read(rows)
+        options: dict[str, Any] = {"features": features, "explain": explain}
+        if self.target.grid:
+            if record:
+                raise InvalidError("a forecast has no event to `record`", "store events with `Client.events`")
+            return self._forecast(table, self._grid(), options)
+        if not set(table.column_names) <= self.events.columns.keys():
+            self.events.refresh()
+        if record:
+            return scoring.record(self.events, self.name, table, request_id, **options)
+        return scoring.score(self.events, self.name, table, request_id=request_id, **options)
+
+    @checked
+    def recommend(self, context: object, *, time: Timestamp | None = None, **options: Any) -> Recommendations:
+        """Returns the best items for one row, such as `{"user_id": 7}`, as of a time or of now.
+
+        The options are those of `Client.recommend`, such as `count` and `candidates`.
+        """
+        row = versions.as_stored(self.events.read(context))
+        result = self.client.recommend(self.name, row, as_of=time, **options)
+        result.arrow = scoring.with_user_names(result.arrow, pa.table({}))
+        return result
+
+    @checked
+    def forecast(self, keys: object, *, time: Timestamp | None = None, features: bool = False) -> Predictions:
+        """Forecasts every horizon for rows of keys, from the start of the period that has `time` or now."""
+        if not self.target.grid:
+            raise InvalidError(f"`{self.name}` is not a forecast", "call `score`")
+        grid, at = self._grid(), versions.now() if time is None else timestamp_micros("time", time)
+        rows = forecasts.requests(self.target, grid, self.events.read(keys), at)
+        return self._forecast(rows, grid, {"features": features})
+
+    @checked
+    def label(self, rows: object, value: object = None, *, time: Timestamp | None = None) -> Labelled:
+        """Records outcomes, for live quality and for retraining. A new label replaces an earlier one.
+
+        Args:
+            rows: Rows with the ID and the label column, or a list of IDs. Recommendations have the IDs of
+                their impressions, and forecasts are identified as in `score`.
+            value: The label of all rows. For bare IDs and a boolean label, it defaults to true.
+            time: When the labels became known: a column of the rows, or a timestamp. Defaults to the column
+                that `known` names, or else to now.
+        """
+        return labeling.label(self.target, self.deployment().spec, rows, value, time)
+
+    @checked
+    def retrain(
+        self,
+        features: Iterable[Expression] | None = None,
+        *,
+        algorithm: str | None = None,
+        parameters: Parameters | None = None,
+        holdout: Duration | None = None,
+        gate: Gate | None = None,
+    ) -> retraining.Retrained:
+        """Trains a candidate on the current data, and serves it only if it is shown to be better.
+
+        Args:
+            features: The candidate's features. Defaults to those of the serving version.
+            algorithm: Defaults to that of the serving version, or to LambdaRank for recommendations.
+            parameters: Hyperparameters that replace those of the serving version.
+            holdout: The latest period, on which both are compared. Defaults to a fifth of the examples.
+            gate: The metric and margin. Defaults to any gain in AUC, log loss, RMSE or NDCG, by the task.
+        """
+        result = retraining.retrain(self, features, algorithm, parameters or {}, holdout, gate)
+        self.remember(result.candidate)
+        return result
+
+    @checked
+    def rollback(self, to: int | None = None) -> int:
+        """Serves the previous version, or this one, and returns its number. Repeating it changes nothing."""
+        version = self.client.rollback(self.name, to=to)
+        deploying.wait_until_serving(self.client, self.name, version)
+        return version
+
+    def drift(self, **options: Any) -> Frame:
+        """The drift of each feature up to the latest prediction, with the options of `Client.drift`."""
+        return self.client.drift(self.name, **{"flush": True, **options})
+
+    def performance(self, **options: Any) -> Frame:
+        """The quality on the labels so far, with the options of `Client.performance`."""
+        return self.client.performance(self.name, **{"flush": True, **options})
+
+    def to_yaml(self) -> str:
+        """All definitions from the stream to the monitor, for review and `covey apply`."""
+        client, spec, catalog = self.client, self.deployment().spec, Catalog(self.client)
+        definitions = export.dataset_definitions(catalog, self.features().service, self.training_set().spec)
+        own = [it for it in catalog.services.values() if annotated(it).get("endpoint") == self.name]
+        definitions += export.catalog_definitions(
+            catalog, [it.nearest.view for it in spec.retrieval.sources], own
+        )
+        definitions += export.training(client, spec.model, self.version, spec.alias)
+        for step in (it for it in spec.ensemble.steps if it.member.version):
+            definitions += export.training(client, step.member.model, step.member.version)
+        definitions.append(wire.Definition(deployment=spec))
+        definitions += [wire.Definition(monitor=it) for it in deploying.monitors(client, self.name)]
+        pipelines = run(
+            client, effects.call(api.LIST_PIPELINES, monitoring_pb2.ListPipelinesRequest())
+        ).pipelines
+        definitions += [
+            wire.Definition(pipeline=it) for it in pipelines if it.predict.deployment == self.name
+        ]
+        return yaml_text.to_yaml(definitions)
+
+    def delete(self) -> None:
+        """Removes the deployment with its monitor, rules and pipelines. The events and models remain."""
+        deletion.delete_endpoint(self.client, self.name)
+
+    def deployment(self) -> serving_pb2.Deployment:
+        """The deployment's current definition and state."""
+        return run(self.client, find_deployment(self.name))
+
+    def serving(self) -> registry_pb2.ModelVersion:
+        """The registry's record of the version that serves."""
+        found = self.deployment()
+        spec, status = found.spec, found.rollout
+        number = status.stable if status.candidate or status.refused else spec.version
+        return run(self.client, find_version(spec.model, number or None, None if number else spec.alias))
+
+    def training_set(self) -> features_pb2.DatasetManifest:
+        """The serving version's training set. For an imported one, the latest that it may have seen."""
+        version = self.serving()
+        if (lineage := version.spec.lineage).dataset:
+            return run(self.client, datasets.find(lineage.dataset, lineage.dataset_version))
+        possible = [
+            it
+            for it in run(self.client, datasets.versions(self.service))
+            if it.service_revision == version.spec.service_revision
+            and it.created_at_micros <= version.created_at_micros
+        ]
+        if not possible:
+            raise StateError(f"the training set of `{self.name}` was deleted", "train and deploy a new model")
+        return max(possible, key=lambda it: retraining.time_range(it.spec.spine)[1])
+
+    def features(self) -> Compiled:
+        """The definitions of the serving version's features."""
+        version = self.serving()
+        if version.number in self._features:
+            return self._features[version.number]
+        if self.training_set().stale_features:
+            reason = f"service `{self.service}` now has other features than version {version.number}"
+            raise StateError(reason, "pass the features to `retrain`, or call `training_set` with them first")
+        # A vector is listed by its components.
+        names = (re.sub(r"\[\d+\]$", "", it.name) for it in version.spec.signature)
+        return Compiled(
+            [], [], Catalog(self.client).services[self.service], {it: user_name(it) for it in names}
+        )
+
+    def remember(self, model: FittedModel) -> None:
+        """Keeps a version's features, which later training sets replace in the service."""
+        self._features[model.version] = model.data.compiled
+
+    def _grid(self) -> features_pb2.Spine.GridSpine:
+        return self.training_set().spec.spine.grid
+
+    def _forecast(
+        self, rows: pa.Table, grid: features_pb2.Spine.GridSpine, options: dict[str, Any]
+    ) -> Predictions:
+        rows, ids = forecasts.identify(self.target, rows)
+        rows = forecasts.with_targets(rows, self.events.time, timedelta(microseconds=grid.period_micros))
+        origins = rows[self.events.time]
+        result = self.client.predict(self.name, versions.as_stored(rows), as_of=origins, ids=ids, **options)
+        return scoring.presented(result, rows.drop_columns(forecasts.TARGET_DATE))
+
+    def __repr__(self) -> str:
+        return f"Endpoint({self.name!r})"

@@ -1,0 +1,315 @@
+"""Typed expressions, and their operators and functions."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from datetime import date, datetime, timedelta
+from typing import TypeAlias, TypeVar
+
+from ..errors import ArgumentTypeError, ArgumentValueError
+from ..values.arguments import listed, plain
+from ..values.durations import timestamp_micros
+from .names import digest, shortened
+
+INTEGERS = ("int64", "int32")
+NUMBERS = (*INTEGERS, "float64", "float32")
+_TIMES = ("timestamp", "date")
+# Default names spell operators as words, because XGBoost and LightGBM reject some symbols.
+_ARITHMETIC = {"+": "plus", "-": "minus", "*": "times", "/": "over", "%": "mod"}
+COMPARISONS = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "==": "eq", "!=": "ne"}
+_WORDS = _ARITHMETIC | COMPARISONS | {"&": "and", "|": "or"}
+
+Operand: TypeAlias = "Expression | bool | int | float | str | date"
+E = TypeVar("E", bound="Expression")
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Expression:
+    """A value for each event. Null follows the rules of SQL, and an undefined result is null."""
+
+    # Its column in results.
+    name: str
+    # Its value type, such as `float64`.
+    type: str
+    # The Python code that builds it.
+    code: str
+    operands: tuple[Expression, ...] = field(default=(), kw_only=True)
+
+    # Makes a NumPy scalar on the left defer to the reflected operators.
+    __array_ufunc__ = None
+
+    def alias(self: E, name: str) -> E:
+        """The same values under another name."""
+        if not isinstance(name, str):
+            raise ArgumentTypeError(f"the alias {name!r} is not a string", "pass a column name")
+        return replace(self, name=name, code=f"{self.code}.alias({name!r})")
+
+    def is_null(self) -> Expression:
+        """Whether the value is missing."""
+        return self._method("is_null", "({} is null)", "bool")
+
+    def fill_null(self, value: Operand) -> Expression:
+        """Replaces a missing value."""
+        other = expression(value)
+        return self._method("fill_null", "coalesce({}, {})", _common_type("fill_null", self, other), other)
+
+    def is_in(self, values: Iterable[Operand]) -> Expression:
+        """Whether the value is one of these."""
+        options = sorted(map(expression, listed("values", values)), key=repr)
+        if not options:
+            raise ArgumentValueError("`is_in` has no values", "pass at least one")
+        _common_type("is_in", self, *options)
+        result = self._method("is_in", f"({{}} in ({', '.join(['{}'] * len(options))}))", "bool", *options)
+        return replace(result, code=f"{self}.is_in({options})")
+
+    def log(self) -> Expression:
+        """The natural logarithm."""
+        require("log", self, NUMBERS)
+        return self._method("log", "ln({})", "float64")
+
+    def sqrt(self) -> Expression:
+        """The square root."""
+        require("sqrt", self, NUMBERS)
+        return self._method("sqrt", "sqrt({})", "float64")
+
+    def length(self) -> Expression:
+        """The length of a string or list."""
+        require("length", self, ("string", "list"))
+        return self._method("length", "length({})", "int64")
+
+    def contains(self, value: Operand) -> Expression:
+        """Whether a string has this substring, or a list this element."""
+        require("contains", self, ("string", "list"))
+        return self._method("contains", "contains({}, {})", "bool", expression(value))
+
+    def dot(self, other: Expression) -> Expression:
+        """The dot product of two vectors."""
+        _common_type("dot", require("dot", self, ("vector",)), expression(other))
+        return self._method("dot", "dot_product({}, {})", "float64", other)
+
+    def hour(self, zone: str | Expression | None = None) -> Expression:
+        """A timestamp's hour, in UTC or in an IANA time zone."""
+        return self._calendar("hour", "hour", zone)
+
+    def weekday(self, zone: str | Expression | None = None) -> Expression:
+        """A timestamp's day of the week. Sunday is 0."""
+        return self._calendar("weekday", "dayofweek", zone)
+
+    def day(self, zone: str | Expression | None = None) -> Expression:
+        """A timestamp's day of the month."""
+        return self._calendar("day", "day", zone)
+
+    def month(self, zone: str | Expression | None = None) -> Expression:
+        """A timestamp's month, from 1."""
+        return self._calendar("month", "month", zone)
+
+    def day_of_year(self, zone: str | Expression | None = None) -> Expression:
+        """A timestamp's day of the year, from 1."""
+        return self._calendar("day_of_year", "dayofyear", zone)
+
+    def _calendar(self, method: str, function: str, zone: str | Expression | None) -> Expression:
+        require(method, self, _TIMES)
+        if zone is None:
+            return self._method(method, f"{function}({{}})", "int64")
+        local = require("zone", zone, ("string",))
+        return self._method(method, f"{function}({{}} at time zone {{}})", "int64", local)
+
+    def _method(self, method: str, sql: str, kind: str, *arguments: Expression) -> Operation:
+        name = shortened("_".join([_part(self), method, *map(_part, arguments)]))
+        code = f"{self}.{method}({', '.join(map(repr, arguments))})"
+        return Operation(name, kind, code, method, sql, operands=(self, *arguments))
+
+    def __add__(self, other: Operand) -> Expression:
+        return _binary("+", self, other)
+
+    def __radd__(self, other: Operand) -> Expression:
+        return _binary("+", other, self)
+
+    def __sub__(self, other: Operand) -> Expression:
+        return _binary("-", self, other)
+
+    def __rsub__(self, other: Operand) -> Expression:
+        return _binary("-", other, self)
+
+    def __mul__(self, other: Operand) -> Expression:
+        return _binary("*", self, other)
+
+    def __rmul__(self, other: Operand) -> Expression:
+        return _binary("*", other, self)
+
+    def __truediv__(self, other: Operand) -> Expression:
+        return _binary("/", self, other)
+
+    def __rtruediv__(self, other: Operand) -> Expression:
+        return _binary("/", other, self)
+
+    def __mod__(self, other: Operand) -> Expression:
+        return _binary("%", self, other)
+
+    def __rmod__(self, other: Operand) -> Expression:
+        return _binary("%", other, self)
+
+    def __and__(self, other: Operand) -> Expression:
+        return _binary("&", self, other)
+
+    def __rand__(self, other: Operand) -> Expression:
+        return _binary("&", other, self)
+
+    def __or__(self, other: Operand) -> Expression:
+        return _binary("|", self, other)
+
+    def __ror__(self, other: Operand) -> Expression:
+        return _binary("|", other, self)
+
+    def __lt__(self, other: Operand) -> Expression:
+        return _binary("<", self, other)
+
+    def __le__(self, other: Operand) -> Expression:
+        return _binary("<=", self, other)
+
+    def __gt__(self, other: Operand) -> Expression:
+        return _binary(">", self, other)
+
+    def __ge__(self, other: Operand) -> Expression:
+        return _binary(">=", self, other)
+
+    def __eq__(self, other: Operand) -> Expression:  # type: ignore[override] # builds an expression
+        return _binary("==", self, other)
+
+    def __ne__(self, other: Operand) -> Expression:  # type: ignore[override] # builds an expression
+        return _binary("!=", self, other)
+
+    def __neg__(self) -> Expression:
+        kind = _common_type("-", require("-", self, NUMBERS))
+        return replace(self._method("negated", "(- {})", kind), code=f"(-{self})")
+
+    def __abs__(self) -> Expression:
+        kind = _common_type("abs", require("abs", self, NUMBERS))
+        return replace(self._method("abs", "abs({})", kind), code=f"abs({self})")
+
+    def __invert__(self) -> Expression:
+        require("~", self, ("bool",))
+        return replace(self._method("not", "(not {})", "bool"), code=f"(~{self})")
+
+    def __bool__(self) -> bool:
+        next_step = "write `(a > 1) & (b < 2)`, `|` and `~` instead of `and`, `or`, `not` and `1 < a < 2`"
+        raise ArgumentTypeError(f"`{self}` has a value for each event, so it is not true or false", next_step)
+
+    def __hash__(self) -> int:
+        return id(self)
+
+    def __repr__(self) -> str:
+        return self.code
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Operation(Expression):
+    """An operator or function. `sql` has a `{}` for each operand."""
+
+    operator: str
+    sql: str
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Constant(Expression):
+    """The same value for every event."""
+
+    sql: str
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Variable(Expression):
+    """A value that a deployment or a forecast supplies."""
+
+    column: str
+
+
+prediction = Variable("prediction", "float64", "covey.prediction", "prediction")
+reasons = Variable("reasons", "list(string)", "covey.reasons", "reasons")
+horizon = Variable("horizon", "int64", "covey.horizon", "horizon")
+target_time = Variable("target_time", "timestamp", "covey.target_time", "target_time")
+target_date = Variable("target_date", "int64", "covey.target_date", "target_date")
+
+
+def when(condition: Expression, then: Operand, otherwise: Operand) -> Expression:
+    """`then` where the condition is true, and `otherwise` where it is false or null."""
+    operands = (require("when", condition, ("bool",)), expression(then), expression(otherwise))
+    name = shortened("when_{}_then_{}_else_{}".format(*map(_part, operands)))
+    kind, sql = _common_type("when", *operands[1:]), "(case when {} then {} else {} end)"
+    return Operation(name, kind, f"covey.when{operands}", "when", sql, operands=operands)
+
+
+def expression(value: object) -> Expression:
+    """An expression as it is, or a Python value as a constant."""
+    if isinstance(value, Expression):
+        return value
+    value = plain(value)
+    if isinstance(value, bool):
+        kind, sql = "bool", str(value).lower()
+    elif isinstance(value, int) and abs(value) < 2**63:
+        kind, sql = "int64", str(value)
+    elif isinstance(value, float) and math.isfinite(value):
+        kind, sql = "float64", repr(value)
+    elif isinstance(value, str):
+        kind, sql = "string", "'" + value.replace("'", "''") + "'"
+    elif isinstance(value, date):
+        utc = datetime(1970, 1, 1) + timedelta(microseconds=timestamp_micros("constant", value))
+        kind, sql = "timestamp", f"timestamp '{utc}'"
+    else:
+        next_step = "use a finite number, a string, a boolean or a time; `is_null()` tests for missing values"
+        raise ArgumentTypeError(f"{value!r:.200} cannot be part of an expression", next_step)
+    name = str(value) if re.fullmatch(r"[\w./-]+", str(value)) else digest(sql)
+    return Constant(name, kind, repr(value), sql)
+
+
+def require(subject: str, value: object, kinds: tuple[str, ...]) -> Expression:
+    """Returns an expression, if it has one of these types."""
+    found = expression(value)
+    if found.type.partition("(")[0] not in kinds:
+        reason = f"`{subject}` does not accept `{found}`, which is of type {found.type}"
+        raise ArgumentTypeError(reason, f"pass an expression of type {', '.join(kinds)}")
+    return found
+
+
+def walk(root: Expression) -> Iterator[Expression]:
+    """An expression and all that it is computed from."""
+    yield root
+    for operand in root.operands:
+        yield from walk(operand)
+
+
+def _part(operand: Expression) -> str:
+    """An operand's name within a longer one."""
+    is_compound = isinstance(operand, Operation) and len(operand.operands) > 1
+    return f"({operand.name})" if is_compound else operand.name
+
+
+def _common_type(subject: str, *operands: Expression) -> str:
+    kinds = {each.type for each in operands}
+    for family, widest in ((INTEGERS, "int64"), (NUMBERS, "float64"), (_TIMES, "timestamp")):
+        if kinds <= set(family):
+            return widest
+    if len(kinds) > 1:
+        described = " and ".join(f"`{each}` ({each.type})" for each in operands)
+        raise ArgumentTypeError(f"`{subject}` cannot combine {described}", "use values of one type")
+    return kinds.pop()
+
+
+def _binary(operator: str, first: Operand, second: Operand) -> Expression:
+    left, right = expression(first), expression(second)
+    kind, sql = _common_type(operator, left, right), f"({{}} {operator} {{}})"
+    if operator in COMPARISONS:
+        kind, sql = "bool", sql.replace("==", "=")
+    elif operator == "-" and kind == "timestamp":
+        kind, sql = "float64", "(date_diff('microsecond', {1}, {0}) / 1000000)"
+    elif operator in _ARITHMETIC:
+        require(operator, left, NUMBERS)
+        kind = "float64" if operator == "/" else kind
+    else:
+        require(operator, left, ("bool",))
+        sql = f"({{}} {_WORDS[operator]} {{}})"
+    name = shortened(f"{_part(left)}_{_WORDS[operator]}_{_part(right)}")
+    return Operation(name, kind, f"({left} {operator} {right})", operator, sql, operands=(left, right))

@@ -1,0 +1,113 @@
+"""Reads rows from frames and files, and converts them to the types of their columns."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from pyarrow import csv
+
+from ..errors import InvalidError
+from ..values import conventions, conversion
+from ..values.tables import Types, to_original_table
+from .declaring import run
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+# Digits that a number would not preserve: leading zeros, and integers that a float rounds.
+_LOSSY = {pa.int64(): r"^0[\dxX]", pa.float64(): r"^(0\d|-?\d{17,}$)"}
+
+
+def read_rows(rows: Any, strings: Collection[str] = ()) -> pa.Table:
+    """Accepts any rows, a pandas row, a lazy frame or a path. A CSV file's `strings` are not parsed."""
+    if isinstance(rows, (str, os.PathLike)):
+        rows = _read_file(Path(rows).expanduser(), strings)
+    elif type(rows).__name__ == "LazyFrame":
+        rows = rows.collect()
+    elif type(rows).__name__ == "Series" and hasattr(rows, "to_dict"):
+        rows = [rows.to_dict()]
+    return to_original_table(rows)
+
+
+def converted(client: Client, rows: pa.Table, types: Types) -> pa.Table:
+    """The columns that have a type, as a node would store them. Raises for an invalid value."""
+    result = {name: rows[name] for name in rows.column_names if name in types}
+    others = [
+        name for name, it in result.items() if conventions.options(rows) or not _is_stored(it, types[name])
+    ]
+    if others and rows.num_rows:
+        prepared = run(client, conversion.prepare(rows.select(others), types))
+        valid = run(client, conversion.convert(prepared, types)).valid()
+        result |= {name: valid[name] for name in others}
+    return pa.table({name: typed(it, types[name]) for name, it in result.items()})
+
+
+def typed(column: pa.ChunkedArray, kind: pa.DataType) -> pa.ChunkedArray:
+    """Gives a column of a response its declared type. Vectors become lists, which may be null."""
+    kind = pa.list_(kind.value_type) if pa.types.is_fixed_size_list(kind) else kind
+    is_empty = column.null_count == len(column)
+    return pa.chunked_array([pa.nulls(len(column), kind)]) if is_empty else column.cast(kind)
+
+
+def with_column(rows: pa.Table, name: str, values: Any) -> pa.Table:
+    """Adds or replaces a column."""
+    if name in rows.column_names:
+        return rows.set_column(rows.column_names.index(name), name, values)
+    return rows.append_column(name, values)
+
+
+def require_values(argument: str, rows: pa.Table, name: str) -> None:
+    """Rejects a null in a column."""
+    if rows[name].null_count:
+        row = pc.index(rows[name].is_null(), pa.scalar(value=True))
+        raise InvalidError(f"{argument}: column `{name}` is empty in row {row}", "fill it, or drop the row")
+
+
+def require_unique(argument: str, rows: pa.Table, next_step: str) -> None:
+    """Rejects rows that are equal."""
+    keys = [str(it) for it in range(rows.num_columns)]
+    counts = rows.rename_columns(keys).group_by(keys).aggregate([([], "count_all")])
+    for repeated in counts.filter(pc.field("count_all") > 1)[:1].to_pylist():
+        values = ", ".join(
+            f"`{name}` {repeated[key]}" for key, name in zip(keys, rows.column_names, strict=True)
+        )
+        raise InvalidError(f"{argument}: {repeated['count_all']} rows have {values}", next_step)
+
+
+def _is_stored(column: pa.ChunkedArray, kind: pa.DataType) -> bool:
+    if column.type == kind and pa.types.is_floating(kind):
+        return bool(pc.all(pc.is_finite(column), min_count=0).as_py())
+    return column.type == kind or (column.type, kind) == (pa.large_string(), pa.string())
+
+
+def _read_file(path: Path, strings: Collection[str]) -> pa.Table:
+    suffixes = {it.lower() for it in path.suffixes}
+    try:
+        path.stat()
+        if suffixes & {".csv", ".tsv"}:
+            return _read_csv(path, "\t" if ".tsv" in suffixes else ",", strings)
+        table = pq.read_table(path)
+    except (OSError, pa.ArrowException) as error:
+        next_step = "pass a Parquet file or directory, a `.csv` or `.tsv` file, or a data frame"
+        raise InvalidError(f"rows: `{path}` cannot be read: {error}", next_step) from None
+    return table.drop_columns([it for it in table.column_names if it.startswith("__index_level_")])
+
+
+def _read_csv(path: Path, delimiter: str, strings: Collection[str]) -> pa.Table:
+    parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)
+    table = csv.read_csv(path, parse_options=parsing)
+    types = dict.fromkeys(table.column_names, pa.string())
+    as_text = csv.ConvertOptions(column_types=types, null_values=[""], strings_can_be_null=True)
+    text = csv.read_csv(path, parse_options=parsing, convert_options=as_text)
+    for index, field in enumerate(table.schema):
+        pattern = _LOSSY.get(field.type)
+        is_lossy = pattern and pc.any(pc.match_substring_regex(text[index], pattern)).as_py()
+        if is_lossy or field.name in strings or field.type in (pa.string(), pa.time32("s")):
+            table = table.set_column(index, field.name, text[index])
+    return table

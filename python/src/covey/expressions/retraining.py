@@ -1,0 +1,197 @@
+"""Retrains an endpoint's model in a pipeline, whose gate decides whether the candidate serves."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pyarrow.compute as pc
+
+from ..definitions import Gate, Pipeline
+from ..errors import NotFoundError, StateError
+from ..presentation.display import Card
+from ..values.durations import Duration, duration_micros
+from ..wire import features_pb2 as wire
+from ..wire import registry_pb2, serving_pb2
+from . import building, forecasts, labeling, versions
+from .declaring import name_in_use
+from .expression import Expression
+from .model import FittedModel
+from .names import digest
+from .training_data import HOLDOUT_FRACTION, Parameters, TrainingData
+
+if TYPE_CHECKING:
+    from .endpoint import Endpoint
+
+_RANKING: Parameters = {"objective": "lambdarank", "group_column": "request_id"}
+# The prefix of the metrics that hold the hyperparameters which a search has chosen.
+_CHOSEN = "chosen:"
+
+
+@dataclass(frozen=True)
+class Retrained(Card):
+    """The gate's decision. `candidate.deploy()` serves the candidate regardless."""
+
+    # `pass`, `fail`, `rolled_back`, or `insufficient` if the examples do not show which model is better.
+    outcome: str
+    reason: str
+    metric: str
+    candidate: FittedModel = field(repr=False)
+    champion_metric: float | None = None
+    candidate_metric: float | None = None
+
+    @property
+    def promoted(self) -> bool:
+        """Whether the candidate has replaced the champion, or started its rollout."""
+        return self.outcome == "pass"
+
+
+def retrain(
+    endpoint: Endpoint,
+    features: Iterable[Expression] | None,
+    algorithm: str | None,
+    parameters: Parameters,
+    holdout: Duration | None,
+    gate: Gate | None,
+) -> Retrained:
+    """See `Endpoint.retrain`."""
+    deployment, champion = endpoint.deployment(), endpoint.serving()
+    spec, held_out = deployment.spec, None if holdout is None else duration_micros("holdout", holdout)
+    if not spec.alias:
+        reason = f"`{spec.name}` pins its versions, as a model with `quantiles` does, so it has no gate"
+        raise StateError(reason, "train a new model, compare it with `backtest`, and deploy it")
+    if deployment.rollout.candidate:
+        reason = f"version {deployment.rollout.candidate} is being rolled out to `{spec.name}`"
+        raise StateError(reason, "wait for the rollout, or end it with `Client.rollout`")
+    seen = endpoint.training_set().spec.spine
+    data = _current_data(endpoint, spec, seen, features)
+    algorithm, parameters = _settings(data, champion, algorithm, parameters)
+    gate = gate or Gate(_metric(data, algorithm, parameters))
+
+    times = np.sort(versions.micros(data[data.timestamp]))
+    end = time_range(data.spec.spine)[1] if data.target.grid else int(times[-1]) + 1
+    cutoff = int(times[int(len(times) * (1 - HOLDOUT_FRACTION))]) if held_out is None else end - held_out
+    if not champion.spec.lineage.dataset:
+        # The gate does not know which examples an imported model has seen.
+        cutoff = max(cutoff, time_range(seen)[1])
+        if cutoff > times[-1]:
+            candidate = data.fit(
+                spec.model, {"holdout_fraction": HOLDOUT_FRACTION, **parameters}, algorithm=algorithm
+            )
+            reason = f"version {champion.number} may have been fitted on all examples; label later events"
+            return Retrained("insufficient", reason, gate.metric, candidate)
+    pipeline = Pipeline(
+        name=f"{spec.name}_retrain",
+        model=spec.model,
+        alias=spec.alias,
+        dataset=data.name,
+        algorithm=algorithm,
+        parameters=parameters,
+        exclude=data.compiled.intermediates,
+        holdout=timedelta(microseconds=end - cutoff),
+        gate=gate,
+        cooldown="0s",
+    )
+    # A pipeline on a prediction log moves its periods back by the maturity.
+    as_of = end + (spec.labels.maturity_micros if spec.HasField("retrieval") else 0)
+    return _result(data, spec.model, gate, _run(data, deployment, champion.number, pipeline, as_of))
+
+
+def time_range(spine: wire.Spine) -> tuple[int, int]:
+    """The start and the exclusive end of the examples, in microseconds."""
+    examples = spine.grid if spine.HasField("grid") else spine.view
+    return examples.from_micros, examples.until_micros
+
+
+def _current_data(
+    endpoint: Endpoint,
+    spec: serving_pb2.DeploymentSpec,
+    seen: wire.Spine,
+    features: Iterable[Expression] | None,
+) -> TrainingData:
+    """The mature examples, from the start of those that the champion has seen."""
+    target = replace(endpoint.target, grid=forecasts.grid_of(seen.grid) if seen.HasField("grid") else None)
+    target.events.refresh()
+    if features is None:
+        compiled = endpoint.features()
+    else:
+        compiled = building.compile_features(target, features, endpoint.service)
+    if spec.HasField("retrieval"):
+        log = wire.Spine(served=wire.Spine.ServedSpine(deployment=spec.name, recompute=True))
+        return building.build(target, compiled, log, name=f"{spec.name}_impressions", as_newest=True)
+    until = None
+    if spec.HasField("labels") and not target.grid:
+        until = np.datetime64(versions.now() - spec.labels.maturity_micros, "us")
+        labeling.store_defaults(target, spec.labels, until)
+    examples = building.spine(target, (np.datetime64(time_range(seen)[0], "us"), until))
+    return building.build(target, compiled, examples, as_newest=True)
+
+
+def _settings(
+    data: TrainingData, champion: registry_pb2.ModelVersion, algorithm: str | None, given: Parameters
+) -> tuple[str, Parameters]:
+    """The candidate's algorithm and hyperparameters."""
+    inherited: dict[str, Any] = {}
+    if champion.spec.lineage.job and algorithm in (None, champion.spec.algorithm):
+        with contextlib.suppress(NotFoundError):
+            job = data.client.get("job", champion.spec.lineage.job)
+            inherited = job["parameters"] | job["text_parameters"]
+        metrics = champion.spec.metrics.items()
+        inherited |= {name.removeprefix(_CHOSEN): it for name, it in metrics if name.startswith(_CHOSEN)}
+        inherited.pop("holdout_fraction", None)
+    if algorithm is None and data.spec.spine.HasField("served") and "group_column" not in inherited:
+        algorithm, inherited = "gradient_boosting_regression", dict(_RANKING)
+    default = champion.spec.algorithm if champion.spec.lineage.job else data.default_algorithm
+    return algorithm or default, {**inherited, **given}
+
+
+def _metric(data: TrainingData, algorithm: str, parameters: Parameters) -> str:
+    default = "regression" if algorithm in ("linear_regression", "gradient_boosting_regression") else "binary"
+    objective = parameters.get("objective", default)
+    if objective in ("binary", "multiclass"):
+        return "auc" if len(pc.unique(data[str(data.label)])) <= 2 else "log_loss"
+    return {"lambdarank": "ndcg_at_10", "regression_l1": "mae"}.get(str(objective), "rmse")
+
+
+def _run(
+    data: TrainingData, deployment: serving_pb2.Deployment, champion: int, pipeline: Pipeline, as_of: int
+) -> dict[str, Any]:
+    """Runs the pipeline, unless a run has already decided on the same data and arguments."""
+    client, spec, name = data.client, deployment.spec, pipeline.name
+    arguments = pipeline.wire().SerializeToString(deterministic=True)
+    trigger = f"retrain {digest(data.sha256, data.service_revision, arguments)}"
+    if any(it["name"] == name and it["model"] != spec.model for it in client.list("pipeline")):
+        raise name_in_use("pipeline", name)
+    client.apply(pipeline)
+    for run in client.pipeline_runs(name):
+        if (
+            trigger in run["trigger"]
+            and run["comparison"]
+            and champion in (run["champion"], run["candidate"])
+        ):
+            if run["stage"] == "promoted" and champion != run["candidate"]:
+                reason = f"version {run['candidate']} passed on the same data, and was taken out of service"
+                run["comparison"] |= {"outcome": "rolled_back", "reason": reason}
+            return run
+    if deployment.rollout.refused:
+        # The gate compares with the alias, which a rollback does not move.
+        client.set_alias(spec.model, spec.alias, champion, reason="rollback")
+    number = client.start_pipeline(name, as_of=np.datetime64(as_of, "us"), reason=trigger)["number"]
+    try:
+        return client.wait_for_pipeline(name, number)
+    except StateError as error:
+        # The gate fails a run whose holdout has no unseen rows, or only one class.
+        if "hold-out set" not in error.reason:
+            raise
+        candidate = client.get("job", f"{name}-{number}")["version"]
+        return {"candidate": candidate, "comparison": {"outcome": "insufficient", "reason": error.reason}}
+
+
+def _result(data: TrainingData, model: str, gate: Gate, run: dict[str, Any]) -> Retrained:
+    comparison, candidate = run["comparison"], FittedModel.of(data, model, run["candidate"])
+    metrics = comparison.get("baseline"), comparison.get("candidate")
+    return Retrained(comparison["outcome"], comparison["reason"], gate.metric, candidate, *metrics)

@@ -1,0 +1,100 @@
+"""Scores events, and records each of them once."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..catalog.declared import EVENT_TIME, deployment_inputs
+from ..deployments.serving import Predictions
+from ..errors import InvalidError, warn
+from ..frame import Frame
+from ..values.columns import TIMESTAMP
+from . import reading, storing, versions
+from .declaring import run
+from .names import find_column, stored_name, user_name
+
+if TYPE_CHECKING:
+    from .events import Events
+
+# The events that one request may record.
+_RECORDED_MAX = 1_000
+
+
+def score(events: Events, endpoint: str, given: pa.Table, **options: Any) -> Predictions:
+    """Scores events as of their times, or as of now, without storing them."""
+    rows = storing.prepare(events, given)
+    _require_inputs(events, endpoint, rows)
+    return presented(_predict(events, endpoint, rows, options), _ids(events, rows))
+
+
+def record(
+    events: Events, endpoint: str, given: pa.Table, request_id: str | None, **options: Any
+) -> Predictions:
+    """Scores and stores events. One that is already stored keeps its time and its later values."""
+    if ignored := [it for it in given.column_names if it not in events.columns]:
+        warn(f"`{events.name}` has no column `{'`, `'.join(ignored)}`: not recorded")
+    rows = storing.prepare(events, given)
+    storing.check_ids(events, rows)
+    _require_inputs(events, endpoint, rows)
+    if request_id is None:
+        stored = storing.stored_times(events, rows)
+    elif events.time in rows.column_names and len(rows) <= _RECORDED_MAX:
+        stored = pa.nulls(len(rows), TIMESTAMP)
+    else:
+        reason = f"`request_id` needs at most {_RECORDED_MAX} events, which have a `{events.time}`"
+        raise InvalidError(reason, "send fewer events with their times, or omit it")
+    if events.time not in rows.column_names:
+        rows = rows.append_column(events.time, stored.fill_null(pa.scalar(versions.now(), TIMESTAMP)))
+    storing.check_times(events, rows)
+
+    is_single_call = stored.null_count == len(rows) <= _RECORDED_MAX
+    has_late_values = any(it in rows.column_names for it in events.known)
+    if request_id is not None or (is_single_call and not has_late_values):
+        sent = versions.completed(events, storing.immediate(events, rows))
+        result = _predict(events, endpoint, sent, options | {"record": events.name, "request_id": request_id})
+        storing.store_late(events, rows)
+    else:
+        # A read as of an event's time excludes the event, so storing first yields the same features.
+        storing.store(events, rows, stored)
+        rows = reading.with_column(rows, events.time, pc.coalesce(stored, rows[events.time]))
+        result = _predict(events, endpoint, rows, options | {"consistency": "linearizable"})
+    return presented(result, _ids(events, rows))
+
+
+def presented(result: Predictions, identifiers: pa.Table) -> Predictions:
+    """Puts the identifying columns first, and gives the others the user's names."""
+    result.arrow = with_user_names(result.arrow, identifiers)
+    result.explanations = Frame(with_user_names(result.explanations.arrow, pa.table({})))
+    return result
+
+
+def with_user_names(rows: pa.Table, identifiers: pa.Table) -> pa.Table:
+    """Drops the stored features that the user's are computed from. A reserved name in use stays escaped."""
+    columns = {stored_name(it): identifiers[it] for it in identifiers.column_names}
+    columns |= {it: rows[it] for it in rows.column_names if "__" not in it}
+    return pa.table({it if user_name(it) in columns else user_name(it): columns[it] for it in columns})
+
+
+def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, Any]) -> Predictions:
+    sent = versions.as_stored(rows)
+    if events.time in rows.column_names:
+        reading.require_values("time", rows, events.time)
+        sent = sent.append_column(EVENT_TIME, rows[events.time])
+    ids = stored_name(events.id) if events.id in rows.column_names else None
+    time = None if events.time in rows.column_names else "now"
+    return events.client.predict(endpoint, sent, ids=ids, time=time, **options)
+
+
+def _ids(events: Events, rows: pa.Table) -> pa.Table:
+    return rows.select([it for it in events.keys if it in rows.column_names])
+
+
+def _require_inputs(events: Events, endpoint: str, rows: pa.Table) -> None:
+    """Rejects rows without a column that the model or the rules read, which would be stored as null."""
+    inputs = run(events.client, deployment_inputs(endpoint))
+    for name in events.columns:
+        if stored_name(name) in inputs.types.keys() - inputs.optional:
+            find_column("rows", name, rows.column_names)

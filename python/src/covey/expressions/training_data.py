@@ -1,0 +1,178 @@
+"""A training set with the user's column names, and the ways to get a model from it."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..backtesting import Backtest
+from ..calls import checked
+from ..catalog.declared import EVENT_TIME
+from ..definitions import Search
+from ..errors import InvalidError, NotFoundError
+from ..frame import Frame
+from ..offline.datasets import TrainingSet
+from ..registry.models import Logged
+from ..transport import api, effects
+from ..wire import definitions_pb2, registry_pb2
+from ..wire import features_pb2 as wire
+from . import export, yaml_text
+from .compiler import Compiled, Target
+from .declaring import Catalog, declare, name_in_use, run
+from .model import FittedModel
+from .names import digest, stored_name
+
+if TYPE_CHECKING:
+    import pandas
+
+Parameters: TypeAlias = Mapping[str, float | str | None]
+HOLDOUT_FRACTION = 0.2
+
+
+class TrainingData(TrainingSet):
+    """For each example its ID or keys, its time, its features and its label, in the order of time."""
+
+    def __init__(self, target: Target, compiled: Compiled, manifest: wire.DatasetManifest) -> None:
+        self.target, self.compiled, self.spec = target, compiled, manifest.spec
+        self.client, events = target.events.client, target.events
+        rows = self.client.dataset(manifest.spec.name, manifest.version).arrow
+        names = {stored_name(it): it for it in target.keys or events.keys} | {EVENT_TIME: events.time}
+        names |= {it: it for it in ("horizon", "target_time") if target.grid} | compiled.inputs
+        names |= {} if target.label is None else {manifest.spec.label: target.label}
+        columns = {name: rows[stored] for stored, name in names.items() if stored in rows.column_names}
+        super().__init__(pa.table(columns), manifest)
+        self.label, self.timestamp = target.label, events.time
+        # The names of the model's inputs.
+        self.features = list(compiled.inputs.values())
+
+    @property
+    def X(self) -> pandas.DataFrame:  # noqa: N802 (the convention of scikit-learn)
+        """The features. Strings are categories, and booleans with nulls are floats."""
+        frame = Frame(self.arrow.select(self.features)).to_pandas()
+        for name in self.features:
+            if self[name].type == pa.string():
+                frame[name] = frame[name].astype("category")
+            elif self[name].type == pa.bool_() and self[name].null_count:
+                frame[name] = frame[name].astype("float64")
+        return frame
+
+    @property
+    def y(self) -> pandas.Series[Any]:
+        """The labels."""
+        return Frame(self.arrow.select([self._label()])).to_pandas()[self._label()]
+
+    @property
+    def default_algorithm(self) -> str:
+        """Boosted trees: a classifier for booleans, strings, and 0 and 1, and otherwise a regressor."""
+        labels = self[self._label()]
+        has_classes = labels.type == pa.string() or set(pc.unique(labels)[:3].to_pylist()) <= {0, 1}
+        return "gradient_boosting" if has_classes and not self.target.grid else "gradient_boosting_regression"
+
+    @checked
+    def train(
+        self,
+        algorithm: str | None = None,
+        *,
+        parameters: Parameters | None = None,
+        holdout_fraction: float = HOLDOUT_FRACTION,
+        quantiles: Sequence[float] = (),
+        search: Search | None = None,
+        seed: int = 0,
+    ) -> FittedModel:
+        """Trains a model version, or returns the one with the same data and arguments. Deploys nothing.
+
+        Args:
+            algorithm: An algorithm of `Client.train`. Defaults to `default_algorithm`.
+            parameters: Its hyperparameters.
+            holdout_fraction: The share of the latest examples that only measure the model.
+            quantiles: Quantiles to predict too, such as `[0.1, 0.9]`, which yields the outputs `p10` and
+                `p90`. The prediction is then the median.
+            search: A hyperparameter search to run first.
+            seed: The random seed.
+        """
+        if not all(isinstance(it, float) and 0 < it < 1 for it in quantiles):
+            raise InvalidError(f"`quantiles` is {quantiles!r}", "pass numbers between 0 and 1")
+        settings = {"holdout_fraction": holdout_fraction, **(parameters or {})}
+
+        def fit(model: str, quantile: float) -> FittedModel:
+            objective: Parameters = {"objective": "quantile", "quantile": quantile} if len(quantiles) else {}
+            chosen = algorithm or self.default_algorithm
+            return self.fit(model, {**settings, **objective}, algorithm=chosen, search=search, seed=seed)
+
+        model = fit(self.service, 0.5)
+        for level in sorted(set(quantiles) - {0.5}):
+            output = f"p{level * 100:g}".replace(".", "_")
+            model.quantiles[output] = (level, fit(f"{self.service}_{output}", level))
+        return model
+
+    def fit(self, model: str, parameters: Parameters, **options: Any) -> FittedModel:
+        """Like `Client.train`, unless the model has a version with the same data and arguments."""
+        request = registry_pb2.ListVersionsRequest(model=model)
+        try:
+            existing = list(run(self.client, effects.call(api.LIST_VERSIONS, request)).versions)
+        except NotFoundError:
+            existing = []
+        if any(it.spec.service != self.service for it in existing):
+            raise name_in_use("model", model)
+        exclude = self.compiled.intermediates
+        arguments = digest(self.name, self.version, self.sha256, exclude, sorted(parameters.items()), options)
+        job = f"{self.service}-{arguments}"
+        number = next((it.number for it in existing if job in it.spec.lineage.job), None)
+        if number is None:
+            # The ID of a failed job, or of one whose version was deleted, stays taken.
+            options |= {"job": f"{job}-{uuid.uuid4().hex[:8]}", "parameters": parameters, "exclude": exclude}
+            number = self.client.train(self, model=model, **options).version
+        return FittedModel.of(self, model, number)
+
+    def backtest(self, **options: Any) -> Backtest:
+        """Runs a rolling backtest of a forecast, with the options of `Client.backtest`."""
+        self.declare()
+        exclude = [*self.compiled.intermediates, *options.pop("exclude", ())]
+        return self.client.backtest(f"{self.name}@{self.version}", exclude=exclude, **options)
+
+    def declare(self) -> None:
+        """Makes these features the current ones of the service again, for `Client.features`."""
+        declare(self.client, self.compiled.entities, self.compiled.views, self.compiled.service)
+
+    def to_yaml(self) -> str:
+        """The entities, views, service and dataset, for review and `covey apply`."""
+        return yaml_text.to_yaml(self.definitions())
+
+    def definitions(self) -> list[definitions_pb2.Definition]:
+        """The messages that `to_yaml` exports."""
+        return export.dataset_definitions(Catalog(self.client), self.compiled.service, self.spec)
+
+    def import_arguments(self, model: object) -> tuple[list[str], pandas.DataFrame]:
+        """For `Client.log_model`: the features that a model was fitted on, in its order, and their values."""
+        stored = {name: it for it, name in self.compiled.inputs.items()}
+        # LightGBM replaces the spaces in names.
+        spellings = {it.replace(" ", "_"): it for it in stored} | {it: it for it in stored}
+        fitted = _fitted_names(model)
+        if unknown := [it for it in fitted if it not in spellings]:
+            reason = f"the model was fitted on `{unknown[0]}`, which is not a feature of `data`"
+            raise InvalidError(reason, "fit it on columns of `data.X`")
+        names = [spellings[it] for it in fitted] or self.features
+        return [stored[it] for it in names], self.X[names]
+
+    def imported(self, version: Logged) -> FittedModel:
+        """For `Client.log_model`: the version, as one that can be deployed."""
+        return FittedModel(**vars(version), data=self)
+
+    def _label(self) -> str:
+        if self.label is None:
+            raise InvalidError("the training set has no label", "pass `label` to `training_set`")
+        return self.label
+
+
+def _fitted_names(model: object) -> list[str]:
+    """The column names that a library has recorded. Empty for a model that was fitted on an array."""
+    for attribute in ("feature_names_in_", "feature_names_", "feature_names", "feature_name"):
+        if (found := getattr(model, attribute, None)) is not None:
+            names = [str(it) for it in (found() if callable(found) else found)]
+            is_generated = all(it in (f"Column_{index}", str(index)) for index, it in enumerate(names))
+            return [] if is_generated else names
+    return []
