@@ -49,7 +49,13 @@ class Project:
     def declare(self, window: str) -> None:
         name, spend = self.name, Aggregate("amount", "sum", window, name="spend")
         self.client.apply(
-            FeatureView(name=name, entity="card", columns=[Column("amount", "float64")], aggregates=[spend]),
+            FeatureView(
+                name=name,
+                entity="card",
+                stream=f"{name}_events",
+                columns=[Column("amount", "float64")],
+                aggregates=[spend],
+            ),
             FeatureService(
                 name=name, views=[Selection(name, ["spend"])], transformations={"twice": f"2 * {self.spend}"}
             ),
@@ -88,9 +94,9 @@ def test_rules_follow_an_edit_when_they_are_applied_and_can_be_taken_back(client
     project.declare("2d")
     assert project.predict("seen", "doubled") == (30, 60)
     assert "apply the deployment again" in str(cli(client, "doctor"))
-    assert [it["change"] for it in client.plan(project.deployment())] == ["update"]
+    assert [it.action for it in client.plan(project.deployment())] == ["update"]
     client.apply(project.deployment())
-    assert [it["change"] for it in client.plan(project.deployment())] == ["unchanged"]
+    assert [it.action for it in client.plan(project.deployment())] == ["unchanged"]
     assert project.predict("seen", "doubled", "edited__spend#rules", "twice") == (2, 4, 2, 60)
     project.declare("5d")
     cli(client, "deploy", "edited", "--queue-limit", 50)
@@ -121,7 +127,7 @@ def test_every_route_reads_a_new_view_by_a_new_key(client: covey.Client, kind: s
         client.predict(kind, rows),
         client.predict(kind, rows, row_by_row=True),
         client.predict_all(kind, rows, progress=False),
-        client.predict(kind, {**rows, "amount": [1.0, 2.0, 3.0]}, record=kind),
+        client.predict(kind, {**rows, "amount": [1.0, 2.0, 3.0]}, record=f"{kind}_events"),
     ):
         found = [(round(it["prediction"]), it["seen"], it["stop"]) for it in scored]
         assert found == [(30, 2, True), (30, 2, False), (30, 2, None)]
@@ -164,7 +170,7 @@ def test_retrieval_filters_by_features_that_the_model_lacks(client: covey.Client
     retrieval = covey.Retrieval(item="shop", filter=f"not {project.blocked} and {project.spend} = 2")
     client.apply(project.deployment(outputs=[], retrieval=retrieval, rules_service=project.shops))
     found = client.recommend("ranked", {"card": "c1"}, candidates=["bad", "good"], as_of=AT)
-    assert (found.items, [round(it) for it in found.scores]) == (["good"], [30])
+    assert (found.items, [round(it["score"]) for it in found]) == (["good"], [30])
 
 
 def test_the_data_of_a_rule_cannot_be_dropped_or_deleted(client: covey.Client) -> None:
@@ -175,7 +181,7 @@ def test_the_data_of_a_rule_cannot_be_dropped_or_deleted(client: covey.Client) -
     note = Column("note", "string", nullable=True)
     with pytest.raises(covey.StateError, match="deployment `needed`"):
         client.apply(FeatureView(name=project.shops, entity="shop", columns=[note]))
-    with pytest.raises(covey.StateError, match="deployment/needed"):
+    with pytest.raises(covey.StateError, match="deployment `needed`"):
         client.delete("view", project.shops)
     assert project.predict("stop") == (True,)
     client.apply(project.deployment())

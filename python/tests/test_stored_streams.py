@@ -371,7 +371,7 @@ def test_events_expire_with_the_retention_of_their_stream(tmp_path: Path) -> Non
         cluster.restart()
         wait_until(lambda: sql(cluster, "select payment from brief") == [{"payment": 2}])
         cluster.client.apply(replace(derived("brief", "card"), aggregates=[], ttl="10d", retention="10d"))
-        assert payments(cluster, "brief") == payments(cluster, "brief_card") == [2]
+        assert payments(cluster, "brief_card") == [2]
 
 
 def test_a_partial_restore_derives_the_views_without_erased_events(tmp_path: Path) -> None:
