@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from . import _moved
 from . import node as _node
 from .backtesting import Backtest
+from .calls import checked as _checked
 from .catalog.applying import Applied, Removed
 from .catalog.view_inference import infer_view
 from .client import AsyncClient, Client
@@ -75,6 +76,9 @@ from .definitions import (
 )
 from .errors import (
     AlreadyExistsError,
+    ArgumentTypeError,
+    ArgumentValueError,
+    ColumnNotFoundError,
     ConflictError,
     DeadlineError,
     Error,
@@ -116,6 +120,7 @@ _process_id = os.getpid()
 _PathLike = str | os.PathLike[str]
 
 
+@_checked
 def start(
     folder: _PathLike = "covey-data",
     *,
@@ -154,6 +159,7 @@ def start(
     return client
 
 
+@_checked
 def connect(
     endpoint: str | list[str] | None = None,
     *,
@@ -199,6 +205,7 @@ def connect(
     return client
 
 
+@_checked
 async def connect_async(
     endpoint: str | list[str] | None = None,
     *,
@@ -240,6 +247,8 @@ __all__ = [
     "Aggregate",
     "AlreadyExistsError",
     "Applied",
+    "ArgumentTypeError",
+    "ArgumentValueError",
     "AsyncClient",
     "AuditRecord",
     "Average",
@@ -247,6 +256,7 @@ __all__ = [
     "Case",
     "Client",
     "Column",
+    "ColumnNotFoundError",
     "ConflictError",
     "Dataset",
     "DeadlineError",

@@ -121,12 +121,12 @@ _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
     ),
 }
 # The API's field at the start of a message, and the endings that Python writes differently.
-_FIELD = re.compile(r"^((?:\w+ `[^`]*`: )?)([\w.\[\]]+)(?= is invalid: )")
+_FIELD = re.compile(r"^((?:\w+ `[^`]*`: )?)([\w.\[\]]+)(?=(?: of [\w ]+ `[^`]*`)? is invalid: )")
 _PYTHON_FIELDS = {
     r"_micros$": "",
     r"\bdata_type$": "type",
     r"(?<=\]\.)condition$": "where",
-    r"\bspine\.(view|served|grid)\.(?=from|until)": "spine.",
+    r"\bspine\.(view|served|grid)\.(?=from|until|timestamp)": "spine.",
     r"(?<=spine\.)from$": "since",
     r"\bgate_(?=metric|margin)": "gate.",
     r"\btext_parameters\b": "parameters",
@@ -178,4 +178,5 @@ def from_status(status: grpc.StatusCode, details: str, code: str) -> Error:
     if status == grpc.StatusCode.UNAVAILABLE and "it was garbage-collected" in (details or ""):
         next_step = "attach the new upload to a run or a model version to keep it"
     reason = _FIELD.sub(_python_field, details or status.name.lower().replace("_", " "))
+    reason = reason.replace("`from`, `until`", "`since`, `until`")
     return error_type(reason, next_step, code)

@@ -7,6 +7,7 @@ import numbers
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 
@@ -76,9 +77,21 @@ def parts(path: str, value: Any, annotation: Any) -> Iterator[Part]:
         for key, each in value.items():
             yield from parts(f"{path}.keys()", key, inner[0])
             yield from parts(f"{path}[{key!r}]", each, inner[1])
-    elif isinstance(value, (list, tuple)) and get_origin(matching) in (Sequence, Iterable, list, tuple):
-        for index, each in enumerate(value[:_ITEMS_MAX]):
+    elif isinstance(value, (list, tuple, set, frozenset)) and get_origin(matching) in (
+        Sequence,
+        Iterable,
+        list,
+        tuple,
+    ):
+        for index, each in enumerate(islice(value, _ITEMS_MAX)):
             yield from parts(f"{path}[{index}]", each, inner[index] if _is_pair(matching) else inner[0])
+
+
+def is_path(part: Part) -> bool:
+    """Whether a value names a file."""
+    return isinstance(part.value, (str, os.PathLike)) and os.PathLike in map(
+        get_origin, alternatives(part.annotation)
+    )
 
 
 def describe(annotation: Any) -> str:
@@ -101,7 +114,7 @@ def _fits(value: Any, annotation: Any) -> bool:
     if _is_pair(annotation):
         return isinstance(value, (list, tuple)) and len(value) == len(get_args(annotation))
     if origin in (Sequence, Iterable, list):
-        return not is_scalar(value) and not isinstance(value, Mapping)
+        return not (is_scalar(value) or isinstance(value, Mapping) or hasattr(value, "columns"))
     if origin is Any or not isinstance(origin, type):
         return True
     if origin is int and isinstance(value, bool):

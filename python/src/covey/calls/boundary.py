@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, get_args, get_origin
 
-from ..errors import ArgumentTypeError
+from ..errors import ArgumentTypeError, Error
 from ..values.arguments import listed
 from . import mistakes
 from .annotations import alternatives, evaluate, reference_of
@@ -123,7 +123,7 @@ class _Parameters:
         """Raises a better error, if an argument explains this one."""
         bound = self._bind(self._signature.bind, args, kwargs)
         if explained := mistakes.wrong_argument(self._name, bound, self._types, error):
-            raise explained from error
+            raise explained from (error.__cause__ if isinstance(error, Error) else error)
 
     def _bind(
         self, bind: Callable[..., inspect.BoundArguments], args: _Positional, kwargs: _Keywords

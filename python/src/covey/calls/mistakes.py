@@ -5,17 +5,15 @@ from __future__ import annotations
 import dataclasses
 import difflib
 import inspect
-import os
 import re
 import reprlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from numbers import Integral
-from pathlib import Path
 from typing import Any
 
 from ..errors import Error, InvalidError, NotFoundError, invalid_as
 from ..values.arguments import plain
-from .annotations import Part, describe, parts
+from .annotations import Part, describe, is_path, parts
 
 # Words that YAML, other calls or other libraries use, and the parameters that they may mean.
 _SYNONYMS = (
@@ -24,7 +22,7 @@ _SYNONYMS = (
     ("until", "end"),
     ("role", "as", "as_"),
     ("count", "limit", "n", "k"),
-    ("rows", "entities", "context", "example", "data", "df", "frame"),
+    ("rows", "entities", "context", "example", "data", "df", "frame", "spine.file", "batch.file"),
     ("label", "target", "y"),
     ("columns", "schema"),
     ("type", "dtype"),
@@ -44,8 +42,7 @@ def wrong_call(
     unknown = next((each for each in keywords if each not in known and not takes_any), None)
     if unknown is None:
         return invalid_as(TypeError, f"{name}: {error}", usage)
-    similar = [word for words in _SYNONYMS if unknown in words for word in words if word in known]
-    similar += difflib.get_close_matches(unknown, known)
+    similar = _synonyms(unknown, known) + difflib.get_close_matches(unknown, known)
     return invalid_as(
         TypeError, f"{name} has no argument `{unknown}`", f"write `{similar[0]}=`" if similar else usage
     )
@@ -65,9 +62,9 @@ def wrong_argument(
     # Most calls treat `None` as an omitted value, so it is the least likely cause.
     unfit = sorted((each for each in found if not each.fits), key=lambda each: each.value is None)
     if isinstance(error, Error):
-        return _with_argument(error, unfit[0]) if unfit else None
+        return _with_argument(error, unfit[0]) if unfit else _respelled(error, arguments.arguments)
     for part in found:
-        if next_step := _remedy(part.value, error):
+        if next_step := _remedy(part, error):
             explained = invalid_as(type(error), f"{name}: {_quote(part)}: {error}", next_step)
             for attribute in ("errno", "strerror", "filename") if isinstance(error, OSError) else ():
                 setattr(explained, attribute, getattr(error, attribute))
@@ -86,6 +83,17 @@ def _with_argument(error: Error, part: Part) -> Error | None:
     return type(error)(error.reason, next_step, error.code)
 
 
+def _respelled(error: Error, given: Mapping[str, object]) -> Error | None:
+    """The error with the caller's name for the API's field, if they differ."""
+    field, separator, problem = error.reason.partition(" is invalid: ")
+    used = _synonyms(field, given) if separator and field not in given else []
+    return type(error)(used[0] + separator + problem, error.next_step, error.code) if used else None
+
+
+def _synonyms(name: str, known: Container[str]) -> list[str]:
+    return [word for words in _SYNONYMS if name in words for word in words if word in known]
+
+
 def _parts(arguments: inspect.BoundArguments, types: Mapping[str, Any]) -> Iterator[Part]:
     for name, value in arguments.arguments.items():
         if arguments.signature.parameters[name].kind is not inspect.Parameter.VAR_POSITIONAL:
@@ -98,21 +106,11 @@ def _parts(arguments: inspect.BoundArguments, types: Mapping[str, Any]) -> Itera
             )
 
 
-def _remedy(value: Any, error: Exception) -> str | None:
+def _remedy(part: Part, error: Exception) -> str | None:
     """What to do if the error is about this value, although it has the right type."""
-    if isinstance(error, OSError) and isinstance(value, (str, os.PathLike)):
-        files = [
-            Path(os.fsdecode(each))
-            for each in (error.filename, error.filename2)
-            if isinstance(each, (str, bytes))
-        ]
-        path = Path(value)
-        # Files are written under a temporary name in their directory.
-        if any(
-            each == path or (path.parent.name and path.parent.absolute() in (each, *each.absolute().parents))
-            for each in files
-        ):
-            return "correct the path, or its permissions"
+    value = part.value
+    if isinstance(error, OSError) and error.filename and is_path(part):
+        return "correct the path, or its permissions"
     if isinstance(error, UnicodeEncodeError) and isinstance(value, str) and value == error.object:
         return "pass valid Unicode text"
     is_overflow = isinstance(error, OverflowError) or "out of range" in str(error)

@@ -75,7 +75,7 @@ def _names(value: Any) -> Mapping[str, str]:
     for each in type(value).__mro__:
         if not each.__module__.startswith("covey."):
             continue
-        if each.__name__ == "Applied":
+        if each.__name__ in ("Applied", "Found"):
             return {next(iter(_NAMES.get(value.kind, [value.kind.lower()]))): value.name}
         if attributes := _NAMES.get(each.__name__):
             return {kind: getattr(value, attribute) for kind, attribute in attributes.items()}

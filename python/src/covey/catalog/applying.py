@@ -85,8 +85,8 @@ def apply(
                 raise _after(error, len(request.applied), removed) from None
             request.applied.add(position=reply.delegated, version=version)
     yield from invalidate_schemas()
-    for each in request.definitions:
-        yield from warn_about_target(each.deployment)
+    for spec in (each.deployment for each in request.definitions if each.HasField("deployment")):
+        yield from warn_about_target(spec)
     return [
         Applied(*identify(request.definitions[it.position]), it.version) for it in request.applied
     ] + removed
@@ -101,10 +101,12 @@ def error_of(failure: wire.ApplyFailure) -> Error:
 
 def _with_correction(error: Error, definitions: Sequence[Declared]) -> Error:
     """Adds what to write, if an aggregate was rejected for a common mistake."""
-    views = [each for each in definitions if isinstance(each, FeatureView)]
+    views = [each for each in documents.flattened(definitions) if isinstance(each, FeatureView)]
     for view in [each for each in views if f"`{each.name}`" in error.reason] or views:
         for position, aggregate in enumerate(view.aggregates):
-            if f"aggregates[{position}]" in error.reason and (correction := aggregate.correction()):
+            if f"aggregates[{position}]" in error.reason and (
+                correction := aggregate.correction(error.reason)
+            ):
                 return type(error)(error.reason, correction, error.code)
     return error
 

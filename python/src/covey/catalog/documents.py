@@ -17,15 +17,22 @@ from ..wire import training_pb2
 from . import projects
 
 # A definition, a YAML file, or a directory of YAML files.
-Declared: TypeAlias = Definition | str | os.PathLike[str]
+_Single: TypeAlias = Definition | str | os.PathLike[str]
+Declared: TypeAlias = _Single | Sequence[_Single]
 
 _ORDER: tuple[type, ...] = get_args(Definition)
 # The field of `wire.Definition` for each kind.
 _FIELDS = {it.name.title().replace("_", ""): it.name for it in wire.Definition.DESCRIPTOR.fields}
 
 
-def request(declared: Sequence[Declared], atomic: bool, prune: Names) -> Plan[wire.ApplyRequest]:
+def flattened(given: Sequence[Declared]) -> list[Any]:
+    """Replaces each list by its items."""
+    return [it for each in given for it in (each if isinstance(each, (list, tuple)) else [each])]
+
+
+def request(given: Sequence[Declared], atomic: bool, prune: Names) -> Plan[wire.ApplyRequest]:
     """The request for some definitions and files. Nothing is changed."""
+    declared = flattened(given)
     objects = sort_definitions([it for it in declared if not isinstance(it, (str, os.PathLike))])
     yield from projects.reject_qualified_names(objects)
     messages = [_message(each) for each in objects]

@@ -49,6 +49,14 @@ Kind: TypeAlias = Literal[
 ]
 
 
+class Found(Record):
+    """The record of an object. Other calls accept it in place of the name."""
+
+    def __init__(self, kind: str, name: str, record: Record) -> None:
+        super().__init__(record)
+        self.kind, self.name, self.version = kind, name, record.get("version")
+
+
 @dataclass(frozen=True)
 class _Listing:
     method: Method[Any]
@@ -132,6 +140,10 @@ def get(
         alias: A model alias to resolve instead of a version number.
     """
     _check(kind, version)
+    return Found(kind, name, (yield from _get(kind, name, version, alias)))
+
+
+def _get(kind: Kind, name: str, version: int | None, alias: str | None) -> Plan[Record]:
     if kind == "model":
         return (yield from versions.get_version(name, version, alias))
     if alias is not None:

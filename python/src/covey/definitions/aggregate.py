@@ -96,13 +96,15 @@ class Aggregate(Normalized):
             count=self.count,
         )
 
-    def correction(self) -> str | None:
-        """What to write instead, if the cluster rejects it for a common mistake."""
+    def correction(self, reason: str) -> str | None:
+        """What to write instead, if the cluster has rejected it for a common mistake."""
         field, example = _REQUIRED.get(self.function, ("function", ""))
         if not getattr(self, field):
             return f"write Aggregate({self.column!r}, {self.function!r}, {self.window!r}, {example})"
         if self.column == ALL_ROWS and self.function != "count":
             return f'pass a column to `{self.function}`; "*" stands for rows, which can only be counted'
+        if self.function == "count" and self.column != ALL_ROWS and "].column " in reason:
+            return f'to count rows, write Aggregate("*", "count", {self.window!r})'
         message = self.wire()
         if message.window_micros % SECOND or message.offset_micros % SECOND:
             return "pass whole seconds as `window` and `offset`"

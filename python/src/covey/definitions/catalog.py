@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, asdict, dataclass, field
 from typing import Any, Literal, TypeAlias
 
 from ..calls.references import ColumnName, EntityName, NamespaceName, ProjectName, ViewName
-from ..errors import InvalidError
+from ..errors import InvalidError, invalid_as
 from ..values.arguments import Normalized
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
@@ -353,6 +353,9 @@ def _choice(option: str, prefix: str, choice: str | None) -> dict[str, Any]:
 
 def _column_type(name: str, kind: ColumnType) -> dict[str, Any]:
     """Returns the message fields that specify a column's type."""
+    if not isinstance(kind, str):
+        next_step = 'pass a type such as "string", "float64" or "list(int64)", or use covey.infer_view'
+        raise invalid_as(AttributeError, f"the type of `{name}` is {kind!r}", next_step)
     outer, _, inner = kind.removesuffix(")").partition("(")
     if outer == "vector" and inner.isdecimal():
         return {"data_type": "DATA_TYPE_VECTOR", "dimension": int(inner)}

@@ -11,7 +11,7 @@ _SPELLINGS = {
     "int64": r"int|integer|bigint|int(8|16|64)|uint(8|16|32)",
     "float32": r"float32",
     "float64": r"float|double|float64",
-    "string": r"str_?|text|(large_)?string",
+    "string": r"str_?|(large_)?string",
     "timestamp": r"(datetime|datetime64|timestamp)([\[(].*)?",
     "date": r"date|date32\[day\]",
     "bytes": r"bytes|binary",

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from ..catalog.declared import Inputs, deployment_inputs
 from ..errors import Error, NotFoundError, UnavailableError, warn
+from ..registry.versions import find_version
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..wire import registry_pb2 as registry
@@ -15,9 +16,9 @@ from .rollouts import find_deployment
 
 
 def warn_about_target(spec: serving.DeploymentSpec) -> Plan[None]:
-    """Warns if an applied deployment follows an alias that does not exist."""
+    """Warns if an applied deployment names an alias or a version that does not exist."""
     with suppress(Error):
-        if missing := (yield from _missing_alias(spec)):
+        if missing := (yield from _missing_target(spec)):
             warn(str(missing))
 
 
@@ -29,7 +30,7 @@ def served_inputs(deployment: str) -> Plan[Inputs]:
     with suppress(Error):
         found = yield from find_deployment(deployment)
         if not found.spec.ensemble.HasField("fallback") and not any(each.version for each in found.replicas):
-            missing = yield from _missing_alias(found.spec)
+            missing = yield from _missing_target(found.spec)
     if missing:
         raise missing
     return inputs
@@ -37,19 +38,26 @@ def served_inputs(deployment: str) -> Plan[Inputs]:
 
 def warn_without_log(deployment: str) -> Plan[None]:
     """Warns if a deployment logs no predictions that labels could be joined to."""
-    with suppress(Error):
-        if not (yield from find_deployment(deployment)).spec.log_predictions:
-            warn(
-                f"deployment `{deployment}` logs no predictions, so these labels match none\n"
-                "next: apply it with log_predictions=True, and pass `ids` to `predict`"
-            )
+    try:
+        if (yield from find_deployment(deployment)).spec.log_predictions:
+            return
+        problem = "logs no predictions"
+    except NotFoundError:
+        problem = "does not exist"
+    except Error:
+        return
+    warn(
+        f"deployment `{deployment}` {problem}, so these labels match none\n"
+        "next: apply it with log_predictions=True, and pass `ids` to `predict`"
+    )
 
 
-def _missing_alias(spec: serving.DeploymentSpec) -> Plan[UnavailableError | None]:
-    """The error for an alias that has never been set, unless a job is about to set it."""
-    if not spec.alias:
-        return None
+def _missing_target(spec: serving.DeploymentSpec) -> Plan[UnavailableError | None]:
+    """The error for a missing version or an alias that was never set, unless a job may be creating it."""
     with suppress(NotFoundError):
+        if not spec.alias:
+            yield from find_version(spec.model, spec.version, None)
+            return None
         request = registry.AliasHistoryRequest(model=spec.model, alias=spec.alias)
         if (yield from effects.call(api.ALIAS_HISTORY, request)).moves:
             return None
@@ -57,8 +65,13 @@ def _missing_alias(spec: serving.DeploymentSpec) -> Plan[UnavailableError | None
     active = (it.spec for it in jobs if it.state in (training.JOB_STATE_PENDING, training.JOB_STATE_RUNNING))
     if any(each.model == spec.model for each in active):
         return None
-    return UnavailableError(
-        f"deployment `{spec.name}` has no version to serve: alias `{spec.model}@{spec.alias}` does not exist",
-        f'call client.set_alias("{spec.model}", "{spec.alias}", VERSION), or deploy another `alias`',
-        "unavailable",
-    )
+    if spec.alias:
+        target = f"alias `{spec.model}@{spec.alias}`"
+        next_step = (
+            f'call client.set_alias("{spec.model}", "{spec.alias}", VERSION), or deploy another `alias`'
+        )
+    else:
+        target = f"version {spec.version} of model `{spec.model}`"
+        next_step = f'deploy a `version` that client.list("model", "{spec.model}") shows'
+    reason = f"deployment `{spec.name}` cannot load its model: {target} does not exist"
+    return UnavailableError(reason, next_step, "unavailable")

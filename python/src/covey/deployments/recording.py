@@ -13,7 +13,6 @@ from ..features.store import with_event_time
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import conversion
-from ..values.tables import require_columns
 from ..values.timestamps import AsOf, TimeArgument
 from ..wire import serving_pb2 as serving
 
@@ -23,7 +22,9 @@ def event_table(destination: str, table: pa.Table, inputs: Inputs, time: AsOf = 
     at = TimeArgument("time", time)
     time_column = at.column(table)
     table = yield from with_event_time(table, at)
-    require_columns(table, [EVENT_TIME], 'name the time column with time="COLUMN", or pass time="now"')
+    if EVENT_TIME not in table.column_names:
+        reason = f"rows is invalid: the column `{EVENT_TIME}` of the events to record is missing"
+        raise InvalidError(reason, 'name the time column with time="COLUMN", or pass time="now"', "invalid")
     # Naming an input that no view stores would bypass the schema cache on every call.
     stored = [name for name in table.column_names if name not in inputs.types and name != time_column]
     types = yield from view_columns(destination, stored)

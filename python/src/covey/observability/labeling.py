@@ -78,7 +78,7 @@ def label(
     yield from effects.call_each(api.RECORD_LABELS, requests(), replies.append, in_flight=in_flight)
     if correct and not all(reply.HasField("corrected") for reply in replies):
         raise InvalidError("the node does not support corrections", "upgrade the cluster")
-    if any(reply.unmatched for reply in replies) and not any(reply.joined for reply in replies):
+    if replies and not any(reply.joined or reply.corrected or reply.unsampled for reply in replies):
         yield from warn_without_log(deployment)
     repeated = sum(reply.repeated for reply in replies)
     if repeated and not correct:

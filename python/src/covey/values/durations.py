@@ -12,7 +12,7 @@ import numpy as np
 from ..errors import ArgumentValueError, InvalidError
 from .arguments import plain
 
-# `"90m"`, `"1h30m"`, `"7D"`, `"2 weeks"` or `timedelta(minutes=90)`.
+# `"90m"`, `"1h30m"`, `"7D"`, `"2w"` or `timedelta(minutes=90)`.
 Duration: TypeAlias = str | timedelta
 # `"2026-01-01T00:00:00Z"`, a `datetime` or a `date`; without a zone it is UTC.
 Timestamp: TypeAlias = str | date | np.datetime64
@@ -30,7 +30,7 @@ _SPELLINGS = {
     7 * DAY: "w W week weeks",
 }
 _UNITS = {unit: micros for micros, units in _SPELLINGS.items() for unit in units.split()}
-_TERM = re.compile(r"\s*(\d{1,30}(?:\.\d{1,30})?)\s*([A-Za-z]+)\s*")
+_TERM = re.compile(r"(\d{1,30}(?:\.\d{1,30})?)([A-Za-z]+)")
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MICROSECOND = timedelta(microseconds=1)
 
