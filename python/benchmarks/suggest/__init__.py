@@ -1,0 +1,1 @@
+"""Compares `Events.suggest` with featuretools. See docs/benchmarks/suggestions.md."""
