@@ -191,13 +191,21 @@ wheel-dev: $(if $(FULL),build,server) ## build a wheel for this machine in pytho
 	$(call build_wheel,$(COVEY),python/dist)
 
 .PHONY: python-bench
-python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, and backfills
+python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, backfills, and feature suggestions
 	@deploy/prerequisites.sh --bench
 	@$(PIP) install --force-reinstall --no-deps python/dist/*.whl
 	@$(PIP) install python/dist/*.whl pandas
 	@for system in covey parquet; do $(PYTHON)/environment/bin/python python/benchmarks/frames.py $$system || exit 1; done
 	@$(CACHE)/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
 	@$(PYTHON)/environment/bin/python python/benchmarks/backfill.py
+	@$(MAKE) --no-print-directory suggest-bench
+
+.PHONY: suggest-bench
+suggest-bench: release python-environment ## compare feature suggestions with featuretools; writes bench-results/suggest.json
+	@deploy/prerequisites.sh --featuretools
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@PYTHONPATH=python/benchmarks OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m suggest \
+		$(CACHE)/peers/featuretools/bin/python --build release --output bench-results/suggest.json
 
 .PHONY: python-test
 python-test: build ## test the Python package with a real node

@@ -17,6 +17,7 @@
 #   --postgres the PostgreSQL server, which the tests start themselves
 #   --tansu    the Tansu broker, built with Cargo
 #   --bench    etcd, Redis, libfaketime and the other benchmark baselines
+#   --featuretools  featuretools and the datasets of its benchmark
 set -euo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
@@ -266,6 +267,7 @@ main() {
     if wants --minio; then install_minio; fi
     if wants --nextest; then install_nextest; fi
     if wants --tansu; then install_tansu; fi
+    if wants --featuretools; then install_peer featuretools; fi
     if wants --bench; then
         install_peer mlserver
         install_peer feast

@@ -24,7 +24,7 @@ TRANSFORMS = ["day", "year", "month", "weekday", "hour"]
 
 
 def entity_set(task: Task, events: pd.DataFrame) -> Any:
-    """The events with one parent table per key. A secondary time index hides outcomes until the label's time."""
+    """The events with one parent table per key. A secondary time index hides the outcomes."""
     known_at = task.known["label"]
     events = events.drop(columns=list(set(task.known.values()) - {known_at}))
     events = events.assign(label=events["label"].astype(float)).fillna({known_at: events["ts"].max()})
@@ -70,7 +70,9 @@ def main(name: str, directory: Path) -> None:
     # With `approximate`, the matrix has an event's own outcomes.
     matrix = pd.concat([early, late]).drop(columns=list(task.known))
     matrix.to_parquet(directory / f"{name}-featuretools.parquet")
-    (directory / f"{name}-featuretools.json").write_text(json.dumps({"version": ft.__version__, **settings, **cost}))
+    (directory / f"{name}-featuretools.json").write_text(
+        json.dumps({"version": ft.__version__, **settings, **cost})
+    )
 
 
 if __name__ == "__main__":

@@ -37,9 +37,11 @@ class Task:
 
 
 def flights() -> pd.DataFrame:
-    """Whether a flight arrives over 15 minutes late, at its scheduled departure. Cancelled ones have no label."""
+    """Whether a flight arrives over 15 minutes late, at its scheduled departure. Null if cancelled."""
     raw = pd.read_parquet(FLIGHTS / "flights.parquet")
-    events = raw[["carrier", "origin", "dest", "tailnum", "hour", "distance", "dep_delay", "arr_delay"]].copy()
+    events = raw[
+        ["carrier", "origin", "dest", "tailnum", "hour", "distance", "dep_delay", "arr_delay"]
+    ].copy()
     events["ts"] = _utc(raw["time_hour"]) + pd.to_timedelta(raw["minute"], unit="min")
     events["day_of_week"] = pd.to_datetime(raw[["year", "month", "day"]]).dt.day_name()
     events["departed_at"] = events["ts"] + pd.to_timedelta(raw["dep_delay"].clip(lower=0), unit="min")

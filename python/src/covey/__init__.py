@@ -103,6 +103,7 @@ from .importing.text import OnnxEncoder
 from .local import LocalModel
 from .offline.splitting import split_by_time
 from .registry.models import Verification
+from .suggestions import LeakWarning, Suggestions
 from .transport.access import access as _access
 from .transport.access import local_access as _local_access
 from .values.arguments import names as _names
@@ -278,6 +279,7 @@ __all__ = [
     "IcebergCatalog",
     "InvalidError",
     "LabelPolicy",
+    "LeakWarning",
     "Limits",
     "LocalModel",
     "Member",
@@ -311,6 +313,7 @@ __all__ = [
     "StaleReadWarning",
     "StateError",
     "Step",
+    "Suggestions",
     "Switch",
     "Table",
     "Training",

@@ -15,6 +15,7 @@ from ..calls import checked
 from ..catalog.declared import EVENT_TIME
 from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError
 from ..frame import Frame
+from ..suggestions import search
 from ..values.arguments import listed
 from ..values.columns import TIMESTAMP
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
@@ -173,6 +174,8 @@ class Events(Source):
             name: The name of the service, dataset and model. Defaults to `EVENTS_LABEL`.
         """
         return building.event_set(self, features, label, (since, until), name)
+
+    suggest = checked(search.suggest)
 
     @checked
     def update(self, rows: object, *, time: Timestamp | None = None) -> None:
