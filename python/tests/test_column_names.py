@@ -21,6 +21,7 @@ LABELS: list[Any] = [
 NAMES = [str(each) for each in LABELS]
 CARD = Entity("card", {"Card ID": "string"})
 TIMES = pd.date_range("2026-01-01", periods=30, freq="h", tz="UTC")
+KEYS: dict[str, Any] = {"Card ID": "c", "event_time": TIMES}
 
 
 def quoted(name: str) -> str:
@@ -34,7 +35,7 @@ def numbers(labels: list[Any]) -> pd.DataFrame:
 
 def test_any_name_works_from_the_push_to_the_prediction_log(client: covey.Client) -> None:
     values = numbers(LABELS)
-    rows = values.assign(**{"Card ID": "c", "Paid At": TIMES})
+    rows = values.assign(**KEYS).rename(columns={"event_time": "Paid At"})
     sums = [Aggregate(label, "sum", "1w", where=f"{quoted(str(label))} > 50") for label in LABELS]
     view = covey.infer_view(rows, name="v", entity=CARD, time="Paid At", aggregates=sums)
     twice = {f"2 * {name}": f"2 * {quoted(name)}" for name in NAMES}
@@ -64,7 +65,7 @@ def test_any_name_works_from_the_push_to_the_prediction_log(client: covey.Client
 def test_a_dropped_column_of_any_name_returns_with_its_values(client: covey.Client) -> None:
     view = FeatureView("changing", CARD, dict.fromkeys(LABELS, float))
     client.apply(CARD, view)
-    client.push(view, numbers(LABELS).assign(**{"Card ID": "c", "event_time": TIMES}))
+    client.push(view, numbers(LABELS).assign(**KEYS))
     client.apply(replace(view, columns=view.columns[:1]))
     assert client.history(view).columns == ["Card ID", "event_time", "Amount"]
     client.apply(view)
@@ -82,8 +83,8 @@ def test_pii_is_masked_under_any_name(tmp_path: Path) -> None:
         assert client.node
         view = FeatureView("v", CARD, [Column(name, "float64", pii=True) for name in NAMES])
         client.apply(CARD, view, FeatureService("s", views=[view], request={"open": "float64"}))
-        rows = numbers(["open", "y"]).assign(**{"Card ID": "c", "event_time": TIMES})
-        client.push(view, numbers(NAMES).assign(**{"Card ID": "c", "event_time": TIMES}))
+        rows = numbers(["open", "y"]).assign(**KEYS)
+        client.push(view, numbers(NAMES).assign(**KEYS))
         examples = client.build_dataset("d", rows, service="s", label="y")
         outputs = [covey.Output(f"o{at}", quoted(f"v__{name}")) for at, name in enumerate(NAMES)]
         trained = client.train(examples, algorithm="linear_regression", model="m")
@@ -132,7 +133,9 @@ def test_searches_and_backtests_keep_keys_with_the_names_of_their_own_columns(cl
     client.apply(route, view, FeatureService("routes", views={"routes": ["seats"]}))
     client.push(
         view,
-        numbers(["seats"]).assign(origin="JFK", similarity=7, event_time=TIMES, place=[[1, 0]] * len(TIMES)),
+        numbers(["seats"]).assign(
+            origin="JFK", similarity=7, event_time=TIMES, place=pd.Series([[1, 0]] * len(TIMES))
+        ),
     )
     found = client.nearest(view, "place", vector=[1, 0]).to_pylist()
     assert found == [{"origin": "JFK", "given_similarity": 7, "similarity": 1.0}]

@@ -155,7 +155,7 @@ def test_all_routes_find_an_entity_by_a_key_of_any_type(node: Node, target: str)
     valid = {it.name: [v for v in it.values if stored(v, target) not in (None, REJECTED)] for it in chosen}
     keys = sorted({stored(value, target) for values in valid.values() for value in values}, key=repr)
     node.client.apply(
-        covey.Entity(name=name, join_keys={"key": target}),  # type: ignore[dict-item]
+        covey.Entity(name=name, join_keys={"key": target}),
         covey.FeatureView(name=name, entity=name, columns=[covey.Column("number", "int64")]),
         covey.FeatureService(name=name, views=[covey.Selection(name)]),
     )

@@ -62,7 +62,7 @@ EFFECTIVE = {
         "consumer_group connection on_recreate"
     ),
     "SourceOptions.IcebergCatalog": "url table warehouse connection",
-    "DatasetSpec": "name service spine label negative_sampling",
+    "DatasetSpec": "name service spine label negative_sampling keep",
     "NegativeSampling": "fraction seed",
     "Spine": "view file served grid",
     "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties at_arrival",

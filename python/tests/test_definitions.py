@@ -165,7 +165,7 @@ def test_several_models_become_one_message() -> None:
 @pytest.mark.parametrize(
     ("convert", "expected"),
     [
-        (lambda: covey.Entity(name="a", join_keys={"a": "text"}).wire(), "`text`"),  # type: ignore[dict-item]
+        (lambda: covey.Entity(name="a", join_keys={"a": "text"}).wire(), "`text`"),
         (lambda: covey.Aggregate("a", "median", "1h").wire(), "`median`"),  # type: ignore[arg-type]
         (lambda: covey.Aggregate("a", "mean", "1 hour").wire(), "`1 hour`"),
         (lambda: covey.Column("a", "int64", one_of=["x"]).wire(), "`x`"),

@@ -17,7 +17,7 @@ from launcher import enable_auth
 from sklearn.linear_model import LinearRegression
 
 import covey
-from covey.features import dead_letters
+from covey.values import cells
 
 NEW_YEAR = datetime(2025, 1, 1, tzinfo=timezone.utc)
 PIPELINE = covey.Pipeline(
@@ -188,5 +188,5 @@ def test_dead_letters_have_the_rejected_values(client: covey.Client) -> None:
 
 
 def test_rejected_values_of_different_types_become_strings() -> None:
-    column = dead_letters._column([pa.scalar(-1.5), pa.NA, pa.scalar("many")])  # noqa: SLF001
+    column = cells.column([pa.scalar(-1.5), pa.NA, pa.scalar("many")])
     assert column.to_pylist() == ["-1.5", None, "many"]

@@ -125,7 +125,7 @@ def test_an_erasure_converts_a_key_for_each_entity_with_its_name(client: covey.C
     numbered, named = f"{route}_numbered", f"{route}_named"
     for name, kind in ((numbered, "int64"), (named, "string")):
         client.apply(
-            covey.Entity(name=name, join_keys={key: kind}),  # type: ignore[dict-item]
+            covey.Entity(name=name, join_keys={key: kind}),
             covey.FeatureView(name=name, entity=name, columns=[Column("n", "int64")]),
             covey.FeatureService(name=name, views=[covey.Selection(name)]),
         )

@@ -89,9 +89,8 @@ def parts(path: str, value: Any, annotation: Any) -> Iterator[Part]:
 
 def is_path(part: Part) -> bool:
     """Whether a value names a file."""
-    return isinstance(part.value, (str, os.PathLike)) and os.PathLike in map(
-        get_origin, alternatives(part.annotation)
-    )
+    origins = [get_origin(each) for each in alternatives(part.annotation)]
+    return isinstance(part.value, (str, os.PathLike)) and os.PathLike in origins
 
 
 def describe(annotation: Any) -> str:

@@ -190,7 +190,7 @@ def predict(
             deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [], parameters
         )
         events = yield from recording.event_table(record, table, inputs, time)
-        request = options.request((yield from resolve_as_of(as_of, table)), 0, events)
+        request = options.request((yield from resolve_as_of(TimeArgument("as_of", as_of), table)), 0, events)
         if consistency is None:
             request.ClearField("consistency")
         reply = yield from recording.send(request, record, request_id)

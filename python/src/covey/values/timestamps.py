@@ -109,11 +109,8 @@ def warn_about_unused_times(time: TimeArgument, table: pa.Table, inputs: Collect
         )
 
 
-def resolve_as_of(
-    time: TimeArgument | AsOf, table: pa.Table, *, row_by_row: bool = False
-) -> Plan[Timestamps]:
+def resolve_as_of(time: TimeArgument, table: pa.Table, *, row_by_row: bool = False) -> Plan[Timestamps]:
     """Resolves the argument to timestamps. With `row_by_row`, a time may be rejected or null."""
-    time = time if isinstance(time, TimeArgument) else TimeArgument("as_of", time)
     if time.is_now(table):
         return Timestamps()
     if (name := time.column(table)) is None:
