@@ -8,6 +8,7 @@ import errno
 import inspect
 import itertools
 import pickle
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, get_args
@@ -216,10 +217,21 @@ def test_a_missing_alias_is_reported_until_it_is_set(shop: covey.Client) -> None
         shop.apply(Deployment("ninth", "m", version=9))
     with pytest.warns(UserWarning, match="`m@best` does not exist"):
         shop.apply(Deployment("early", "m", alias="best"))
-    with pytest.raises(covey.UnavailableError, match="set_alias"):
-        shop.predict("early", ROWS, time="ts")
-    shop.set_alias("m", "best", 1)
-    assert len(shop.predict("early", ROWS, time="ts")) == 3
+    assert shop.node
+    with (
+        covey.connect(shop.node.endpoint, timeout=2) as hasty,
+        pytest.warns(UserWarning, match="waiting up to 2 s"),
+        pytest.raises(covey.UnavailableError, match="set_alias"),
+    ):
+        hasty.predict("early", ROWS, time="ts")
+    with warnings.catch_warnings():
+        warnings.simplefilter("always", UserWarning)
+
+        def set_while_waiting(*_: object, **__: object) -> None:
+            shop.set_alias("m", "best", 1)
+
+        warnings.showwarning = set_while_waiting
+        assert len(shop.predict("early", ROWS, time="ts")) == 3
 
 
 @pytest.mark.filterwarnings("error")

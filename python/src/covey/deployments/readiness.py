@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 
 from ..catalog.declared import Inputs, deployment_inputs
@@ -14,6 +15,8 @@ from ..wire import serving_pb2 as serving
 from ..wire import training_pb2 as training
 from .rollouts import find_deployment
 
+_POLL_SECONDS = 0.2
+
 
 def warn_about_target(spec: serving.DeploymentSpec) -> Plan[None]:
     """Warns if an applied deployment names an alias or a version that does not exist."""
@@ -23,17 +26,27 @@ def warn_about_target(spec: serving.DeploymentSpec) -> Plan[None]:
 
 
 def served_inputs(deployment: str) -> Plan[Inputs]:
-    """A deployment's inputs. Raises if it has nothing to serve, because a request would only time out."""
-    inputs, missing = (yield from deployment_inputs(deployment)), None
-    if not inputs.is_missing:
+    """A deployment's inputs. If it has nothing to serve, warns and waits for another client to supply it."""
+    inputs = yield from deployment_inputs(deployment)
+    if not inputs.is_missing or not (missing := (yield from _unserved(deployment))):
         return inputs
+    timeout = yield from effects.timeout()
+    warn(f"waiting up to {timeout:g} s, because {missing}")
+    deadline = time.monotonic() + timeout
+    while missing:
+        if time.monotonic() >= deadline:
+            raise missing
+        yield from effects.sleep(_POLL_SECONDS)
+        missing = yield from _unserved(deployment)
+    return (yield from deployment_inputs(deployment))
+
+
+def _unserved(deployment: str) -> Plan[UnavailableError | None]:
     with suppress(Error):
         found = yield from find_deployment(deployment)
         if not found.spec.ensemble.HasField("fallback") and not any(each.version for each in found.replicas):
-            missing = yield from _missing_target(found.spec)
-    if missing:
-        raise missing
-    return inputs
+            return (yield from _missing_target(found.spec))
+    return None
 
 
 def warn_without_log(deployment: str) -> Plan[None]:
