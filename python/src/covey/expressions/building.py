@@ -59,7 +59,8 @@ def forecast_set(
     numbers = list(range(1, horizons + 1)) if isinstance(horizons, int) else listed("horizons", horizons)
     if not numbers or duration_micros("period", grid["period"]) <= 0:
         raise InvalidError(f"`horizons` is {horizons} and `period` {grid['period']}", "pass positive values")
-    target = Target(events, group[label].column, Grid(**grid | {"horizons": numbers}), tuple(group.keys))
+    grid = {**grid, "horizons": numbers}
+    target = Target(events, group[label].column, Grid(**grid), tuple(group.keys))
     default = object_name(f"{group.view}_{label}")
     compiled = compile_features(target, features, default if name is None else checked_name(name))
     return build(target, compiled, spine(target, period))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..definitions import Column, FeatureService, Grid, Selection, VectorIndex
 from ..errors import ArgumentTypeError, InvalidError, NotFoundError
@@ -84,6 +84,10 @@ class Compiler:
                     raise InvalidError(reason, "give it another name with `alias`")
                 self._transformations[name] = sql
             self._inputs[name] = feature.name
+        if not self._selected and not self._request:
+            # A service needs more than transformations of the time. Requests may omit what no model reads.
+            events = self._target.events
+            self.sql(horizon if self._target.grid else events[events.id])
 
     def sql(self, node: Expression) -> str:
         """An expression in SQL, over the features of the service."""
@@ -228,9 +232,9 @@ def _feature(role: str, view: str, name: str) -> str:
     return "__".join(filter(None, (role, view, name)))
 
 
-def _checked(features: object) -> list[Expression]:
+def _checked(features: Any) -> list[Expression]:
     is_list = isinstance(features, Iterable) and not isinstance(features, str)
-    given = list(features) if is_list else [features]  # type: ignore[call-overload] # checked above
+    given = list(features) if is_list else [features]
     for each in given or [given]:
         if not isinstance(each, Expression):
             next_step = 'pass expressions, such as events["amount"] and events.by("card")["amount"].sum("1d")'

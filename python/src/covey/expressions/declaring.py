@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import json
+import time
 from collections.abc import Iterable, Sequence
 from copy import deepcopy
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..catalog.applying import error_of
 from ..catalog.declared import invalidate_schemas
-from ..errors import AlreadyExistsError, ConflictError, InvalidError, StateError, warn
+from ..errors import AlreadyExistsError, ConflictError, DeadlineError, InvalidError, StateError, warn
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..wire import definitions_pb2 as wire
@@ -21,7 +22,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _MARKER = "covey.expressions: "
-_ATTEMPTS_MAX = 5
+_ATTEMPTS_MAX = 10
+_BACKFILL_SECONDS_MAX = 3_600
+_POLL_SECONDS = 0.2
 
 
 def run(client: Client, plan: Plan[T]) -> T:
@@ -36,6 +39,7 @@ class Catalog:
         reply = run(client, effects.call(api.GET_CATALOG, features.GetCatalogRequest()))
         self.entities = {it.name: it for it in reply.entities}
         self.views = {it.definition.name: it.definition for it in reply.views}
+        self.installing = {it.definition.name for it in reply.views if not it.active}
         self.services = {it.name: it for it in reply.services}
 
 
@@ -58,15 +62,15 @@ def declare(
     service: features.FeatureService,
 ) -> None:
     """Applies a service, and atomically adds what its views lack."""
-    changes = _changes(Catalog(client), entities, views, service)
+    catalog = _after_backfills(client, views)
     for remaining in reversed(range(_ATTEMPTS_MAX)):
         try:
-            apply(client, changes, atomic=True)
+            apply(client, _changes(catalog, entities, views, service), atomic=True)
             break
         except (InvalidError, StateError, ConflictError):
             # Another client may have added a feature, which its service keeps us from dropping.
-            previous, changes = changes, _changes(Catalog(client), entities, views, service)
-            if changes == previous or not remaining:
+            previous, catalog = catalog, _after_backfills(client, views)
+            if catalog.views == previous.views or not remaining:
                 raise
 
 
@@ -109,6 +113,16 @@ def name_in_use(kind: str, name: str) -> AlreadyExistsError:
     return AlreadyExistsError(f"{kind} `{name}` exists, and has another purpose", "pass another `name`")
 
 
+def _after_backfills(client: Client, views: Sequence[features.FeatureView]) -> Catalog:
+    """The catalog, once these views can be read and changed."""
+    deadline = time.monotonic() + _BACKFILL_SECONDS_MAX
+    while pending := (catalog := Catalog(client)).installing & {it.name for it in views}:
+        if time.monotonic() > deadline:
+            raise DeadlineError(f"view `{min(pending)}` is still being backfilled", "repeat the call later")
+        run(client, effects.sleep(_POLL_SECONDS))
+    return catalog
+
+
 def _changes(
     catalog: Catalog,
     entities: Sequence[features.Entity],
@@ -129,8 +143,8 @@ def _changes(
         if (grown.entity, grown.stream) != (view.entity, view.stream):
             raise name_in_use("view", view.name)
         extend(grown, view)
-        # An unchanged view is applied too, which waits for a backfill that is in progress.
-        changes.append(wire.Definition(feature_view=grown))
+        if grown != catalog.views.get(view.name):
+            changes.append(wire.Definition(feature_view=grown))
     stored, service = catalog.services.get(service.name, service), deepcopy(service)
     if annotated(stored) != annotated(service):
         raise name_in_use("service", service.name)

@@ -22,6 +22,7 @@ def delete_endpoint(client: Client, name: str) -> None:
     _delete(client, "monitor", [it["name"] for it in client.list("monitor") if it["deployment"] == name])
     _delete(client, "pipeline", [f"{name}_retrain", *forecasts])
     _delete(client, "deployment", [name])
+    _delete(client, "dataset", forecasts)
     _delete(client, "service", own)
     _delete(client, "view", forecasts)
     _delete(client, "entity", forecasts)
@@ -47,6 +48,9 @@ def delete_source(client: Client, name: str) -> None:
     }
     objects = {f"{kind}/{it}" for kind, names in owned.items() for it in names}
     edges = [(user.partition("@")[0], used.partition("@")[0]) for user, used in client.lineage()]
+    # These are deleted with the model or view that they depend on.
+    for part in ("alias/", "column/", "revision/"):
+        objects |= {user for user, used in edges if used in objects and user.startswith(part)}
     if users := sorted({user for user, used in edges if used in objects and user not in objects}):
         next_step = "nothing has changed; first call `delete()` on the endpoints and events that use it"
         raise StateError(f"`{name}` is used by {', '.join(users)}", next_step)

@@ -74,7 +74,7 @@ def deploy(
     ).wire()
     if stored:
         replaced = ["alias", *(field for it in settings for field in _SETTINGS[it])]
-        replaced += ["outputs", "retrieval", "rules_service"] if decisions.is_given else []
+        replaced += ["outputs", "retrieval", "rules_service", "rules_revision"] if decisions.is_given else []
         spec = _updated(stored.spec, spec, replaced)
     _set_quantiles(spec, model)
     definitions = [wire.Definition(deployment=spec), *_monitor(client, spec, monitor)]
@@ -119,7 +119,7 @@ def _apply(
     try:
         apply(client, definitions)
     except Error:
-        # Applying the stored deployment again would pin the rejected features.
+        # An export would otherwise pair the stored rules with the rejected features.
         if previous and stored and (_stored(client, stored.spec.name) or stored).revision == stored.revision:
             apply(client, [wire.Definition(feature_service=previous)])
         raise

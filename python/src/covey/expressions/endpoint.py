@@ -102,7 +102,7 @@ class Endpoint:
         """
         row = versions.as_stored(self.events.read(context))
         result = self.client.recommend(self.name, row, as_of=time, **options)
-        result.arrow = scoring.with_user_names(result.arrow, pa.table({}))
+        result.arrow = scoring.with_user_names(self.events, result.arrow, pa.table({}))
         return result
 
     @checked
@@ -117,6 +117,8 @@ class Endpoint:
     @checked
     def label(self, rows: object, value: object = None, *, time: Timestamp | None = None) -> Labelled:
         """Records outcomes, for live quality and for retraining. A new label replaces an earlier one.
+
+        The label of a prediction from the last few seconds counts as `waiting`, and is joined later.
 
         Args:
             rows: Rows with the ID and the label column, or a list of IDs. Recommendations have the IDs of
@@ -176,14 +178,14 @@ class Endpoint:
         definitions += export.training(client, spec.model, self.version, spec.alias)
         for step in (it for it in spec.ensemble.steps if it.member.version):
             definitions += export.training(client, step.member.model, step.member.version)
+        # Revision numbers differ between clusters.
+        spec.ClearField("rules_revision")
         definitions.append(wire.Definition(deployment=spec))
         definitions += [wire.Definition(monitor=it) for it in deploying.monitors(client, self.name)]
-        pipelines = run(
-            client, effects.call(api.LIST_PIPELINES, monitoring_pb2.ListPipelinesRequest())
-        ).pipelines
-        definitions += [
-            wire.Definition(pipeline=it) for it in pipelines if it.predict.deployment == self.name
-        ]
+        listed = run(client, effects.call(api.LIST_PIPELINES, monitoring_pb2.ListPipelinesRequest()))
+        for pipeline in (it for it in listed.pipelines if it.name == f"{self.name}_forecasts"):
+            grid = run(client, datasets.find(pipeline.predict.grid, None)).spec
+            definitions += [wire.Definition(dataset=grid), wire.Definition(pipeline=pipeline)]
         return yaml_text.to_yaml(definitions)
 
     def delete(self) -> None:
@@ -244,7 +246,7 @@ class Endpoint:
         rows = forecasts.with_targets(rows, self.events.time, timedelta(microseconds=grid.period_micros))
         origins = rows[self.events.time]
         result = self.client.predict(self.name, versions.as_stored(rows), as_of=origins, ids=ids, **options)
-        return scoring.presented(result, rows.drop_columns(forecasts.TARGET_DATE))
+        return scoring.presented(self.events, result, rows.drop_columns(forecasts.TARGET_DATE))
 
     def __repr__(self) -> str:
         return f"Endpoint({self.name!r})"

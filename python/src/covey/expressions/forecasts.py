@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -11,13 +12,15 @@ import pyarrow.compute as pc
 
 from ..definitions import Column, FeatureService, FeatureView, Grid, Pipeline, Predict, Schedule, Selection
 from ..errors import InvalidError
+from ..offline import datasets
+from ..presentation.progress import progress_callback
 from ..presentation.records import to_record
 from ..values.columns import TIMESTAMP
 from ..wire import definitions_pb2 as wire
 from ..wire import features_pb2 as features
 from . import reading, storing, versions
 from .compiler import Target
-from .declaring import annotation, declare
+from .declaring import annotation, declare, run
 from .names import find_column
 
 if TYPE_CHECKING:
@@ -59,7 +62,7 @@ def with_targets(rows: pa.Table, time: str, period: timedelta) -> pa.Table:
 
 
 def declare_schedule(model: FittedModel, endpoint: str, cron: str) -> wire.Definition:
-    """Declares the view of scheduled forecasts, and returns the pipeline that fills it."""
+    """Declares the view and grid of scheduled forecasts, and returns the pipeline that fills it."""
     target, name = model.data.target, f"{endpoint}_forecasts"
     if not target.grid:
         raise InvalidError("`schedule` applies only to forecasts", "omit it")
@@ -69,7 +72,13 @@ def declare_schedule(model: FittedModel, endpoint: str, cron: str) -> wire.Defin
     view = FeatureView(name=name, entity=name, columns=[Column(TARGET_TIME, "timestamp"), *values])
     description = annotation(source=target.events.name, endpoint=endpoint)
     service = FeatureService(name=name, views=[Selection(name)], description=description)
-    predict = Predict(endpoint, grid=model.data.name, into=name)
+    predict = Predict(endpoint, grid=name, into=name)
     pipeline = Pipeline(name=name, schedule=Schedule(cron), predict=predict).wire()
     declare(model.data.client, [entity], [view.wire()], service.wire())
+    # A pipeline follows the newest version of its dataset, which a later `training_set` must not change.
+    grid = deepcopy(model.data.spec)
+    grid.name = name
+    model.data.declare()
+    if not run(model.data.client, datasets.up_to_date(grid, definitions_only=True)):
+        run(model.data.client, datasets.build(grid, progress_callback(True)))
     return wire.Definition(pipeline=pipeline)

@@ -32,6 +32,9 @@ def read_rows(rows: Any, strings: Collection[str] = ()) -> pa.Table:
         rows = rows.collect()
     elif type(rows).__name__ == "Series" and hasattr(rows, "to_dict"):
         rows = [rows.to_dict()]
+    elif hasattr(rows, "reset_index") and rows.index.name not in (None, *rows.columns):
+        # Arrow drops an index of consecutive integers, even if it has a name.
+        rows = rows.reset_index()
     return to_original_table(rows)
 
 

@@ -26,8 +26,7 @@ _RECORDED_MAX = 1_000
 def score(events: Events, endpoint: str, given: pa.Table, **options: Any) -> Predictions:
     """Scores events as of their times, or as of now, without storing them."""
     rows = storing.prepare(events, given)
-    _require_inputs(events, endpoint, rows)
-    return presented(_predict(events, endpoint, rows, options), _ids(events, rows))
+    return presented(events, _predict(events, endpoint, rows, options), _ids(events, rows))
 
 
 def record(
@@ -61,21 +60,23 @@ def record(
         storing.store(events, rows, stored)
         rows = reading.with_column(rows, events.time, pc.coalesce(stored, rows[events.time]))
         result = _predict(events, endpoint, rows, options | {"consistency": "linearizable"})
-    return presented(result, _ids(events, rows))
+    return presented(events, result, _ids(events, rows))
 
 
-def presented(result: Predictions, identifiers: pa.Table) -> Predictions:
+def presented(events: Events, result: Predictions, identifiers: pa.Table) -> Predictions:
     """Puts the identifying columns first, and gives the others the user's names."""
-    result.arrow = with_user_names(result.arrow, identifiers)
-    result.explanations = Frame(with_user_names(result.explanations.arrow, pa.table({})))
+    result.arrow = with_user_names(events, result.arrow, identifiers)
+    result.explanations = Frame(with_user_names(events, result.explanations.arrow, pa.table({})))
     return result
 
 
-def with_user_names(rows: pa.Table, identifiers: pa.Table) -> pa.Table:
+def with_user_names(events: Events, rows: pa.Table, identifiers: pa.Table) -> pa.Table:
     """Drops the stored features that the user's are computed from. A reserved name in use stays escaped."""
     columns = {stored_name(it): identifiers[it] for it in identifiers.column_names}
     columns |= {it: rows[it] for it in rows.column_names if "__" not in it}
-    return pa.table({it if user_name(it) in columns else user_name(it): columns[it] for it in columns})
+    names = {it: user_name(it) for it in columns} | {stored_name(it): it for it in events.columns}
+    taken = {it for it in columns if names[it] == it}
+    return pa.table({it if names[it] in taken else names[it]: columns[it] for it in columns})
 
 
 def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, Any]) -> Predictions:

@@ -104,6 +104,9 @@ class Source:
                 self.columns[name] = stated[name]
             elif rows.num_rows and rows[name].null_count == rows.num_rows:
                 warn(f"column `{name}` has no values to infer its type from, and is not stored; {next_step}")
+            elif pa.types.is_date(rows[name].type):
+                # A request feature cannot be a date.
+                self.columns[name] = "timestamp"
             else:
                 try:
                     self.columns[name] = inferred_type(name, mixed.with_typed(rows, [name])[name].type)

@@ -121,7 +121,9 @@ class TrainingData(TrainingSet):
         exclude = self.compiled.intermediates
         arguments = digest(self.name, self.version, self.sha256, exclude, sorted(parameters.items()), options)
         job = f"{self.service}-{arguments}"
-        number = next((it.number for it in existing if job in it.spec.lineage.job), None)
+        # A version that was restored or copied from another project has no training set here.
+        own = (it for it in existing if it.spec.lineage.dataset == self.name)
+        number = next((it.number for it in own if job in it.spec.lineage.job), None)
         if number is None:
             # The ID of a failed job, or of one whose version was deleted, stays taken.
             options |= {"job": f"{job}-{uuid.uuid4().hex[:8]}", "parameters": parameters, "exclude": exclude}

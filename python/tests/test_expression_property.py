@@ -1,0 +1,215 @@
+"""Builds random expressions together with their SQL, and compares Covey's values with DuckDB's.
+
+`COVEY_EXPRESSION_SEEDS` sets the number of seeds.
+"""
+
+from __future__ import annotations
+
+import operator
+import os
+from datetime import timedelta
+from random import Random
+from typing import Any, NamedTuple
+
+import duckdb
+import pyarrow as pa
+import pytest
+
+import covey
+
+START, MINUTE, HOUR, DAY = 1_767_225_600, 60, 3_600, 86_400
+EVENTS, STORED, FEATURES = 120, 80, 40
+# Each window's length and documented step, in seconds.
+WINDOWS = {
+    "7min": (420, 30),
+    "1h": (HOUR, 300),
+    "6h": (6 * HOUR, 300),
+    "1D": (DAY, HOUR),
+    "2w": (14 * DAY, DAY),
+}
+FUNCTIONS = {
+    "count": "count(v)",
+    "sum": "coalesce(sum(v), 0)::double",
+    "mean": "sum(v)::double / nullif(count(v), 0)",
+    "min": "min(v)::double",
+    "max": "max(v)::double",
+    "n_unique": "count(distinct v)",
+    "first": "arg_min(v, s)",
+    "last": "arg_max(v, s)::double",
+    "time_since_last": "min(age)::double",
+    "time_since_first": "max(age)::double",
+}
+# Their last digits differ between systems, so they are not operands of comparisons.
+ROUNDED = {"std": "stddev_samp(v)", "var": "var_samp(v)"}
+ARITHMETIC = {
+    "+": operator.add,
+    "-": operator.sub,
+    "*": operator.mul,
+    "/": operator.truediv,
+    "%": operator.mod,
+}
+COMPARISONS: dict[str, Any] = {
+    "<": operator.lt,
+    "<=": operator.le,
+    ">": operator.gt,
+    ">=": operator.ge,
+    "=": operator.eq,
+    "!=": operator.ne,
+}
+
+
+class Pair(NamedTuple):
+    """An expression or a constant, and its SQL for the event `e`."""
+
+    value: Any
+    sql: str
+
+
+def random_events(random: Random) -> pa.Table:
+    """Events with nulls, and with times that tie and fall on window boundaries."""
+    rows: list[dict[str, Any]] = []
+    second = START
+    for number in range(EVENTS):
+        gap = random.choice([0, 30, MINUTE, 5 * MINUTE, HOUR, 5 * HOUR]) if rows else MINUTE
+        second += gap
+        if gap:
+            # Simultaneous events have no order, so they share the values that `first` and `last` return.
+            amount = random.choice([None, *(random.randint(-40, 400) / 4 for _ in range(5))])
+            numbers = {
+                "Amount": amount,
+                "units": random.choice([None, 0, 1, 2, -3]),
+                "loss": random.randrange(4),
+            }
+        keys = {"card": random.choice([*"aaabbc", None]), "shop": random.randrange(3)}
+        times = {"ts": second, "settled": second + random.choice([0, MINUTE, HOUR, DAY])}
+        rows.append(
+            {"id": number, "channel": random.choice(["web", "it's", None]), **keys, **times, **numbers}
+        )
+    table = pa.Table.from_pylist(rows)
+    return table.cast(
+        pa.schema(it.with_type(pa.timestamp("s")) if it.name in times else it for it in table.schema)
+    )
+
+
+class Generator:
+    def __init__(self, random: Random, events: covey.Events, rates: covey.Table) -> None:
+        self.random, self.events, self.rates = random, events, rates
+
+    def window(self, functions: dict[str, str]) -> Pair:
+        choice = self.random.choice
+        keys, column = choice([["card"], ["shop"], ["shop", "card"]]), choice(["Amount", "units", "loss"])
+        group, tests = self.events.by(*keys), ["p.ts < e.ts", *(f"p.{it} = e.{it}" for it in keys)]
+        for _ in range(choice([0, 0, 1, 2])):
+            name, value, sql = choice(
+                [("channel", "it's", "'it''s'"), ("Amount", 40.5, "40.5"), ("units", -3, "-3")]
+            )
+            symbol = choice(list(COMPARISONS))
+            group = group.where(COMPARISONS[symbol](self.events[name], value))
+            tests.append(f"p.{name} {symbol} {sql}")
+        window, offset, method = choice([*WINDOWS, "lifetime"]), 0, choice(list(functions))
+        if window != "lifetime":
+            (length, step), offset = WINDOWS[window], choice([0, 0, HOUR if window != "2w" else DAY])
+            tests.append(f"epoch(p.ts) >= floor((epoch(e.ts) - {length + offset}) / {step}) * {step}")
+            tests += [f"epoch(p.ts) < floor((epoch(e.ts) - {offset}) / {step}) * {step}"] if offset else []
+        column = choice([column, "id"]) if hasattr(group, method) else column
+        tests += [f"p.{column} is not null", "p.settled < e.ts" if column == "loss" else "true"]
+        where = " and ".join(tests)
+        rows = f"select p.{column} v, p.ts s, epoch(e.ts) - epoch(p.ts) age from events p where {where}"
+        has_keys = " and ".join(f"e.{it} is not null" for it in keys)
+        function = getattr(group if column == "id" else group[column], method)
+        sql = f"(case when {has_keys} then (select {functions[method]} from ({rows})) end)"
+        return Pair(function(window, offset=timedelta(seconds=offset)), sql)
+
+    def leaf(self) -> Pair:
+        events = self.events
+        rate = "(select arg_max(rate, since) from rates where store = e.shop and since < e.ts)"
+        others = [
+            Pair(events["Amount"], "e.Amount"),
+            Pair(events["units"], "e.units"),
+            Pair(events["ts"].hour(), "hour(e.ts)"),
+            Pair(events["ts"].weekday(), "dayofweek(e.ts)"),
+            Pair(events.join(self.rates, on="shop")["rate"], rate),
+        ]
+        return self.window(FUNCTIONS) if self.random.random() < 0.7 else self.random.choice(others)
+
+    def operands(self, depth: int) -> list[Pair]:
+        constants = [Pair(2, "2"), Pair(-1, "(-1)"), Pair(0.25, "0.25::double")]
+        other = self.random.choice(constants) if self.random.random() < 0.3 else self.number(depth)
+        return self.random.sample([self.number(depth), other], 2)
+
+    def number(self, depth: int) -> Pair:
+        kind = self.random.choice([*ARITHMETIC, "unary", "when", "leaf"]) if depth else "leaf"
+        if kind == "leaf":
+            return self.leaf()
+        if kind == "unary":
+            value, sql = self.number(depth - 1)
+            filled = Pair(value.fill_null(7), f"coalesce({sql}, 7)")
+            return self.random.choice([Pair(-value, f"(- {sql})"), Pair(abs(value), f"abs({sql})"), filled])
+        left, right = self.operands(depth - 1)
+        if kind == "when":
+            test = self.condition(depth - 1)
+            sql = f"(case when {test.sql} then {left.sql} else {right.sql} end)"
+            return Pair(covey.when(test.value, left.value, right.value), sql)
+        second = f"nullif({right.sql}, 0)" if kind in "/%" else right.sql
+        return Pair(ARITHMETIC[kind](left.value, right.value), f"({left.sql} {kind} {second})")
+
+    def condition(self, depth: int) -> Pair:
+        if depth:
+            left, right = self.condition(depth - 1), self.condition(depth - 1)
+            both = Pair(left.value & ~right.value, f"({left.sql} and not {right.sql})")
+            return self.random.choice([both, Pair(left.value | right.value, f"({left.sql} or {right.sql})")])
+        symbol = self.random.choice([*COMPARISONS, "is null", "in (0, 2)"])
+        if symbol not in COMPARISONS:
+            value, sql = self.leaf()
+            return Pair(value.is_null() if symbol == "is null" else value.is_in([0, 2]), f"({sql} {symbol})")
+        left, right = self.operands(0)
+        return Pair(COMPARISONS[symbol](left.value, right.value), f"({left.sql} {symbol} {right.sql})")
+
+    def feature(self) -> Pair:
+        kind = self.random.randrange(8)
+        if kind == 0:
+            value, sql = self.leaf()
+            return Pair(value.log(), f"ln(nullif(greatest({sql}, 0), 0))")
+        if kind == 1:
+            return self.window(ROUNDED)
+        return self.condition(kind - 2) if kind < 4 else self.number(self.random.randrange(3))
+
+
+@pytest.mark.filterwarnings("ignore:.*null")
+@pytest.mark.parametrize("seed", range(int(os.environ.get("COVEY_EXPRESSION_SEEDS", "2"))))
+def test_random_expressions_match_duckdb_online_and_offline(client: covey.Client, seed: int) -> None:
+    random = Random(seed)  # noqa: S311 (test data)
+    rows = random_events(random)
+    changes = pa.array([START, START + DAY, START + 2 * DAY], pa.timestamp("s"))
+    rates = pa.table({"store": [0, 1, 0], "since": changes, "rate": [0.5, 2.0, 4.0]})
+    events = client.events(f"events{seed}", rows[:STORED], id="id", time="ts", known={"loss": "settled"})
+    generator = Generator(random, events, client.table("rates", rates, key="store", time="since"))
+    pairs = [generator.feature() for _ in range(FEATURES)]
+    features, rule = [it.value for it in pairs], generator.condition(1)
+
+    model = events.training_set(features, label="loss").train(parameters={"n_estimators": 1})
+    endpoint = model.deploy(rules={"RULE": rule.value})
+    online = endpoint.score(rows[:STORED], features=True).to_pylist()
+    for start in range(STORED, EVENTS, 5):
+        event = rows.slice(start, 1)
+        online += endpoint.score(event.drop_columns(["loss", "settled"]), record=True, features=True)
+        endpoint.label(event)
+        online += endpoint.score(rows.slice(start + 1, 4), record=True, features=True)
+    offline = sorted(events.training_set(features, label="loss"), key=lambda it: it["id"])
+
+    with duckdb.connect(config={"threads": 1}) as database:
+        database.from_arrow(rows).create("events")
+        database.from_arrow(rates).create("rates")
+
+        def expected(pair: Pair) -> list[Any]:
+            return [it for (it,) in database.sql(f"select {pair.sql} from events e order by id").fetchall()]
+
+        for pair in pairs:
+            served = [row[pair.value.name] for row in online]
+            close = [
+                pytest.approx(it, rel=1e-9, abs=1e-9) if isinstance(it, float) else it
+                for it in expected(pair)
+            ]
+            assert served == close, pair
+            assert served == [row[pair.value.name] for row in offline], pair
+        assert [row["reasons"] for row in online] == [["RULE"] if it else [] for it in expected(rule)]
