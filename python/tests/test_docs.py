@@ -58,8 +58,8 @@ def test_readme_and_api_examples_run(tmp_path: Path) -> None:
     runnable = [command for command in commands if not command.startswith(_SETUP_COMMANDS)]
     assert len(runnable) == len(commands) - 5, commands
     # Running the example again must not duplicate its rows.
-    runnable += [command for command in runnable if command.startswith(("covey apply", "python - "))]
-    for view in ("card_payments", "outcomes"):
+    runnable += [command for command in runnable if command.startswith("python - ")]
+    for view in ("payments", "payments_by_card_id"):
         runnable.append(f"covey sql 'select count(*) as stored from history.{view}' --output json")
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     address = free_address()
@@ -79,7 +79,7 @@ def test_readme_and_api_examples_run(tmp_path: Path) -> None:
     assert counts == [{"stored": payments}] * 2
     for response in (short, full):
         assert response["predictions"][0] > 0.5, response
-    assert models["models"][0]["aliases"] == {"champion": "1"}
+    assert models["models"][0]["aliases"] == {"fraud": "1"}
     assert "/covey.v1.Serving/Predict" in description["paths"]
 
 

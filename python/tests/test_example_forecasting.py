@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
-import runpy
 from datetime import date
 from pathlib import Path
 
-from manual import ROOT
-
-import covey
+from example_scripts import run_example
 
 
 def test_ridership_is_backtested_forecast_and_monitored(tmp_path: Path) -> None:
-    script = runpy.run_path(str(ROOT / "examples" / "forecasting" / "run.py"))
-    with covey.start(tmp_path / "node", timeout=120) as client:
-        results = script["run"](client, small=True)
+    with run_example("forecasting", tmp_path, "--small") as results:
+        (tmp_path / "rides.yaml").write_text(results.endpoint.to_yaml())
+        changes = results.client.plan(tmp_path / "rides.yaml")
+        results.endpoint.delete()
+        results.ridership.delete()
+        assert results.client.list("entity").to_pylist() == []
+    assert {it.kind for it in changes if it.action != "unchanged"} == {"Training"}
     assert results.backtest.overall["rows"] == 2 * 7
     assert results.backtest.overall["wape"] < 0.2
 
     week = results.forecast.to_pylist()
-    assert [day["forecasts__target_time"].date() for day in week] == [
-        date(2016, 8, 15 + it) for it in range(7)
-    ]
-    assert all(day["forecasts__p10"] <= day["forecasts__prediction"] <= day["forecasts__p90"] for day in week)
-    tuesday, sunday = week[1]["forecasts__prediction"], week[6]["forecasts__prediction"]
+    for name in ("target_time", "p10", "prediction", "p90"):
+        assert results.stored[f"rides_forecasts__{name}"].to_pylist() == [day[name] for day in week]
+    assert [day["target_time"].date() for day in week] == [date(2016, 8, 15 + it) for it in range(7)]
+    assert all(day["p10"] <= day["prediction"] <= day["p90"] for day in week)
+    tuesday, sunday = week[1]["prediction"], week[6]["prediction"]
     assert 4_000 < tuesday < 6_500
     assert sunday < 0.7 * tuesday
 

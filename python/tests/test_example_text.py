@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import runpy
 from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 import pytest
-from manual import ROOT
+from example_scripts import run_example
 
 import covey
 
@@ -18,22 +17,21 @@ TEXTS = ["This is an example sentence", "", "word " * 300, "word " * 400]
 
 @pytest.fixture(scope="module")
 def example(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Example]:
-    script = runpy.run_path(str(ROOT / "examples" / "text" / "run.py"))
     try:
-        encoder = script["onnx_encoder"]()
+        with run_example("text", tmp_path_factory.mktemp("text")) as script:
+            yield script.client, script
     except covey.InvalidError as error:
         if "LocalEntryNotFoundError" in str(error):
             pytest.skip("the model is not cached, and Hugging Face is unreachable")
         raise
-    with covey.start(tmp_path_factory.mktemp("text") / "node", timeout=120, python_runtime=True) as client:
-        yield client, script["run"](client, encoder, small=True)
 
 
 def test_messages_are_classified_searched_and_monitored(example: Example) -> None:
-    _, results = example
+    client, results = example
     assert results.accuracy >= 0.85
     assert any("feel" in text.lower() or "emotion" in text.lower() for text in results.similar)
-    assert results.drifted == [False, True]
+    drift = client.drift("router", flush=True)
+    assert [row["drifted"] for row in drift if row["feature"] == "embedding"] == [False, True]
 
 
 def test_vectors_match_the_library_in_any_batch(example: Example) -> None:
@@ -76,8 +74,8 @@ def test_an_earlier_encoder_is_rejected_for_vectors_of_a_later_one(example: Exam
 
 def test_embedding_again_does_not_duplicate_training_rows(example: Example) -> None:
     client, _ = example
-    client.start_pipeline("embed_messages")
-    client.wait_for_pipeline("embed_messages")
+    client.start_pipeline("embed")
+    client.wait_for_pipeline("embed")
     client.rebuild_dataset("router")
     ids = client.dataset("router").to_pandas()["message_id"]
     assert (len(ids), ids.nunique()) == (300, 300)

@@ -37,6 +37,7 @@ GUIDES = {
 } | {name: f"docs/security/{name}.md" for name in ("audit-log", "data-erasure")}
 # These pages start from an empty node, with these flags.
 STANDALONE = {
+    "docs/guides/expressions.md": "",
     "docs/guides/forecasting.md": "",
     "docs/guides/python-runtime.md": "--python-runtime $(command -v python)",
     "docs/guides/recommendations.md": "",

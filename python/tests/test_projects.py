@@ -23,6 +23,7 @@ import covey
 from covey.offline import datasets
 from covey.registry import artifacts
 
+QUICKSTART_PAGE = "docs/getting-started/quickstart.md"
 QUICKSTART = ROOT / "examples" / "quickstart"
 PAYMENTS = pd.read_csv(QUICKSTART / "payments.csv")
 # The second team has fewer payments, with larger amounts and the opposite labels.
@@ -82,8 +83,8 @@ def score(client: covey.Client) -> float:
     return float(client.predict("fraud", UNUSUAL).to_pylist()[0]["prediction"])
 
 
-def run_readme_example(cluster: Scenario, team: str) -> None:
-    """Runs the README's commands unchanged, on the team's payments and with nothing but its token."""
+def run_quickstart(cluster: Scenario, team: str) -> None:
+    """Runs the quickstart's script unchanged, on the team's payments and with nothing but its token."""
     example = cluster.directory / team / "examples" / "quickstart"
     example.mkdir(parents=True)
     DATA[team].to_csv(example / "payments.csv", index=False)
@@ -93,7 +94,7 @@ def run_readme_example(cluster: Scenario, team: str) -> None:
         patch.chdir(cluster.directory / team)
         patch.setenv("COVEY_ENDPOINT", cluster.node.endpoint)
         patch.setenv("COVEY_TOKEN", cluster.tokens[team])
-        exec(block("README.md", "python", "covey.connect()"), variables)  # noqa: S102 (our own README)
+        exec(block(QUICKSTART_PAGE, "python", "covey.connect()"), variables)  # noqa: S102 (our own page)
     with variables["client"] as client:
         client.apply(covey.Monitor(name="drift", deployment="fraud", window=f"{WINDOW_DAYS[team]}d"))
 
@@ -109,7 +110,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
         for team in DATA:
             created = cluster.cli("root", "token", "create", team, "--role", "engineer", "--project", team)
             cluster.tokens[team] = created["token"]
-            run_readme_example(cluster, team)
+            run_quickstart(cluster, team)
         yield cluster
 
 
