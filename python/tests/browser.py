@@ -28,8 +28,11 @@ class Browser:
         commands, self._commands = os.pipe()
         self._responses, responses = os.pipe()
         # Chromium reads commands from descriptor 3 and responds on 4.
-        options = "--headless --no-sandbox --disable-gpu --window-size=1200,900 --remote-debugging-pipe"
+        options = "--headless --disable-gpu --window-size=1200,900 --remote-debugging-pipe"
         options += " --disable-background-networking --disable-component-update"
+        options += " --disable-quic --disable-sync --no-first-run"
+        # Chromium does not start as root with its sandbox.
+        options += " --no-sandbox" if os.geteuid() == 0 else ""
         start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{responses}'
         self._process = subprocess.Popen(
             ["bash", "-c", start, str(CHROMIUM), str(directory)],
@@ -181,6 +184,8 @@ def poll(probe: Callable[[], str | None], description: str) -> str:
     deadline = time.monotonic() + 30
     while (result := probe()) is None:
         assert time.monotonic() < deadline, f"the page does not show {description!r}"
+        # Polling without a pause would take CPU time from the page.
+        time.sleep(0.02)
     return result
 
 

@@ -60,7 +60,7 @@ def test_a_view_has_its_newest_row_and_its_distributions(
     text = browser.open(f"{address}#/features/shown", "Dead letters")
     assert "9.5" in text
     assert "66.7 %" in text
-    assert browser.run("document.querySelectorAll('.bins rect').length") == len(profile["columns"][0]["bins"])
+    assert browser.map_elements(".bins rect", "each.textContent") == ["1: 1", "2: 1", "9.5: 1"]
 
 
 def test_model_deployment_and_run_metrics_match_the_api(

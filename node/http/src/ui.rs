@@ -50,8 +50,10 @@ static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
         "app.js" "api.js" "login.js" "route.js" "dom.js" "words.js" "parts.js" "controls.js" "live.js" "chart.js"
         "overview.js" "problems.js" "cluster.js" "usage.js" "audit.js"
         "sources.js" "letters.js" "features.js" "datasets.js" "lineage.js" "layout.js"
+        "search.js" "catalog.js" "definition.js" "streams.js" "view.js" "services.js" "feature.js"
+        "profile.js" "histogram.js" "users.js"
         "jobs.js" "runs.js" "history.js" "artifacts.js" "models.js" "pipelines.js"
-        "deployments.js" "rollout.js" "comparison.js"
+        "deployments.js" "rules.js" "traffic.js" "rollout.js" "comparison.js"
         "drift.js" "windows.js" "heat.js" "verdict.js" "distribution.js" "quality.js"
     ];
     let hashed = files.into_iter().map(|(name, text)| Asset {

@@ -31,6 +31,7 @@ export const token = {
   set: (text) => {
     denied.clear();
     cache.clear();
+    background.clear();
     if (text) sessionStorage.setItem(TOKEN_KEY, text);
     else sessionStorage.removeItem(TOKEN_KEY);
   },
@@ -131,6 +132,37 @@ export function cachedCall(method) {
     () => cache.delete(method),
   );
   return reply;
+}
+
+/** The event that a background call has a new result. */
+export const ARRIVED = 'covey-arrived';
+/** The maximum number of kept results, and how many times its own duration a result is kept at least. */
+const [BACKGROUND_MAX, REST_FACTOR] = [16, 50];
+/** @type {Map<string, {until: number, result?: Reply | ApiError}>} */
+const background = new Map();
+
+/**
+ * The last response or error of a slow call, or `undefined` before the first. Repeats the call when that is due.
+ * @param {string} method
+ * @param {object} request
+ * @returns {Reply | ApiError | undefined}
+ */
+export function backgroundCall(method, request) {
+  const [key, started] = [method + JSON.stringify(request), Date.now()];
+  const entry = background.get(key) ?? { until: 0 };
+  if (entry.until > started) return entry.result;
+  entry.until = Infinity;
+  background.set(key, entry);
+  for (const old of [...background.keys()].slice(0, -BACKGROUND_MAX)) background.delete(old);
+  const keep = (/** @type {Reply} */ result, /** @type {number} */ milliseconds) => {
+    Object.assign(entry, { result, until: Date.now() + Math.max(milliseconds, CACHE_TTL_MS) });
+    dispatchEvent(new Event(ARRIVED));
+  };
+  call(method, request).then(
+    (reply) => keep(reply, (Date.now() - started) * REST_FACTOR),
+    (error) => keep(error, error.code === 'permission_denied' ? Infinity : 0),
+  );
+  return entry.result;
 }
 
 /**

@@ -1,6 +1,6 @@
 // Web UI entry point: routing, polling and sign-in.
 
-import { ALL_PROJECTS, ApiError, call, chosenProject, list, project, stale, token, tryCall } from './api.js';
+import { ALL_PROJECTS, ARRIVED, ApiError, call, chosenProject, list, project, stale, token, tryCall } from './api.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
 import { choice } from './controls.js';
@@ -19,7 +19,10 @@ import { badge, empty, head, prose } from './parts.js';
 import { pipelines } from './pipelines.js';
 import { at, route } from './route.js';
 import { runs } from './runs.js';
+import { search, searchField } from './search.js';
+import { services } from './services.js';
 import { sources } from './sources.js';
+import { streams } from './streams.js';
 import { usage } from './usage.js';
 
 /** @typedef {import('./parts.js').Section} Section */
@@ -27,12 +30,12 @@ import { usage } from './usage.js';
 /** Sections by the first segment of their route, in navigation groups. @type {Record<string, Section>[]} */
 const GROUPS = [
   { '': overview, cluster },
-  { sources, features, datasets },
+  { sources, streams, features, services, datasets },
   { jobs, runs, models, pipelines },
   { deployments, drift },
   { lineage, usage, audit },
 ];
-const SECTIONS = new Map(GROUPS.flatMap((group) => Object.entries(group)));
+const SECTIONS = new Map([...GROUPS, { search }].flatMap((group) => Object.entries(group)));
 
 /** The theme's key in local storage. */
 const THEME_KEY = 'covey-colours';
@@ -187,6 +190,7 @@ function menu() {
     h('a', { href: at(first), 'aria-current': first === current ? 'page' : null, 'aria-keyshortcuts': key }, name);
   show(side, [
     h('a.name', { href: '#/' }, h('img', { src: 'page/icon.svg', alt: '', width: 26, height: 26 }), h('span', name || 'Covey')),
+    searchField(),
     projectChoice(),
     h(
       'nav',
@@ -226,7 +230,7 @@ addEventListener('hashchange', () => {
   // A new query keeps the scroll position and the focus.
   if (pathOf(location.hash) === pathOf(shown)) return void refresh();
   scrollTo(0, 0);
-  refresh().then(() => content.focus({ preventScroll: true }));
+  refresh().then(() => document.activeElement?.id === 'search' || content.focus({ preventScroll: true }));
 });
 // The fragment holds the route, so the skip link must not change it.
 document.querySelector('.skip')?.addEventListener('click', (event) => {
@@ -234,9 +238,14 @@ document.querySelector('.skip')?.addEventListener('click', (event) => {
   content.focus();
 });
 document.addEventListener('visibilitychange', () => document.hidden || refresh());
+addEventListener(ARRIVED, () => refresh());
 addEventListener('keydown', (event) => {
   const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLSelectElement;
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key === search.key) {
+    event.preventDefault();
+    return document.getElementById('search')?.focus();
+  }
   for (const [first, { key }] of SECTIONS) if (key === event.key) location.hash = at(first);
 });
 

@@ -99,7 +99,7 @@ function one(name, versions, wanted) {
     card(
       'Definition',
       facts({
-        service: `${spec.service}${dataset.serviceRevision ? `, revision ${dataset.serviceRevision}` : ''}`,
+        service: [link('services', spec.service), dataset.serviceRevision && `, revision ${dataset.serviceRevision}`],
         views: row(Object.keys(dataset.viewVersions ?? {}).map((view) => link('features', view))),
         ...spineFacts(spec.spine),
         label: spec.label ?? '',

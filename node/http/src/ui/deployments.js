@@ -1,12 +1,14 @@
-// Deployments: replicas, traffic and latency.
+// Deployments: replicas, rules, traffic and latency.
 
 import { call, list } from './api.js';
-import { bar, lines, spark } from './chart.js';
+import { spark } from './chart.js';
 import { h } from './dom.js';
-import { Sum, latency, ofDeployment, quantile, rate, sample, traffic } from './live.js';
-import { badge, card, empty, facts, head, lineageLink, link, pair, table, tiles, versionLink, wrapped } from './parts.js';
+import { sample, traffic } from './live.js';
+import { badge, card, empty, facts, head, lineageLink, link, table, versionLink, wrapped } from './parts.js';
 import { rollout, scaling } from './rollout.js';
 import { at } from './route.js';
+import { rules } from './rules.js';
+import { activity, totals } from './traffic.js';
 import { count, duration, measure, number, plural } from './words.js';
 
 /** @type {import('./parts.js').Section} */
@@ -16,7 +18,7 @@ export const deployments = {
   every: 3,
   isLive: true,
   async show([name]) {
-    const [found, nodes] = await Promise.all([call('Serving/ListDeployments', { name }), sample()]);
+    const [found, nodes] = await Promise.all([call('Serving/ListDeployments', { name }), sample(name)]);
     const deployments = list(found.deployments);
     if (name) return one(deployments[0], name, nodes);
     if (!deployments.length)
@@ -58,12 +60,14 @@ export function state({ spec, replicas, scaled }) {
  * @param {string} name
  * @param {any[] | null} nodes `null` if the user may not read the activity counters.
  */
-function one(deployment, name, nodes) {
+async function one(deployment, name, nodes) {
   const breadcrumbs = /** @type {[string, string][]} */ ([['#/deployments', 'Deployments']]);
   const { spec, replicas, revision, scaled } = deployment;
   const related = [h('a', { href: at('drift', name) }, 'Drift, alerts and quality'), ' · ', lineageLink('deployment', name)];
   return [
     head(name, [target(spec), ' ', state(deployment), ' · ', related], breadcrumbs),
+    nodes && totals(spec, nodes),
+    await rules(deployment),
     nodes && activity(spec, nodes),
     rollout(deployment),
     card(
@@ -82,6 +86,8 @@ function one(deployment, name, nodes) {
       'Configuration',
       facts({
         replicas: scaled ? `${count(scaled.replicas)} (autoscaled)` : count(spec.replicas || 1),
+        'rules service': spec.rulesService ? link('services', spec.rulesService) : '',
+        'rules revision': spec.rulesRevision ?? '',
         'queue limit': count(spec.queueLimit || 1024),
         'prediction logging': spec.logPredictions ? 'yes' : 'no',
         'label maturity': spec.labels ? duration(number(spec.labels.maturityMicros) / 1e6) : '',
@@ -90,48 +96,4 @@ function one(deployment, name, nodes) {
       }),
     ),
   ];
-}
-
-/**
- * A deployment's requests and latency.
- * @param {any} spec
- * @param {any[]} nodes
- */
-function activity({ name, model }, nodes) {
-  const counters = nodes.flatMap(ofDeployment(name));
-  const [all, flow, note] = [Sum.of(counters), traffic(name), 'since node startup'];
-  return [
-    tiles(
-      ['Requests', count(all.requests), note],
-      ['Latency, p50', duration(quantile(all.ranges, 0.5)), note],
-      ['Latency, p99', duration(quantile(all.ranges, 0.99)), note],
-      ['Failed', count(all.failed), 'full queues, model errors or timeouts'],
-    ),
-    pair(
-      card('Requests per second', lines('Requests per second', rate(flow), { time: true, floor: 0 })),
-      card('Latency', lines('Latency', latency(flow), { time: true, floor: 0, label: duration })),
-    ),
-    card('Traffic by version', 'rows predicted since node startup', versions(model, counters, name)),
-  ];
-}
-
-/**
- * Predicted rows by version, newest first.
- * @param {string} model
- * @param {any[]} counters
- * @param {string} name
- */
-function versions(model, counters, name) {
-  const rows = new Map();
-  for (const { version, rows: more } of counters.flatMap(({ versions }) => list(versions)))
-    rows.set(version, (rows.get(version) ?? 0) + number(more));
-  const all = [...rows.values()].reduce((sum, some) => sum + some, 0);
-  if (!all) return empty('No requests yet.', `covey predict ${name} --help`);
-  const newest = [...rows].sort(([one], [other]) => number(other) - number(one));
-  return h(
-    'ul.shares',
-    newest.map(([version, some]) =>
-      h('li', h('a', { href: at('models', model, version) }, `version ${version}`), bar(some / all), h('small', count(some))),
-    ),
-  );
 }

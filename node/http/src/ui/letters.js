@@ -68,5 +68,6 @@ function content({ origin, row }) {
 export function text(value) {
   const [kind, found] = Object.entries(value ?? {})[0] ?? ['', 'null'];
   if (kind === 'timestampMicros') return timestamp(found);
+  if (kind === 'dateDays') return timestamp(found * 86_400e6).split(' ')[0];
   return typeof found === 'object' ? JSON.stringify(found.values ?? found.value ?? []) : String(found);
 }

@@ -20,9 +20,12 @@ export const CLIENTS = '';
 /** The last sample, and the intervals up to it. @type {{at: number, nodes: any[], intervals: Interval[], project?: string}} */
 let history = JSON.parse(sessionStorage.getItem(HISTORY_KEY) ?? 'null') ?? { at: 0, nodes: [], intervals: [] };
 
-/** Samples and returns every node's activity counters; `null` without permission. */
-export async function sample() {
-  const reply = await tryCall('Cluster/GetActivity');
+/**
+ * Samples and returns every node's activity counters; `null` without permission.
+ * @param {string} [deployment] Also returns its history.
+ */
+export async function sample(deployment) {
+  const reply = await tryCall('Cluster/GetActivity', { deployment });
   if (!reply) return null;
   // Two projects may have deployments of the same name.
   if ((history.project ?? '') !== chosenProject()) clearSamples();
@@ -134,7 +137,7 @@ export function quantile(ranges, share) {
 
 /** Administrative methods, and those that only list objects or report their status. */
 const ADMIN_METHODS =
-  /^(grpc\b|covey\.v1\.((Cluster|Access|Audit|Admin|Alerting|Sources|Definitions)\/|\w+\/(List|Get(Drift|Performance|Catalog|Job|Report)|Profile)))/;
+  /^(grpc\b|covey\.v1\.((Cluster|Access|Audit|Admin|Alerting|Sources|Definitions)\/|\w+\/(List|Get(Drift|Performance|Catalog|Job|Report|Version)|Profile)))/;
 
 /**
  * Client requests, excluding administrative and web UI traffic.

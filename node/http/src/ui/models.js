@@ -1,6 +1,7 @@
 // Models: lineage, version metrics and deployments.
 
 import { call, list, tryCall } from './api.js';
+import { featureOfInput } from './catalog.js';
 import { bar, lines } from './chart.js';
 import { h } from './dom.js';
 import { isActive, jobTable } from './jobs.js';
@@ -253,6 +254,8 @@ async function one(model, version) {
     ['#/models', 'Models'],
     [at('models', model), model],
   ]);
+  const input = (/** @type {string} */ name) =>
+    spec.service ? h('a', { href: at('services', spec.service, featureOfInput(name)) }, name) : name;
   const settings = { ...report?.trainedOn?.parameters, ...report?.trainedOn?.textParameters };
   const metrics = Object.entries(report?.metrics ?? spec.metrics ?? {});
   return [
@@ -275,7 +278,7 @@ async function one(model, version) {
       card(
         'Inputs',
         spec.service ? `from feature service ${spec.service}` : 'sent with each request',
-        chips(list(spec.signature).map(({ name, kind }) => [name, ' ', quiet(word(kind, 'FEATURE_KIND_'))])),
+        chips(list(spec.signature).map(({ name, kind }) => [input(name), ' ', quiet(word(kind, 'FEATURE_KIND_'))])),
       ),
       card(
         'Artifacts',

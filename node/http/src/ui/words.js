@@ -58,6 +58,13 @@ export function duration(value) {
   return `${Math.round(seconds / 86_400)} days`;
 }
 
+/** Formats a declared time span exactly, as in feature names. @param {Numeric} micros */
+export function span(micros) {
+  const units = Object.entries({ d: 86_400e6, h: 3600e6, m: 60e6, s: 1e6 });
+  const [suffix, unit] = units.find(([, unit]) => number(micros) % unit === 0) ?? ['us', 1];
+  return `${number(micros) / unit}${suffix}`;
+}
+
 /** Older timestamps are shown as dates. */
 const YEAR = 365 * 86_400;
 
@@ -76,7 +83,7 @@ export function ago(micros) {
  * Formats a timestamp in UTC.
  * @param {Numeric} micros
  */
-export const timestamp = (micros) => new Date(number(micros) / 1e3).toISOString().replace('T', ' ').slice(0, 19);
+export const timestamp = (micros) => new Date(number(micros) / 1e3).toJSON()?.replace('T', ' ').slice(0, -5) ?? `${micros} µs`;
 
 /**
  * @param {number} amount
