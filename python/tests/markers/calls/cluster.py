@@ -65,7 +65,7 @@ READS = [
     Request("Cluster/GetUpgrade"),
     Request("Cluster/ListHeldUploads"),
     Request("Cluster/GetActivity", shows=[SCHEMA]),
-    Request("Cluster/GetActivity", lambda t: {"deployment": t["deployment"]}, filters=True),
+    Request("Cluster/GetActivity", lambda t: {"deployment": t["plain"]}, filters=True),
     Request("Cluster/GetCosts", shows=[SCHEMA, OBJECT]),
     Request("Cluster/Examine"),
     Request("Cluster/GetEvidence", {"node": "n1"}),
