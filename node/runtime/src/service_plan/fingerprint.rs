@@ -3,6 +3,7 @@
 //! Invariant: prediction logs store fingerprints, so the hashed values never change.
 
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::rule_features::declared_name;
 use covey_state::catalog::window::Aggregate;
 use covey_state::monitoring::prediction_log::Fingerprint;
 
@@ -49,7 +50,7 @@ impl ServicePlan {
             found.push(Fingerprint::of(&(
                 "computed",
                 definition,
-                has_request.then_some(name),
+                has_request.then_some(declared_name(name)),
             )));
             reads_request.push(has_request);
         }
