@@ -205,7 +205,7 @@ impl ServedSpine {
                 )
             }
             Gap::Input => format!(
-                "`{names}` {verb} null in examples whose request lacked a join key or request feature"
+                "`{names}` {verb} null in examples whose request lacked a join key or request feature, or that have a masked input"
             ),
             Gap::Rows => format!(
                 "`{names}` {verb} null in examples for whose time the view's rows have expired, or are in the future"

@@ -70,7 +70,7 @@ impl ServicePlan {
                 kind: "feature".to_owned(),
                 name: name.clone(),
                 state: format!("unavailable, because {reason}"),
-                hint: "keep the view's earlier definition, or deploy a version that was trained without it"
+                hint: "keep the view's earlier definition, or deploy a version and rules that do not read it"
                     .to_owned(),
             }),
         }
