@@ -188,6 +188,29 @@ def test_the_data_of_a_rule_cannot_be_dropped_or_deleted(client: covey.Client) -
     client.delete("view", project.shops)
 
 
+def test_a_training_set_has_the_logged_transformations_of_a_rule(client: covey.Client) -> None:
+    project = Project(client, "logged")
+    formulas = {"twice": "2 * tip", "more": "twice + 1"}
+    client.apply(FeatureService(name="tips", request={"tip": "float64"}, transformations=formulas))
+    client.apply(project.deployment(rules_service="tips", outputs=[Output("total", "more")]))
+    client.predict("logged", {**REQUEST, "tip": 4.0}, ids=["tipped"])
+    for service, expected in (("logged", (60, None)), ("tips", (8, 9))):
+        client.apply(covey.Dataset(f"{service}_log", service, covey.Spine(deployment="logged")))
+        (row,) = client.dataset(f"{service}_log").to_pylist()
+        assert (row["twice"], row.get("more")) == expected
+
+
+def test_the_features_and_lookup_keys_of_a_rule_are_in_use(client: covey.Client) -> None:
+    project = Project(client, "used")
+    project.add_shops()
+    views = [Selection("homes"), Selection(project.shops, keys={"shop": "homes__usual"})]
+    client.apply(FeatureView("homes", "card", {"usual": str}), FeatureService(project.shops, views=views))
+    project.block()
+    used = {(it["view"], it["feature"]) for it in client.usage() if "used" in it["deployments"]}
+    assert used == {("used", "spend"), ("homes", "usual"), (project.shops, "blocked")}
+    assert [it["feature"] for it in client.usage(project.shops, unused=True)] == ["note"]
+
+
 def test_a_request_column_cannot_have_two_types(client: covey.Client) -> None:
     project = Project(client, "typed")
     client.apply(FeatureService(name="numbered", request={"card": "int64"}))

@@ -110,7 +110,7 @@ pub enum Feature {
     Usage {
         /// Only show features in this view
         view: Option<String>,
-        /// Only show features that no model uses
+        /// Only show features that no model or deployment uses
         #[arg(long)]
         unused: bool,
     },

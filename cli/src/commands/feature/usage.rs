@@ -10,6 +10,7 @@ use covey_proto::v1;
 use covey_state::catalog::transformation::Transformation;
 use covey_state::catalog::{FeatureView, ViewSelection};
 use covey_state::registry::component;
+use covey_state::serving::deployment::Deployment;
 
 #[derive(Debug, Default, PartialEq)]
 struct FeatureConsumers {
@@ -20,6 +21,31 @@ struct FeatureConsumers {
 
 /// The consumers of all features, by view and feature.
 type Usage = BTreeMap<(String, String), FeatureConsumers>;
+
+/// The outputs and retrieval of a deployment.
+struct Rules {
+    spec: Deployment,
+    /// The services whose features they can read.
+    services: BTreeSet<String>,
+}
+
+impl Rules {
+    fn of(deployment: &v1::Deployment, versions: &[v1::ModelVersion]) -> Option<Self> {
+        let spec = Deployment::try_from(deployment.spec.clone()?).ok()?;
+        let served = versions.iter().filter(|version| serves(deployment, version));
+        let services: BTreeSet<String> = served
+            .filter_map(|version| Some(version.spec.as_ref()?.service.clone()))
+            .chain(spec.ensemble.as_ref().and_then(|it| it.service.clone()))
+            .chain(spec.rules_service.as_ref().map(|it| it.name.clone()))
+            .collect();
+        Some(Self { spec, services })
+    }
+
+    /// Whether they read any of these features of a service.
+    fn read(&self, service: &str, names: &BTreeSet<String>) -> bool {
+        self.services.contains(service) && self.spec.rule_inputs().any(|name| names.contains(name))
+    }
+}
 
 /// Fetches all models and deployments, and lists the features of one view or of all.
 pub(super) async fn list(
@@ -32,24 +58,26 @@ pub(super) async fn list(
         super::find_view(catalog, view)?;
     }
     let models = client.registry().list_models(v1::ListModelsRequest {}).await?;
+    let request = v1::ListDeploymentsRequest::default();
+    let deployments = client.serving().list_deployments(request).await?;
+    let deployments = deployments.into_inner().deployments;
     let mut versions = Vec::new();
     for model in models.into_inner().models {
         let request = v1::ListVersionsRequest { model: model.name };
         let reply = client.registry().list_versions(request).await?.into_inner();
-        // Older versions without an alias do not count as in use.
+        // An older version is in use only if it has an alias or is served.
         let in_use = |version: &v1::ModelVersion| {
             version.number == model.newest_version
                 || model.aliases.values().any(|number| *number == version.number)
+                || deployments.iter().any(|deployment| serves(deployment, version))
         };
         versions.extend(reply.versions.into_iter().filter(in_use));
     }
-    let request = v1::ListDeploymentsRequest::default();
-    let deployments = client.serving().list_deployments(request).await?;
-    let deployments = deployments.into_inner().deployments;
     let mut listing = Listing::new(&["view", "feature", "services", "models", "deployments"]);
     for ((view_name, feature), consumers) in usage(catalog, &versions, &deployments) {
         let matches_view = view.is_none_or(|view| view == view_name);
-        if matches_view && (!is_unused_only || consumers.models.is_empty()) {
+        let is_unused = consumers.models.is_empty() && consumers.deployments.is_empty();
+        if matches_view && (!is_unused_only || is_unused) {
             let text = |names: BTreeSet<String>| names.into_iter().collect::<Vec<_>>().join(", ");
             listing.row([
                 view_name.into(),
@@ -70,7 +98,19 @@ fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1
         let features = view.feature_names().into_iter();
         usage.extend(features.map(|feature| ((view.name.clone(), feature), FeatureConsumers::default())));
     }
+    let rules: Vec<Rules> = deployments
+        .iter()
+        .filter_map(|it| Rules::of(it, versions))
+        .collect();
+    for Rules { spec, .. } in &rules {
+        for search in spec.retrieval.iter().flat_map(|it| it.searches()) {
+            if let Some(consumers) = usage.get_mut(&(search.view.clone(), search.column.clone())) {
+                consumers.deployments.insert(spec.name.clone());
+            }
+        }
+    }
     for service in &catalog.services {
+        let lookups = chained_lookups(service, &usage);
         let transformations: Vec<Transformation> =
             try_convert_all(service.transformations.clone(), "").unwrap_or_default();
         for selection in service.views.iter().cloned().map(ViewSelection::from) {
@@ -81,7 +121,11 @@ fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1
                 features.filter(|((view, feature), _)| *view == selection.view && is_selected(feature));
             for ((_, feature), consumers) in features {
                 consumers.services.insert(service.name.clone());
-                let inputs = derived_names(&transformations, selection.name_of(feature));
+                let inputs = derived_names(&lookups, &transformations, selection.name_of(feature));
+                let readers = rules.iter().filter(|it| it.read(&service.name, &inputs));
+                consumers
+                    .deployments
+                    .extend(readers.map(|it| it.spec.name.clone()));
                 let is_consumer = |version: &&v1::ModelVersion| {
                     inputs.iter().any(|input| reads(version, &service.name, input))
                 };
@@ -99,9 +143,30 @@ fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1
     usage
 }
 
-/// The name of a feature, and those of the transformations that are computed from it.
-fn derived_names(transformations: &[Transformation], feature: String) -> BTreeSet<String> {
+/// Each mapped join key of a service with each feature that is read by it, in the order of the views.
+fn chained_lookups(service: &v1::FeatureService, usage: &Usage) -> Vec<(String, String)> {
+    let mut lookups = Vec::new();
+    for selection in service.views.iter().cloned().map(ViewSelection::from) {
+        for key in selection.keys.values() {
+            let features = usage.keys().filter(|(view, _)| *view == selection.view);
+            lookups.extend(features.map(|(_, feature)| (key.clone(), selection.name_of(feature))));
+        }
+    }
+    lookups
+}
+
+/// The name of a feature, and those of the features that are looked up by it or computed from it.
+fn derived_names(
+    lookups: &[(String, String)],
+    transformations: &[Transformation],
+    feature: String,
+) -> BTreeSet<String> {
     let mut names = BTreeSet::from([feature]);
+    for (key, name) in lookups {
+        if names.contains(key) {
+            names.insert(name.clone());
+        }
+    }
     for Transformation { name, expression, .. } in transformations {
         if expression
             .features()

@@ -50,11 +50,12 @@ def search(text: str = "") -> Plan[Frame]:
 def usage(view: ViewName | None = None, *, unused: bool = False) -> Plan[Frame]:
     """Lists each stored feature with the `services`, `models` and `deployments` that use it.
 
-    A model counts if its newest version or one with an alias reads the feature, also in a transformation.
+    A model counts if its newest version, a served one or one with an alias reads the feature, also in a
+    transformation or as the key of a lookup. A deployment also counts if its outputs or retrieval do.
 
     Args:
         view: Lists only the features of this view.
-        unused: Whether to list only the features that no model uses.
+        unused: Whether to list only the features that no model or deployment uses.
     """
     if view is not None:
         yield from objects.get("view", view)
