@@ -7,6 +7,7 @@ mod deployments;
 mod monitors;
 mod pii;
 mod readers;
+mod revisions;
 mod roles;
 mod rules;
 mod spelling;
@@ -106,6 +107,7 @@ impl Audit {
                 .collect(),
         ));
         self.check_stored().await;
+        self.check_revisions();
         for object in objects {
             let name = object.name.as_str();
             if object.kind == TRAINING && self.may_describe(ObjectKind::Job, name) {
@@ -153,6 +155,7 @@ impl Audit {
         self.start(Some(scope));
         self.check_catalog(&run.after, &rules, &declared).await;
         self.check_readers(run).await;
+        self.check_revisions();
         self.report
     }
 
