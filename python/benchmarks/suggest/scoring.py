@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import lightgbm
 import numpy as np
+import numpy.typing as npt
 import pandas as pd
 from sklearn.metrics import roc_auc_score
 
@@ -43,9 +44,16 @@ def paired_interval(task: Task, events: pd.DataFrame, ours: pd.Series, theirs: p
     blocks, starts = pd.factorize(test["ts"].dt.floor(task.block))
     labels, count = test["label"].to_numpy(bool), len(starts)
     draws = np.random.default_rng(0).multinomial(count, np.full(count, 1 / count), RESAMPLES)
-    differences = [
-        roc_auc_score(labels, ours, sample_weight=draw[blocks])
-        - roc_auc_score(labels, theirs, sample_weight=draw[blocks])
-        for draw in draws
-    ]
+
+    def wins(scores: pd.Series) -> npt.NDArray[np.float64]:
+        """By the blocks of a negative and a positive example, the well-ordered pairs. Ties count half."""
+        values, rows = scores.to_numpy(), []
+        for block in range(count):
+            negatives = np.sort(values[~labels & (blocks == block)])
+            below = np.searchsorted(negatives, values, "left") + np.searchsorted(negatives, values, "right")
+            rows.append(np.bincount(blocks, below * labels / 2))
+        return np.array(rows)
+
+    pairs = (draws @ np.bincount(blocks, labels)) * (draws @ np.bincount(blocks, ~labels))
+    differences = (draws @ (wins(ours) - wins(theirs)) * draws).sum(1) / pairs
     return [float(it) for it in np.quantile(differences, [0.025, 0.975])]
