@@ -214,7 +214,7 @@ impl Call<'_> {
                 .object
                 .as_ref()?;
             let (kind, name) = (object.kind().to_string(), object.name().to_owned());
-            (!object.kind().is_in_catalog()).then_some(v1::AppliedObject {
+            (!object.kind().is_in_catalog() || settings::has_features(&kind)).then_some(v1::AppliedObject {
                 kind,
                 name,
                 version: it.version,
@@ -222,7 +222,7 @@ impl Call<'_> {
             })
         });
         let checked = checked.collect();
-        let found = settings::check(&self.client, checked).await;
+        let found = settings::check_applied(&self.client, checked).await;
         let report = self.reply.settings.get_or_insert_default();
         report.warnings.extend(found.warnings);
         report.incomplete |= found.incomplete;

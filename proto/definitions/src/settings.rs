@@ -24,6 +24,25 @@ pub async fn check(client: &Client, objects: Vec<v1::AppliedObject>) -> v1::Sett
     }
 }
 
+/// Whether objects of this kind define features.
+pub(crate) fn has_features(kind: &str) -> bool {
+    [Kind::FeatureView, Kind::FeatureService]
+        .iter()
+        .any(|it| it.to_string() == kind)
+}
+
+/// Like [`check`]. Views and services are only checked for a cluster version that cannot pin their features.
+pub(crate) async fn check_applied(client: &Client, objects: Vec<v1::AppliedObject>) -> v1::SettingsReport {
+    let (features, mut checked): (Vec<_>, Vec<_>) =
+        objects.into_iter().partition(|it| has_features(&it.kind));
+    checked.extend(features.into_iter().take(1));
+    let mut report = check(client, checked).await;
+    report
+        .warnings
+        .retain(|it| !has_features(&it.kind) || it.field == "features");
+    report
+}
+
 /// The warnings about deployments that lose a PII column, which only a plan can find.
 pub(crate) async fn plan_readers(
     client: &Client,
