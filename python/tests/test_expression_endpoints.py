@@ -72,6 +72,41 @@ def test_the_whole_notebook_can_run_twice(payments: covey.Events) -> None:
     assert client.get("monitor", endpoint.name)["deployment"] == endpoint.name
 
 
+def test_suppressed_rows_do_not_return_when_cells_run_again(payments: covey.Events) -> None:
+    client, cards = payments.client, {"card_id": ["c1", "c2"], "limit": 5}
+    late = client.events("late", history(), id="payment_id", time="ts", known={"fraud": "1d"})
+    client.table("cards", cards, key="card_id")
+    client.erase({"card_id": ["c1"]}, suppress_pushes=True)
+    with pytest.warns(UserWarning, match="suppressed"):
+        client.events("late", history())
+    with pytest.warns(UserWarning, match="suppressed"):
+        client.table("cards", cards)
+    assert late.history().to_pylist() == history().query("card_id != 'c1'").to_dict("records")
+    assert client.history("cards")["card_id"].to_pylist() == ["c2"]
+
+
+def test_erasure_takes_any_column_and_spares_unrelated_ids(payments: covey.Events) -> None:
+    client, rows = payments.client, history()[:3].assign(e__mail=["a", "b", "c"])
+    other = client.events("other", rows, id="payment_id", time="ts", pii=["e__mail"])
+    with pytest.raises(covey.InvalidError, match="each of other, payments"):
+        client.erase({"payment_id": [0]})
+    with pytest.raises(covey.InvalidError, match=r"covey.Entity.*{'~e%5F%5Fmail': 'string'}"):
+        client.erase({"e__mail": ["b"]})
+    client.apply(covey.Entity("mail", {"~e%5F%5Fmail": "string"}))
+    client.erase({"e__mail": ["b"]})
+    client.erase({"payment_id": [2]}, everywhere=True)
+    assert other.history()["payment_id"].to_pylist() == [0]
+    assert payments.history()["payment_id"].to_pylist()[:3] == [0, 1, 3]
+
+
+def test_retraining_rejects_an_input_that_the_outcome_has_changed(payments: covey.Events) -> None:
+    endpoint = weak_model(payments).deploy()
+    payments.update(history().query("fraud")[["payment_id"]].assign(amount=0.0))
+    with pytest.raises(covey.InvalidError, match=f"`amount` of {history().fraud.sum()} events"):
+        endpoint.retrain([payments["amount"]])
+    assert endpoint.version == 1
+
+
 def test_rules_change_only_when_valid_ones_are_given(payments: covey.Events) -> None:
     model, shop = weak_model(payments), payments.by("merchant_id")
     model.deploy(rules={"LARGE": payments["amount"] > 90})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -77,6 +78,43 @@ def test_windows_see_a_label_only_once_it_was_known(client: covey.Client) -> Non
         timed.training_set([timed["reported"].is_null()], label="bad")
 
 
+def test_an_input_that_was_set_later_is_reported(client: covey.Client) -> None:
+    events = client.events("refunded", sales(), id="id", time="ts")
+    total = events.by("shop")["amount"].sum("7d")
+    events.update({"id": 1, "amount": 0.0}, time="2026-01-03")
+    assert values(events, total) == [0, 1.5, 0, 2]
+    with pytest.warns(covey.LeakWarning, match="`amount` of 1 events, such as `id` 1, was changed"):
+        values(events, events["amount"] ** 2)
+    client.events("refunded", events.history().arrow.select(["id", "ts", "amount"]))
+    assert values(events, events["amount"] ** 2) == [0, 4, 16, 64]
+    events.update({"id": 2, "shop": "closed"})
+    closed = client.table("closed", {"name": ["closed"], "flag": True}, key="name")
+    for feature in (total, events.join(closed, on="shop")["flag"]):
+        with pytest.warns(covey.LeakWarning, match="`shop` of 1 events"):
+            values(events, feature)
+
+
+def test_late_events_train_on_the_values_that_were_served(client: covey.Client) -> None:
+    frame = sales().assign(got=sales().ts + pd.to_timedelta([2, 0, 0, 0], unit="D"))
+    for _ in range(2):
+        events = client.events("tardy", frame, id="id", time="ts", arrived="got", known={"bad": "1h"})
+    total = events.by("shop")["amount"].sum("7d")
+    assert values(events, events.by("shop")["bad"].sum("7d")) == [0, 0, 0, 1]
+    endpoint = events.training_set([total], label="bad").train("naive_bayes", holdout_fraction=0).deploy()
+    served = []
+    for day in (6, 5, 6):
+        sale = {"id": day, "ts": f"2026-01-0{day}", "shop": "07", "amount": 16.0}
+        served += endpoint.score(sale, record=True, features=True)[total.name].to_pylist()
+    assert served == [11.5] * 3
+    endpoint.label([5], time="2026-01-05T01:00:00Z")
+    assert values(events, total) == [0, 0, 0, 3.5, 11.5, 11.5]
+    client.events("tardy", frame[:1].assign(amount=101.5, got="2026-01-05T12:00:00Z"))
+    assert values(events, total) == [0, 0, 0, 3.5, 11.5, 111.5]
+    assert events.history()["bad"].to_pylist() == [*frame.bad, True, None]
+    with pytest.warns(covey.LeakWarning, match="was changed after"):
+        values(events, events["amount"])
+
+
 def test_joins_read_other_rows_as_of_each_event(client: covey.Client) -> None:
     events = client.events("joined", sales(), id="id", time="ts")
     shops = client.table("shops", {"code": ["07"], "city": ["Rome"]}, key="code")
@@ -86,7 +124,8 @@ def test_joins_read_other_rows_as_of_each_event(client: covey.Client) -> None:
     shop = events.join(shops, on="shop")
     assert values(events, events.join(taxes, on=shop["city"])["tax"]) == [None, 0.1, None, 0.2]
 
-    shops = client.table("shops", {"code": ["07"], "city": ["Oslo"], "size": [3]})
+    with pytest.warns(UserWarning, match="1 rows of `shops` change from now"):
+        shops = client.table("shops", {"code": ["07"], "city": ["Oslo"], "size": [3]})
     assert values(events, shop["city"]) == ["Rome", "Rome", None, "Rome"]
     assert values(events, events.join(shops, on="shop")["size"]) == [3, 3, None, 3]
     assert client.features("shops", {"code": "07"}).to_pylist() == [{"shops__city": "Oslo", "shops__size": 3}]
@@ -156,6 +195,10 @@ def test_concurrent_clients_keep_each_others_windows(client: covey.Client) -> No
 MISTAKES: dict[str, Callable[[covey.Events], object]] = {
     "did you mean `amount`": lambda it: it["amont"],
     "`mean` does not accept": lambda it: it.by("shop")["ts"].mean("1d"),
+    r"write `.quantile\(0.5": lambda it: attrgetter("median")(it.by("shop")["amount"]),
+    r"write `\['amount'\]`": attrgetter("amount"),
+    "types={'amount': 'string'}.*delete": lambda it: it.join(it.by("shop"), on="amount"),
+    "`arrived` is 'ts', but": lambda it: it.client.events("mistaken", sales(), arrived="ts"),
     "cannot combine": lambda it: it["shop"] > 1,
     "is not true or false": lambda it: 1 < it["amount"] < 2,
     "`where` cannot filter": lambda it: it.by("shop").where(it["bad"] | (it["amount"] > 1)),

@@ -162,7 +162,8 @@ def test_candidates_have_the_values_of_duckdb_and_of_a_training_set(
 ) -> None:
     expected, local = recount(versions, CANDIDATES), evaluator(events, Options(Stream(TYPES, {}), "fraud"))
     expressions = [to_expression(it, events) for it in CANDIDATES]
-    served = events.training_set(expressions).to_pandas().sort_values("id")
+    with pytest.warns(covey.LeakWarning, match="changed after the event"):
+        served = events.training_set(expressions).to_pandas().sort_values("id")
     for candidate, expression in zip(CANDIDATES, expressions, strict=True):
         values = expected[str(candidate)].astype(float)
         assert values.nunique() > 1, expression

@@ -16,6 +16,7 @@ from ..presentation.progress import progress_callback
 from ..values.arguments import listed, plain
 from ..values.durations import Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as wire
+from . import hindsight
 from .compiler import Compiled, Compiler, Target
 from .declaring import Catalog, annotation, declare, name_in_use, run
 from .expression import Expression
@@ -39,7 +40,7 @@ def event_set(
     target = Target(events, None if label is None else find_column("label", label, events.columns))
     default = object_name(f"{events.name}_{'features' if label is None else label}")
     compiled = compile_features(target, features, default if name is None else checked_name(name))
-    return build(target, compiled, spine(target, period))
+    return build(target, compiled, spine(target, compiled, period))
 
 
 def forecast_set(
@@ -63,7 +64,7 @@ def forecast_set(
     target = Target(events, group[label].column, Grid(**grid), tuple(group.keys))
     default = object_name(f"{group.view}_{label}")
     compiled = compile_features(target, features, default if name is None else checked_name(name))
-    return build(target, compiled, spine(target, period))
+    return build(target, compiled, spine(target, compiled, period))
 
 
 def compile_features(target: Target, features: Iterable[Expression], name: str) -> Compiled:
@@ -76,7 +77,7 @@ def compile_features(target: Target, features: Iterable[Expression], name: str) 
     return compiler.finish(name, annotation(source=events.name, label=target.label, keys=target.keys))
 
 
-def spine(target: Target, period: Period) -> wire.Spine:
+def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = False) -> wire.Spine:
     """The examples in a period, which defaults to that of the labeled events."""
     (since, until), events, label = period, target.events, target.label
     history = events.history(since=since, until=until)
@@ -92,6 +93,8 @@ def spine(target: Target, period: Period) -> wire.Spine:
         end = min(last + length, now()) if until is None else timestamp_micros("until", until)
         end -= (end - start) % length if until is None else 0
         return wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end))
+    examples = history.arrow if label is None else history.arrow.filter(history[label].is_valid())
+    hindsight.check_inputs(target, compiled, examples, strict=strict)
     if missing := np.count_nonzero((times >= first) & (times <= last)) - len(labeled):
         warn(
             f"{missing} events have no `{label}` and are left out; if only positives are reported, label the "

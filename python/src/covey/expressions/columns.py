@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from ..definitions.vector_index import Similarity
 from .expression import Expression, require
+from .guidance import Guided
 from .names import find_column, shortened
 
 if TYPE_CHECKING:
@@ -47,7 +48,7 @@ class Neighbors:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class JoinedTable:
+class JoinedTable(Guided):
     """The row of a table that belongs to each event."""
 
     table: Table

@@ -44,6 +44,8 @@ class Events(Source):
         rows: A data frame, an Arrow table, a list of rows, or the path of a CSV or Parquet file.
         id: The column that identifies an event, or a list of columns.
         time: The column with the time of the event. A time without a zone is in UTC.
+        arrived: The column with the time at which the event was received, if events can be late. Windows see
+            an event only from then. A new event without a value arrives now.
         known: For each column whose value arrives after the event, such as a label: the column with the
             time of its arrival, or the delay. Windows see the value only from then.
         types: The types of columns that should not be inferred, such as `{"zip": "string"}`.
@@ -60,6 +62,7 @@ class Events(Source):
         *,
         id: object = None,  # noqa: A002 (the natural name of the argument)
         time: object = None,
+        arrived: object = None,
         known: Mapping[Any, Duration] | None = None,
         types: Mapping[Any, str] | None = None,
         pii: Sequence[object] = (),
@@ -68,6 +71,7 @@ class Events(Source):
         given = id if isinstance(id, list) else [id]
         parts = self._setting("id", None if id is None else [str(it) for it in given])
         self.time: str = self._setting("time", None if time is None else str(time))
+        self.arrived: str | None = self._setting("arrived", None if arrived is None else str(arrived))
         if rows is None:
             self._require_stored()
             if known or types or pii:
@@ -147,6 +151,9 @@ class Events(Source):
         keys = {}
         for key, value in given.items():
             found = value if isinstance(value, Expression) else self[find_column("on", value, self.columns)]
+            if isinstance(found, Field) and found.type != (kind := source.columns[key]):
+                reason = f"on: `{found}` is of type {found.type}, but `{key}` of `{source.name}` is {kind}"
+                raise ArgumentTypeError(reason, self._retype(found.column, kind))
             keys[key] = require("on", found, (source.columns[key],))
         prefix = "_".join([*(it.name for key, it in keys.items() if it.name != key), source.name])
         code = f"{self.name}.join({other.name if isinstance(other, Table) else other}, on={given})"
@@ -191,7 +198,8 @@ class Events(Source):
             find_column("rows", column, self.columns)
         table = storing.prepare(self, table)
         storing.check_ids(self, table)
-        storing.update(self, table.select([it for it in table.column_names if it != self.time]), known)
+        columns = [it for it in table.column_names if it not in (self.time, self.arrived)]
+        storing.update(self, table.select(columns), known)
 
     def arrival_times(self, rows: pa.Table, time: Timestamp | None) -> versions.Times:
         """Resolves a `time` argument to microseconds for each row. No value arrives later than now."""
@@ -230,6 +238,9 @@ class Events(Source):
                 raise InvalidError(reason, self._start_over())
             late[name] = arrival
         times = dict.fromkeys([self.time, *(it for it in late.values() if isinstance(it, str))], "timestamp")
+        if self.arrived is not None:
+            others = [it for it in {*rows.column_names, *self.columns} if it not in (*times, *parts, *late)]
+            times[find_column("arrived", self.arrived, sorted(others))] = "timestamp"
         self._infer(rows, {**types, **times, **({key: "string"} if len(parts) > 1 else {})})
         self.keys = [self._check_key("id", key)]
-        self.settings |= {"id": parts, "time": self.time, "known": late}
+        self.settings |= {"id": parts, "time": self.time, "arrived": self.arrived, "known": late}

@@ -12,13 +12,14 @@ from typing import TypeAlias, TypeVar
 from ..errors import ArgumentTypeError, ArgumentValueError
 from ..values.arguments import listed, plain
 from ..values.durations import timestamp_micros
+from .guidance import Guided
 from .names import digest, shortened
 
 INTEGERS = ("int64", "int32")
 NUMBERS = (*INTEGERS, "float64", "float32")
 _TIMES = ("timestamp", "date")
 # Default names spell operators as words, because XGBoost and LightGBM reject some symbols.
-_ARITHMETIC = {"+": "plus", "-": "minus", "*": "times", "/": "over", "%": "mod"}
+_ARITHMETIC = {"+": "plus", "-": "minus", "*": "times", "/": "over", "%": "mod", "**": "pow"}
 COMPARISONS = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "==": "eq", "!=": "ne"}
 _WORDS = _ARITHMETIC | COMPARISONS | {"&": "and", "|": "or"}
 
@@ -27,7 +28,7 @@ E = TypeVar("E", bound="Expression")
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Expression:
+class Expression(Guided):
     """A value for each event. Null follows the rules of SQL, and an undefined result is null."""
 
     # Its column in results.
@@ -151,6 +152,12 @@ class Expression:
 
     def __rmod__(self, other: Operand) -> Expression:
         return _binary("%", other, self)
+
+    def __pow__(self, other: Operand) -> Expression:
+        return _binary("**", self, other)
+
+    def __rpow__(self, other: Operand) -> Expression:
+        return _binary("**", other, self)
 
     def __and__(self, other: Operand) -> Expression:
         return _binary("&", self, other)
@@ -307,7 +314,8 @@ def _binary(operator: str, first: Operand, second: Operand) -> Expression:
         kind, sql = "float64", "(date_diff('microsecond', {1}, {0}) / 1000000)"
     elif operator in _ARITHMETIC:
         require(operator, left, NUMBERS)
-        kind = "float64" if operator == "/" else kind
+        kind = "float64" if operator in ("/", "**") else kind
+        sql = "power({}, {})" if operator == "**" else sql
     else:
         require(operator, left, ("bool",))
         sql = f"({{}} {_WORDS[operator]} {{}})"

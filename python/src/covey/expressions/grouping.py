@@ -13,6 +13,7 @@ from ..errors import ArgumentValueError
 from ..values.durations import Duration, Timestamp, duration_micros, format_duration
 from .columns import Field
 from .expression import COMPARISONS, NUMBERS, Constant, Expression, Operation, require, walk
+from .guidance import Guided
 from .names import digest, find_column, object_name, quoted, shortened, stored_name
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ class Lag(Expression):
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Group:
+class Group(Guided):
     """For each event, the earlier events with the same keys. An event is never in its own group.
 
     A `window` is a duration or `"lifetime"`. It ends `offset` before the event, and its start is rounded down
@@ -155,7 +156,7 @@ class Group:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class GroupColumn:
+class GroupColumn(Guided):
     """A column's values in a group. Its functions ignore nulls."""
 
     group: Group

@@ -127,7 +127,10 @@ def _current_data(
     if spec.HasField("labels") and not target.grid:
         until = np.datetime64(versions.now() - spec.labels.maturity_micros, "us")
         labeling.store_defaults(target, spec.labels, until)
-    examples = building.spine(target, (np.datetime64(time_range(seen)[0], "us"), until))
+    # A candidate with a leak would pass the gate.
+    examples = building.spine(
+        target, compiled, (np.datetime64(time_range(seen)[0], "us"), until), strict=True
+    )
     return building.build(target, compiled, examples, as_newest=True)
 
 

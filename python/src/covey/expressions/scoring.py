@@ -40,6 +40,9 @@ def record(
     _require_inputs(events, endpoint, rows)
     if request_id is None:
         stored = storing.stored_times(events, rows)
+    elif events.arrived is not None:
+        reason = f"`request_id` cannot be used, because `{events.name}` has `arrived`"
+        raise InvalidError(reason, "omit it; an event is still stored and logged once")
     elif events.time in rows.column_names and len(rows) <= _RECORDED_MAX:
         stored = pa.nulls(len(rows), TIMESTAMP)
     else:
@@ -49,7 +52,7 @@ def record(
         rows = rows.append_column(events.time, stored.fill_null(pa.scalar(versions.now(), TIMESTAMP)))
     storing.check_times(events, rows)
 
-    is_single_call = stored.null_count == len(rows) <= _RECORDED_MAX
+    is_single_call = stored.null_count == len(rows) <= _RECORDED_MAX and events.arrived is None
     has_late_values = any(it in rows.column_names for it in events.known)
     if request_id is not None or (is_single_call and not has_late_values):
         sent = versions.completed(events, storing.immediate(events, rows))

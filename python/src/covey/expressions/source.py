@@ -16,6 +16,7 @@ from ..values import mixed
 from ..wire import features_pb2 as features
 from . import deletion, export, reading, yaml_text
 from .declaring import Catalog, annotated, annotation, declare, name_in_use
+from .guidance import Guided
 from .names import checked_name, find_column, stored_name, user_name
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 KEY_TYPES = ("string", "int64")
 
 
-class Source:
+class Source(Guided):
     """Stored rows that expressions can read."""
 
     kind: ClassVar[str]
@@ -87,6 +88,10 @@ class Source:
     def _start_over(self) -> str:
         return f'use another name, or call `client.{self.kind}("{self.name}").delete()` first'
 
+    def _retype(self, column: str, kind: str) -> str:
+        next_step = f"store the rows with types={{{column!r}: {kind!r}}}"
+        return f"{next_step}; {self._start_over()}" if self.settings else next_step
+
     def _require_stored(self) -> None:
         if not self.settings:
             raise NotFoundError(f"{self.kind} `{self.name}` not found", "check the name, or pass `rows`")
@@ -119,9 +124,7 @@ class Source:
             reason = (
                 f"{argument}: `{name}` is of type {self.columns[name]}, but a key is a string or an integer"
             )
-            raise InvalidError(
-                reason, f'pass types={{{name!r}: "int64"}} or "string" when it is first stored'
-            )
+            raise InvalidError(reason, self._retype(name, "int64"))
         return name
 
     def _declare(self, pii: Collection[object], *, is_stream: bool) -> None:

@@ -66,6 +66,12 @@ def stored_times(events: Events, rows: pa.Table) -> pa.ChunkedArray:
     return stored[events.time]
 
 
+def arrivals(events: Events, rows: pa.Table) -> Times:
+    """When each event became visible to windows."""
+    times = [rows[it] for it in (events.time, events.arrived) if it in rows.column_names]
+    return np.asarray(pc.max_element_wise(*(it.cast(pa.int64()) for it in times)), np.int64)
+
+
 def immediate(events: Events, rows: pa.Table) -> pa.Table:
     """The columns that are known when an event occurs."""
     return rows.drop_columns([it for it in events.late_columns if it in rows.column_names])
@@ -80,9 +86,18 @@ def store(events: Events, rows: pa.Table, times: pa.ChunkedArray) -> None:
             f"{len(moved)} events, such as `{events.id}` {moved[0]}, are stored with another `{events.time}` "
             f"and were left unchanged; use new IDs, or `delete()` the events and store them again"
         )
-    at, values = micros(rows[events.time]), immediate(events, rows)
-    versions.push(events, values.filter(is_new), at[is_new], at[is_new])
-    versions.write(events, values.filter(is_same), at[is_same], at[is_same])
+    at, since = micros(rows[events.time]), arrivals(events, rows)
+    if events.arrived is not None and rows.num_rows:
+        # The column keeps the first arrival. A later one is that of a correction.
+        first, now = versions.Stored(events, rows)[events.arrived], versions.now()
+        given = rows[events.arrived] if events.arrived in rows.column_names else first
+        received = pc.min_element_wise(given.cast(pa.int64()), now).cast(TIMESTAMP)
+        first = pc.if_else(is_new, received, first)
+        rows = reading.with_column(rows, events.arrived, first)
+        since = np.maximum(np.minimum(since, now), arrivals(events, rows))
+    values = immediate(events, rows)
+    versions.push(events, values.filter(is_new), at[is_new], since[is_new])
+    versions.write(events, values.filter(is_same), at[is_same], since[is_same])
     store_late(events, rows.filter(is_new | is_same))
 
 
@@ -99,11 +114,14 @@ def store_late(events: Events, rows: pa.Table) -> None:
             values, due = given.select([events.id, column]), at + known // timedelta(microseconds=1)
             is_exact = due == at
         # An estimated time must not let the rows of an old export replace a label that was reported since.
-        current = versions.Stored(events, given)[column]
+        stored = versions.Stored(events, given)
+        current = stored[column]
         is_written = is_exact | np.asarray(current.is_null())
         if kept := np.count_nonzero(~is_written & ~versions.equal(current, given[column])):
             warn(f"{kept} events keep their stored `{column}`; to change it, call `Events.update`")
-        since = np.maximum(at, np.minimum(due, now))
+        # The suppression list drops an erased event, but not its late values, which lack the erased key.
+        is_written &= stored.found
+        since = np.maximum(arrivals(events, given), np.minimum(due, now))
         versions.write(events, values.filter(is_written), at[is_written], since[is_written])
 
 
@@ -116,7 +134,10 @@ def update(events: Events, rows: pa.Table, known: Times) -> None:
             f"{len(unknown)} events, such as `{events.id}` {unknown[0]}, are not in `{events.name}`, so "
             "training sets lack them; store them, or score them with `record=True`"
         )
+    first = pa.table({events.time: times})
+    if events.arrived is not None and rows.num_rows:
+        first = first.append_column(events.arrived, versions.Stored(events, rows)[events.arrived])
     at = micros(times.drop_null())
     # Follows all rewrites of the event's first version.
-    since = np.maximum(known[is_stored], at + versions.REWRITES_MAX)
+    since = np.maximum(known[is_stored], arrivals(events, first.filter(is_stored)) + versions.REWRITES_MAX)
     versions.write(events, rows.filter(is_stored), at, since)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pyarrow as pa
 
-from ..errors import InvalidError
+from ..errors import InvalidError, warn
 from ..values.arguments import listed
 from . import reading, versions
 from .names import find_column
@@ -73,8 +73,14 @@ class Table(Source):
             versions.push(self, rows, valid, valid)
             return
         if self.time is None and rows.num_rows:
-            is_stored = versions.Stored(self, rows).found
+            stored = versions.Stored(self, rows)
+            kept = rows.select([it for it in rows.column_names if it in earlier_columns])
+            if changed := np.count_nonzero(stored.found & stored.differs(kept, if_unreadable=False)):
+                warn(
+                    f"{changed} rows of `{self.name}` change from now: endpoints read the new values, but "
+                    f"earlier events train on the old ones; to replace those too, {self._start_over()}"
+                )
             if added := [it for it in rows.column_names if it not in earlier_columns]:
                 versions.push(self, rows.select([*self.keys, *added]), valid, valid, partial=True)
-            valid[is_stored] = versions.now()
+            valid[stored.found] = versions.now()
         versions.write(self, rows, valid, valid)

@@ -63,7 +63,11 @@ def write(source: Source, rows: pa.Table, occurred: Times, known: Times) -> None
     for rewrite in range(REWRITES_MAX):
         if not rows.num_rows:
             return
-        pending = Stored(source, rows, known + REWRITES_MAX).differs(rows, if_unreadable=not rewrite)
+        stored = Stored(source, rows, known + REWRITES_MAX)
+        pending = stored.differs(rows, if_unreadable=not rewrite)
+        if rewrite > 1:
+            # A row that is missing even after a rewrite is suppressed, as the push has reported.
+            pending &= stored.found
         rows, occurred, known = rows.filter(pending), occurred[pending], known[pending]
         push(source, rows, occurred, known + rewrite, partial=True)
     reason = f"{rows.num_rows} rows of `{source.name}` were not changed, because other versions replace them"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ..errors import Error
+from ..expressions.erasing import stored_keys
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
@@ -41,7 +42,12 @@ class ErasureReport:
 
 
 def erase(
-    entities: Rows, *, dry_run: bool = False, rewrite_datasets: bool = False, suppress_pushes: bool = False
+    entities: Rows,
+    *,
+    dry_run: bool = False,
+    rewrite_datasets: bool = False,
+    suppress_pushes: bool = False,
+    everywhere: bool = False,
 ) -> Plan[ErasureReport]:
     """Permanently erases entities, with the predictions, training sets and batch results that contain them.
 
@@ -53,11 +59,13 @@ def erase(
         rewrite_datasets: Whether to replace each affected training set with a new version without the
             entities' rows, instead of only erasing it.
         suppress_pushes: Whether to also drop later pushes of rows whose event time is not after the erasure.
+        everywhere: Confirms an ID that several results of `events` and `table` have, to erase it from all.
 
     Raises:
         Error: If a training set could not be rewritten. Everything else is erased.
     """
-    table = columns.encode((yield from conversion.prepare(to_original_table(entities), {})))
+    keys = yield from stored_keys(to_original_table(entities), everywhere=everywhere or dry_run)
+    table = columns.encode((yield from conversion.prepare(keys, {})))
     if dry_run:
         plan = features.PlanErasureRequest(entities=table, rewrite_datasets=rewrite_datasets)
         reply = yield from effects.call(api.PLAN_ERASURE, plan, is_long=True)
