@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 
 import pytest
 
@@ -20,7 +20,7 @@ def test_erasure_finds_a_non_ascii_join_key_in_another_case(client: covey.Client
         FeatureView(name=name, entity=name, columns=[Column("x", "float64")]),
         FeatureService(name=name, views=[Selection(name)]),
     )
-    client.push(name, {"élève": keys, "x": numbers, "event_time": NOW})
+    client.push(name, {"élève": keys, "x": numbers, "event_time": NOW - timedelta(hours=1)})
     client.build_dataset(name, {"élève": keys, "y": numbers, "event_time": NOW}, service=name, label="y")
     client.train(name, algorithm="linear_regression", model=name, alias="live")
     client.apply(covey.Deployment(name=name, model=name, alias="live"))

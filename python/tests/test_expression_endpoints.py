@@ -99,6 +99,18 @@ def test_erasure_takes_any_column_and_spares_unrelated_ids(payments: covey.Event
     assert payments.history()["payment_id"].to_pylist()[:3] == [0, 1, 3]
 
 
+def test_erasure_finds_the_predictions_whose_ids_contain_the_key(payments: covey.Events) -> None:
+    client, rows = payments.client, history().assign(holder=lambda it: "h" + (it.payment_id % 2).astype(str))
+    events = client.events("held", rows, id=["holder", "payment_id"], time="ts")
+    endpoint = events.training_set([events["amount"]], label="fraud").train("naive_bayes").deploy()
+    endpoint.score(rows[:4])
+    with pytest.warns(UserWarning, match="as of now.*`time`"):
+        endpoint.score({"amount": 1.0, "time": rows.ts[0]})
+    client.apply(covey.Entity("holder", {"holder": "string"}))
+    client.erase({"holder": ["h1"]})
+    assert sorted(client.prediction_log(endpoint.name, flush=True)["id"].to_pylist()) == ["h0/0", "h0/2"]
+
+
 def test_retraining_rejects_an_input_that_the_outcome_has_changed(payments: covey.Events) -> None:
     endpoint = weak_model(payments).deploy()
     payments.update(history().query("fraud")[["payment_id"]].assign(amount=0.0))

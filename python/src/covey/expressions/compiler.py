@@ -84,6 +84,7 @@ class Compiler:
                     raise InvalidError(reason, "give it another name with `alias`")
                 self._transformations[name] = sql
             self._inputs[name] = feature.name
+        self._request_id_parts()
         if not self._selected and not self._request:
             # A service needs more than transformations of the time. Requests may omit what no model reads.
             events = self._target.events
@@ -169,6 +170,15 @@ class Compiler:
             pii=[it.name for it in columns if it.pii and it.name in self._request],
         )
         return Compiled([*self._entities.values()], [*self._views.values()], service.wire(), self._inputs)
+
+    def _request_id_parts(self) -> None:
+        """Logs the keys within a composite ID, so that erasing one finds the predictions with that ID."""
+        target, events = self._target, self._target.events
+        parts = events.settings["id"]
+        for name in parts if len(parts) > 1 and not target.grid else ():
+            is_known = name != target.label and name not in events.late_columns
+            if is_known and events.columns[name] in ("string", "int64"):
+                self.reference("id", events[name])
 
     def _stored_view(self, name: str) -> wire.FeatureView:
         if name not in self._catalog.views:

@@ -25,6 +25,9 @@ _RECORDED_MAX = 1_000
 
 def score(events: Events, endpoint: str, given: pa.Table, **options: Any) -> Predictions:
     """Scores events as of their times, or as of now, without storing them."""
+    unknown = [it for it in given.column_names if it not in events.columns]
+    if unknown and events.time not in given.column_names:
+        warn(f"scored as of now, because the rows lack `{events.time}`; ignored: `{'`, `'.join(unknown)}`")
     rows = storing.prepare(events, given)
     return presented(events, _predict(events, endpoint, rows, options), _ids(events, rows))
 
