@@ -241,6 +241,8 @@ def test_the_upgrade_pins_existing_versions(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node", timeout=60) as client:
         assert scores(client) == before
         with pytest.warns(UserWarning, match="an edit changes the inputs of deployed models"):
+            client.plan(PERCENT)
+        with pytest.warns(UserWarning, match="an edit changes the inputs of deployed models"):
             client.apply(covey.FeatureService(name="early", request={"amount": "float64"}))
         cli(client, "upgrade", "finalize")
         assert client.apply(PERCENT, DATASET)[1].version == 2
