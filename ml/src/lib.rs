@@ -19,6 +19,7 @@ pub mod boosting;
 pub mod classes;
 pub mod clusters;
 pub mod comparison;
+pub mod dependence;
 mod dictionary;
 pub mod drift;
 pub mod error;

@@ -14,6 +14,7 @@ mod ordering;
 mod queries;
 
 use crate::algorithm::Output;
+use crate::dependence::Dependence;
 use crate::error::{Error, Result};
 use crate::metrics;
 
@@ -35,6 +36,10 @@ pub struct Sample<'a> {
     pub queries: &'a [u64],
     /// The class names in index order. If empty, a class is named by its index.
     pub classes: &'a [String],
+    /// The entity of each row, or empty. Rows of one entity are not independent evidence.
+    pub entities: &'a [u64],
+    /// The event time of each row in microseconds, or empty. Rows of one period are not independent evidence.
+    pub times: &'a [i64],
 }
 
 /// A metric's value on a sample, with its uncertainty.
@@ -65,7 +70,7 @@ pub(crate) struct Influence {
 }
 
 impl<'a> Sample<'a> {
-    /// A sample without class probabilities, queries or class names.
+    /// A sample of independent rows, without class probabilities, queries or class names.
     pub const fn new(output: Output, labels: &'a [f64], predictions: &'a [f64]) -> Self {
         Self {
             output,
@@ -74,6 +79,8 @@ impl<'a> Sample<'a> {
             probabilities: &[],
             queries: &[],
             classes: &[],
+            entities: &[],
+            times: &[],
         }
     }
 
@@ -128,6 +135,15 @@ impl Metric {
     /// Those of [`Metric::estimate`].
     pub fn value(&self, sample: &Sample<'_>) -> Result<f64> {
         Ok(self.influence(sample)?.value)
+    }
+
+    /// How the metric's influence values depend on each other.
+    pub(crate) fn dependence(&self, sample: &Sample<'_>) -> Result<Dependence> {
+        if self.needs_queries() {
+            Dependence::of_queries(sample.queries, sample.entities, sample.times)
+        } else {
+            Dependence::new(sample.labels.len(), sample.entities, sample.times)
+        }
     }
 
     pub(crate) fn influence(&self, sample: &Sample<'_>) -> Result<Influence> {
