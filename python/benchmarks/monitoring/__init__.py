@@ -1,0 +1,1 @@
+"""Error rates of drift alerts, rollout decisions and quality estimates on real traffic."""
