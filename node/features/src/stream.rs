@@ -39,6 +39,7 @@ const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::
 #[derive(Debug, Clone)]
 pub struct StreamEvent {
     pub id: EntityKey,
+    id_values: Vec<Value>,
     /// The clock of its group.
     time: Timestamp,
     /// Oldest first; empty if the stream lacks the event.
@@ -113,6 +114,7 @@ pub async fn read_some(
             Some((Reply::Events(reply), _)) => {
                 let read = reply.events.into_iter().zip(&mut ids);
                 events.extend(read.map(|(versions, id)| StreamEvent {
+                    id_values: id.0.iter().map(Value::from).collect(),
                     id,
                     time: reply.time,
                     versions,

@@ -22,6 +22,9 @@ use covey_state::record::{Record, WrongKind};
 use covey_state::topology::namespace::Namespace;
 use covey_state::topology::{Cluster, Placement};
 
+/// The number of keys that are looked up at once, so that their untyped records fit into the CPU cache.
+const LOOKUP_KEYS: usize = 256;
+
 /// Why a command did not succeed.
 pub(crate) enum PlanError {
     /// The command was rejected, which is returned to the caller.
@@ -137,11 +140,13 @@ impl<'a> Draft<'a> {
         &self,
         keys: &[Key],
     ) -> Result<Vec<Option<T>>, Fault> {
-        self.view
-            .get_many(keys)?
-            .into_iter()
-            .map(|record| record.map(typed).transpose())
-            .collect()
+        let mut records = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(LOOKUP_KEYS) {
+            for record in self.view.get_many(keys)? {
+                records.push(record.map(typed).transpose()?);
+            }
+        }
+        Ok(records)
     }
 
     /// The record at `key`, or a not-found rejection.

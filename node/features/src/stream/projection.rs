@@ -1,18 +1,17 @@
 //! Turns events of a stored stream into the commands for one derived view. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap};
 
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::GroupId;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
-use covey_state::row::IncomingRow;
-use covey_state::rows::columnar_push::PackedRows;
+use covey_state::rows::columnar_push::{PackedRows, RowSource};
 use covey_state::rows::derivation::{DerivedRows, LogTime};
 use covey_state::value::Value;
+use covey_state::{GroupId, Timestamp};
 
 use super::StreamEvent;
 use crate::push::COMMAND_BYTES_MAX;
@@ -33,13 +32,52 @@ pub struct Projection<'a> {
     event_columns: Vec<usize>,
 }
 
+/// A version of an event as a row of one entity. It borrows the stream's values.
+struct ProjectedRow<'a> {
+    key: &'a [Value],
+    id: &'a [Value],
+    /// `None` for a deletion.
+    values: Option<&'a [Value]>,
+    /// The event time and the created time.
+    times: (Timestamp, Timestamp),
+    state: LogTime,
+}
+
 /// The rows of one command.
 #[derive(Default)]
-struct Rows {
-    rows: Vec<IncomingRow>,
-    deleted: BTreeSet<u32>,
-    states: Vec<LogTime>,
+struct Rows<'a> {
+    rows: Vec<ProjectedRow<'a>>,
     bytes: usize,
+}
+
+/// Rows with the columns of a view.
+struct Projected<'a>(&'a Projection<'a>, &'a [ProjectedRow<'a>]);
+
+impl ProjectedRow<'_> {
+    fn value(&self, field: Option<Field>) -> &Value {
+        field.map_or(&Value::Null, |it| {
+            it.value(self.id, self.values.unwrap_or_default())
+        })
+    }
+}
+
+impl RowSource for Projected<'_> {
+    fn shape(&self) -> (usize, usize, usize) {
+        (self.1.len(), self.0.keys.len(), self.0.columns.len())
+    }
+
+    fn key(&self, row: usize, part: usize) -> &Value {
+        &self.1[row].key[part]
+    }
+
+    fn times(&self, row: usize) -> (Timestamp, Timestamp) {
+        self.1[row].times
+    }
+
+    fn column(&self, position: usize) -> impl Iterator<Item = &Value> {
+        let field = self.0.columns[position];
+        self.1.iter().map(move |row| row.value(field))
+    }
 }
 
 impl<'a> Projection<'a> {
@@ -117,14 +155,12 @@ impl<'a> Projection<'a> {
         for (id, values) in dropped {
             former.entry(id).or_default().push(values);
         }
-        let (mut by_entity, mut id) = (BTreeMap::<EntityKey, Vec<&StreamEvent>>::new(), Vec::new());
+        let mut by_entity = HashMap::<EntityKey, Vec<&StreamEvent>>::new();
         for event in events.iter().filter(|it| !it.versions.is_empty()) {
-            id.clear();
-            id.extend(event.id.0.iter().map(Value::from));
             let versions = event.versions.iter().filter_map(|(_, values)| values.as_ref());
             for values in versions.chain(former.get(&event.id).into_iter().flatten().copied()) {
                 if let Some(events) = self
-                    .entity(&id, values)
+                    .entity(&event.id_values, values)
                     .map(|entity| by_entity.entry(entity).or_default())
                     && events.last().is_none_or(|last| last.id != event.id)
                 {
@@ -132,29 +168,33 @@ impl<'a> Projection<'a> {
                 }
             }
         }
-        let (mut open, mut commands) = (BTreeMap::<GroupId, Rows>::new(), Vec::new());
-        for (entity, events) in by_entity {
+        let mut by_entity = Vec::from_iter(by_entity);
+        by_entity.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        let keys: Vec<Value> = by_entity
+            .iter()
+            .flat_map(|(entity, _)| &entity.0)
+            .map(Value::from)
+            .collect();
+        let (mut open, mut commands) = (BTreeMap::<GroupId, Rows<'_>>::new(), Vec::new());
+        for ((entity, events), key) in by_entity.into_iter().zip(keys.chunks(self.keys.len())) {
             let group = catalog.slots.group_of_entity(self.view.span, &entity);
-            let (rows, key) = (
-                open.entry(group).or_default(),
-                entity.0.iter().map(Value::from).collect::<Vec<_>>(),
-            );
+            let rows = open.entry(group).or_default();
             for event in events {
                 if rows.bytes >= COMMAND_BYTES_MAX || rows.rows.len() + event.versions.len() > ROWS_MAX {
-                    commands.push((group, self.command(catalog, std::mem::take(rows))?));
+                    commands.push((group, self.command(catalog, &std::mem::take(rows).rows)?));
                 }
-                self.add(rows, &key, event);
+                self.add(rows, key, event);
             }
         }
         for (group, rows) in open {
-            commands.push((group, self.command(catalog, rows)?));
+            commands.push((group, self.command(catalog, &rows.rows)?));
         }
         Ok(commands)
     }
 
     /// Adds the last version of each created time. It is a deletion unless it belongs to the entity with this key.
-    fn add(&self, rows: &mut Rows, key: &[Value], event: &StreamEvent) {
-        let id: Vec<Value> = event.id.0.iter().map(Value::from).collect();
+    fn add<'r>(&self, rows: &mut Rows<'r>, key: &'r [Value], event: &'r StreamEvent) {
+        let id = event.id_values.as_slice();
         let index = event
             .versions
             .iter()
@@ -165,39 +205,32 @@ impl<'a> Projection<'a> {
             self.keys
                 .iter()
                 .zip(key)
-                .all(|(field, part)| field.value(&id, values) == part)
+                .all(|(field, part)| field.value(id, values) == part)
         };
         let same_time = event
             .versions
             .chunk_by(|(one, _), (other, _)| one.row.created_time == other.row.created_time);
         for (version, values) in same_time.filter_map(<[_]>::last) {
-            let own = values.as_deref().filter(has_key);
-            if own.is_none() {
-                rows.deleted.extend(u32::try_from(rows.rows.len()).ok());
-            }
-            let value = |field: &Option<Field>| {
-                field.map_or(Value::Null, |it| it.value(&id, own.unwrap_or_default()).clone())
+            let row = ProjectedRow {
+                key,
+                id,
+                values: values.as_deref().filter(has_key),
+                times: (version.row.event_time, version.row.created_time),
+                state: LogTime {
+                    time: event.time,
+                    index,
+                },
             };
-            let values: Vec<Value> = self.columns.iter().map(value).collect();
-            rows.bytes += key
+            let values = key
                 .iter()
-                .chain(&values)
-                .map(|it| VALUE_BYTES + it.content_bytes())
-                .sum::<usize>();
-            rows.states.push(LogTime {
-                time: event.time,
-                index,
-            });
-            rows.rows.push(IncomingRow {
-                key: key.to_vec(),
-                event_time: version.row.event_time,
-                created_time: version.row.created_time,
-                values,
-            });
+                .chain(self.columns.iter().map(|field| row.value(*field)));
+            rows.bytes += values.map(|it| VALUE_BYTES + it.content_bytes()).sum::<usize>();
+            rows.rows.push(row);
         }
     }
 
-    fn command(&self, catalog: &ControlState, rows: Rows) -> Result<DerivedRows, Failure> {
+    fn command(&self, catalog: &ControlState, rows: &[ProjectedRow<'_>]) -> Result<DerivedRows, Failure> {
+        let deleted = (0u32..).zip(rows).filter(|(_, row)| row.values.is_none());
         let too_large = || {
             Failure::invalid(
                 "rows",
@@ -211,9 +244,9 @@ impl<'a> Projection<'a> {
             view: self.view.id,
             schema_version: self.view.schema_version,
             catalog: catalog.log_time(),
-            rows: PackedRows::new(&rows.rows, &[]).ok_or_else(too_large)?,
-            deleted: rows.deleted,
-            states: rows.states,
+            rows: PackedRows::encode(&Projected(self, rows), &[]).ok_or_else(too_large)?,
+            deleted: deleted.map(|(ordinal, _)| ordinal).collect(),
+            states: rows.iter().map(|row| row.state).collect(),
         })
     }
 }

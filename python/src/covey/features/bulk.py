@@ -24,18 +24,30 @@ _LANES_MAX = 1 << 16
 
 
 def lanes(table: pa.Table, keys: Sequence[pa.ChunkedArray]) -> list[RowNumbers]:
-    """Partitions the row numbers, in ascending order, so that all rows with equal `keys` are in one lane."""
+    """Partitions the row numbers, in ascending order, so that all rows with equal `keys` are in one lane.
+
+    Lanes take the keys in the order of their first rows. The events of a stored stream thus keep their order,
+    and its views append them instead of rewriting their history.
+    """
     requests = max(table.num_rows / _rows_max(table), table.nbytes / _BYTES_MAX)
     count = min(int(requests / _FILL) + 1, _LANES_MAX)
-    numbers = np.zeros(table.num_rows, np.int64)
+    entities = np.zeros(table.num_rows, np.int64)
     # The node rejects nested keys, whatever their lane.
-    for key in (key for key in keys if not pa.types.is_nested(key.type)):
-        encoded = pc.dictionary_encode(key.combine_chunks(), null_encoding="encode")
-        numbers = (numbers * 65_537 + encoded.indices.fill_null(0).to_numpy()) % count
+    for position, key in enumerate(key for key in keys if not pa.types.is_nested(key.type)):
+        codes = _codes(key.combine_chunks())
+        entities = _codes(pa.array((entities << 32) + codes)) if position else codes
+    sizes = np.bincount(entities)
+    numbers = ((np.cumsum(sizes) - sizes) * count // table.num_rows)[entities]
     # NumPy sorts 16-bit integers in linear time.
     order = np.argsort(numbers.astype(np.uint16), kind="stable")
     ends = np.cumsum(np.bincount(numbers))
     return [rows for rows in np.split(order, ends[:-1]) if len(rows)]
+
+
+def _codes(values: pa.Array) -> npt.NDArray[np.int64]:
+    """Numbers the distinct values."""
+    encoded = pc.dictionary_encode(values, null_encoding="encode")
+    return np.asarray(encoded.indices.fill_null(0), np.int64)
 
 
 def pages(table: pa.Table) -> Iterator[pa.Table]:

@@ -79,9 +79,14 @@ pub(crate) fn rows(
         Key::Replaced(entity.clone(), view, Reverse(RowVersion::newest_at(until))),
         Key::Replaced(entity.clone(), next, end),
     );
+    // An entity without events loses its replacement record, so a derived view must not keep its empty tiles.
+    let has_events = stored_events
+        .iter()
+        .any(|(_, event)| is_kept(event, until, sealer.oldest));
+    let tiles_until = if head.is_derived() && !has_events { Timestamp::MAX } else { rewritten_until };
     for hop in Hop::WIDEST_FIRST {
         let tile = |start| Key::Tile(entity.clone(), view, hop, start);
-        draft.delete_range(tile(Timestamp::MIN), tile(rewritten_until.plus_micros(1)));
+        draft.delete_range(tile(Timestamp::MIN), tile(tiles_until.plus_micros(1)));
     }
     kept.sort_by_key(Row::version);
     sealer.put(draft, entity, None, kept, BTreeSet::new())?;
@@ -150,6 +155,11 @@ fn refill(
     Ok(changed)
 }
 
+/// Whether an event's current version outlasts the erasure.
+fn is_kept(event: &Event, until: Timestamp, oldest: Timestamp) -> bool {
+    event.current().is_some_and(|it| it.row.event_time > until) && event.is_retained(oldest)
+}
+
 /// Removes the erased versions from the entity's events. An event whose current version is erased loses all of them.
 fn events(
     draft: &mut Draft<'_>,
@@ -161,8 +171,7 @@ fn events(
 ) {
     let mut has_events = false;
     for (key, event) in stored {
-        let is_kept =
-            event.current().is_some_and(|it| it.row.event_time > until) && event.is_retained(oldest);
+        let is_kept = is_kept(&event, until, oldest);
         let mut remaining = Event::default();
         for version in event.versions().iter().filter(|it| it.row.event_time > until) {
             if is_kept {

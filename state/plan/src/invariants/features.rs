@@ -105,6 +105,14 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
         }
     }
     // A tile without rows only records when the last event in it was replaced or deleted.
+    let heads = heads(view);
+    for ((entity, id, ..), _) in stored.iter().filter(|(_, tile)| tile.rows == 0) {
+        let replacement = view.get(&Key::Replacement((*entity).clone(), *id));
+        ensure(
+            matches!(replacement, Ok(Some(_))) || heads.get(id).is_none_or(|it| !it.is_derived()),
+            || format!("{entity:?} has an empty tile in derived view {id}, but no replacement"),
+        )?;
+    }
     stored.retain(|_, tile| tile.rows > 0);
     ensure(expected.keys().eq(stored.keys()), || {
         "hops with rows do not match hops with tiles".to_owned()

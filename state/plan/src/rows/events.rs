@@ -162,6 +162,8 @@ fn write_events(
     batch: &mut Batch,
     changes: &mut EventChanges,
 ) -> Result<(), PlanError> {
+    draft.reserve(pending.len() + 3 * batch.entities.len());
+    batch.rows.reserve(pending.len());
     let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
     for mut pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
         let entity = pending.entity;
@@ -182,7 +184,7 @@ fn write_events(
     Ok(())
 }
 
-type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
+type Events = BTreeMap<(usize, EntityKey), Box<EventUpdate>>;
 
 /// Loads the stored state of the batch's events.
 fn load_events(
@@ -206,7 +208,7 @@ fn load_events(
     };
     let keys: Vec<Key> = events.iter().map(key).collect();
     let stored = draft.get_many::<Event>(&keys)?;
-    let mut updates = Events::new();
+    let mut updates = Vec::with_capacity(keys.len());
     for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
         let stored = stored.filter(|it| it.is_retained(oldest)).unwrap_or_default();
         let is_expired =
@@ -217,16 +219,16 @@ fn load_events(
             stored: stored_rows(draft, &batch.entities[entity], view, &stored)?,
             previous_current: stored.current().map(|version| version.row),
             event: stored,
-            new: Vec::new(),
+            new: Vec::with_capacity(1),
             refilled: BTreeMap::new(),
             expired: current[entity].as_ref().filter(is_expired).cloned(),
             superseded: None,
             is_ordered,
             oldest,
         };
-        updates.insert((entity, event), pending);
+        updates.push(((entity, event), Box::new(pending)));
     }
-    Ok(updates)
+    Ok(Events::from_iter(updates))
 }
 
 /// An event's stored rows, oldest first.

@@ -1,6 +1,7 @@
 //! Updates the tiles that a command's rows fall into, and creates tiles for ranges that have become busy.
 //!
 //! Invariant: every stored tile counts all rows in its range. A range with few rows needs no tile.
+//! In a derived view, only an entity with a [`Replacement`] has tiles without rows.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,6 +13,7 @@ use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::machine::state_reader::Fault;
 use covey_state::row::Row;
+use covey_state::rows::event::Replacement;
 use covey_state::rows::read::Tiling;
 use covey_state::rows::tile::{Layout, TILE_ROWS_MIN, Tile};
 
@@ -29,6 +31,8 @@ struct TouchedRange<'a> {
     rows: &'a [Row],
     /// Whether it is known to have no stored row and no tile.
     is_empty: bool,
+    /// Whether its tile stays after its last row is removed.
+    keeps_empty_tile: bool,
 }
 
 /// Applies the changes to the tiles of `head`, the view's newest schema. No tile is created before `oldest`.
@@ -43,9 +47,8 @@ pub(super) fn put(
         return Ok(());
     }
     let mut touched = Vec::new();
-    for changes in changes {
-        // Deleting an event leaves its tiles behind.
-        touch(changes, head.definition.event_key.is_empty(), &mut touched);
+    for (changes, keeps_empty_tiles) in changes.iter().zip(keeps_empty_tiles(draft, head, changes)?) {
+        touch(changes, keeps_empty_tiles, &mut touched);
     }
     let key = |range: &TouchedRange<'_>| {
         Key::Tile(
@@ -76,17 +79,40 @@ pub(super) fn put(
         }
         let replaced = range.changes.replaced.range(range.times.clone());
         replaced.for_each(|(_, replacement)| tile.replace(*replacement));
-        draft.put(key(range), tile);
+        if tile.rows == 0 && head.is_derived() && !range.keeps_empty_tile {
+            draft.delete(key(range));
+        } else {
+            draft.put(key(range), tile);
+        }
     }
     Ok(())
 }
 
+/// Whether each entity may have tiles without rows, which replacing or deleting an event leaves behind.
+fn keeps_empty_tiles(
+    draft: &Draft<'_>,
+    head: &InstalledView,
+    changes: &[EntityChanges<'_>],
+) -> Result<Vec<bool>, Fault> {
+    if !head.is_derived() {
+        return Ok(vec![!head.definition.event_key.is_empty(); changes.len()]);
+    }
+    let keys: Vec<Key> = changes
+        .iter()
+        .map(|it| Key::Replacement(it.entity.clone(), head.id))
+        .collect();
+    let stored = draft.get_many::<Replacement>(&keys)?.into_iter().zip(changes);
+    Ok(stored
+        .map(|(last, changes)| last.is_some() || !changes.replaced.is_empty())
+        .collect())
+}
+
 /// Lists an entity's changed ranges that have a tile or may need one, widest first.
-fn touch<'a>(changes: &'a EntityChanges<'a>, keeps_all_rows: bool, touched: &mut Vec<TouchedRange<'a>>) {
+fn touch<'a>(changes: &'a EntityChanges<'a>, keeps_empty_tile: bool, touched: &mut Vec<TouchedRange<'a>>) {
     for hop in Hop::WIDEST_FIRST {
         let start = |at: Timestamp| at.floor_to(hop.micros());
         let mut add = |start: Timestamp, rows: &'a [Row]| {
-            let is_empty = keeps_all_rows && changes.newest.is_none_or(|newest| newest.event_time < start);
+            let is_empty = !keeps_empty_tile && changes.newest.is_none_or(|newest| newest.event_time < start);
             if !is_empty || rows.len() >= TILE_ROWS_MIN {
                 touched.push(TouchedRange {
                     changes,
@@ -94,6 +120,7 @@ fn touch<'a>(changes: &'a EntityChanges<'a>, keeps_all_rows: bool, touched: &mut
                     times: start..start.plus_micros(hop.micros()),
                     rows,
                     is_empty,
+                    keeps_empty_tile,
                 });
             }
         };
