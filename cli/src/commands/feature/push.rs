@@ -9,6 +9,7 @@ mod partial;
 mod reader;
 pub(crate) mod stream;
 mod tally;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -170,7 +171,7 @@ impl Push {
         let mut tally = Tally::new(reader.files.skipped(), self.strict);
         let counter = (!self.count_again && !self.replace).then(DuplicateCounter::default);
         // A producer's sequence numbers must mean the same rows in every release.
-        let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && reader.views.is_empty();
+        let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && !reader.is_stream;
         let batcher = may_rearrange.then(|| SpillingBatcher::new(reader.keys.clone()));
         let mut events = pages::start(reader, counter, batcher);
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
@@ -227,7 +228,8 @@ impl Push {
     /// Finds the files and builds their reader.
     async fn reader(&self, client: &Client) -> Result<Reader, CliError> {
         let mut format = self.format.options()?;
-        let ((keys, view), views) = stream::destination(&super::catalog(client).await?, &self.view)?;
+        let catalog = super::catalog(client).await?;
+        let ((keys, view), views) = stream::destination(&catalog, &self.view)?;
         let mut columns = ColumnSelection::for_view(&keys, view.pushed_columns(), self.rename.clone());
         crate::commands::input::check_columns(&format, &columns.types)?;
         if let Some(conventions) = self.conventions.clone() {
@@ -247,7 +249,9 @@ impl Push {
             files: Files::find(&self.file).await?,
             columns,
             keys,
+            is_stream: !views.is_empty() || view.stores_stream(),
             views,
+            identities: versions::identities(&catalog, &self.view),
             view: self.view.clone(),
             event_time: self.event_time,
             options,

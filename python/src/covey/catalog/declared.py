@@ -123,6 +123,20 @@ def view_keys(name: str) -> Plan[list[str]]:
     return list(_key_types(catalog, entities))
 
 
+def row_identities(name: str) -> Plan[list[set[str]]]:
+    """Returns for a view, or each view of a stream, the columns in which the versions of a row are equal.
+
+    The list is empty if the schema is unavailable.
+    """
+    try:
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
+    except PermissionDeniedError:
+        return []
+    views = [each.definition for each in catalog.views]
+    views = [each for each in views if each.name == name] or [each for each in views if each.stream == name]
+    return [{*_key_types(catalog, {each.entity}), *(each.event_key or [EVENT_TIME])} for each in views]
+
+
 def service_inputs(name: str) -> Plan[Inputs]:
     """Returns a feature service's inputs: the join keys that callers supply, and its request features."""
     cache = yield from _schemas()

@@ -19,7 +19,7 @@ from ..catalog.declared import (
     destination_columns,
     invalidate_schemas,
     service_inputs,
-    view_keys,
+    row_identities, view_keys,
     with_service_hint,
 )
 from ..errors import InvalidError, NotFoundError, warn
@@ -257,12 +257,25 @@ def _send(
         return (yield from _send_by_entity(template, table, types, keys, deduplicate=deduplicate))
     ordinals = duplicates.ordinals((yield from duplicates.identity(table, types))) if deduplicate else None
     totals = _PushTotals()
-    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), ordinals)
-    # A node can distinguish a second identical row from a retry only after it has stored the first.
-    in_flight = effects.IN_FLIGHT if ordinals is None or ordinals.all_unique else 1
+    numbered = list(_numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), ordinals))
+    in_flight = (yield from _in_flight(template.view, table, types)) if numbered[1:] else 1
     requests = (totals.request(template, page) for page in numbered)
     yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
     return totals
+
+
+def _in_flight(view: str, table: pa.Table, types: Types) -> Plan[int]:
+    """The number of requests that may overtake each other.
+
+    Of two versions of a row, the one that is stored later wins. And a node can distinguish a second identical
+    row from a retry only after it has stored the first.
+    """
+    identities = yield from row_identities(view)
+    for names in identities:
+        own = table.select([name for name in table.column_names if name in names])
+        if not own.columns or not duplicates.ordinals((yield from duplicates.identity(own, types))).all_unique:
+            return 1
+    return effects.IN_FLIGHT if identities else 1
 
 
 def _send_to_stream(
@@ -281,8 +294,8 @@ def _send_to_stream(
             message.view_copies.add(view=view, copies=each.numbers[page.rows].tolist())
         return message
 
-    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None)
-    in_flight = effects.IN_FLIGHT if all(each.all_unique for each in ordinals.values()) else 1
+    numbered = list(_numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None))
+    in_flight = (yield from _in_flight(template.view, table, types)) if numbered[1:] else 1
     yield from effects.call_each(api.PUSH, map(request, numbered), totals.add, in_flight=in_flight)
     return totals
 

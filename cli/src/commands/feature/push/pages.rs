@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::reader::{ReadEvent, Reader, Source};
 use super::stream::StreamViews;
 use super::tally::InFlightBatch;
+use super::versions::VersionTracker;
 
 /// The maximum number of events that wait for the sender.
 const QUEUED_EVENTS_MAX: usize = 4;
@@ -47,7 +48,7 @@ pub(super) struct Page {
     /// The producer and its sequence number.
     pub(super) producer: Option<(String, u64)>,
     pub(super) sent: InFlightBatch,
-    /// Whether a row duplicates one of an earlier request.
+    /// Whether a row may duplicate or replace one of an earlier request.
     repeats_earlier: bool,
 }
 
@@ -88,6 +89,7 @@ impl Page {
 struct PageSink {
     sender: mpsc::Sender<Result<PageEvent, CliError>>,
     views: StreamViews,
+    versions: VersionTracker,
     counter: Option<DuplicateCounter>,
 }
 
@@ -129,6 +131,7 @@ impl RowSink<BatchOrigin> for PageSink {
                 (page.view_copies, page.repeats_earlier) = self.views.number(counter, &page.batch)
             }
         }
+        page.repeats_earlier |= page.sent.lane.is_none() && self.versions.must_wait(&page.batch);
         self.send(Ok(PageEvent::Rows(Box::new(page))))
     }
 
@@ -146,11 +149,13 @@ pub(super) fn start(
     batcher: Option<SpillingBatcher<BatchOrigin>>,
 ) -> mpsc::Receiver<Result<PageEvent, CliError>> {
     let views = reader.views.clone();
+    let versions = VersionTracker::new(reader.identities.clone());
     let ((sender, receiver), batches) = (mpsc::channel(QUEUED_EVENTS_MAX), reader.start());
     tokio::task::spawn_blocking(move || {
         let mut sink = PageSink {
             sender,
             views,
+            versions,
             counter,
         };
         // The receiver must not take a crash of this thread for the end of the input.

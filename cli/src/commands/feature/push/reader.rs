@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 
 use super::files::{Files, Opened};
 use super::stream::StreamViews;
+use super::versions::Identities;
 
 /// Files that are read at the same time.
 const READERS_MAX: usize = 4;
@@ -34,6 +35,9 @@ pub(super) struct Reader {
     /// The join keys of the view.
     pub(super) keys: Vec<String>,
     pub(super) views: StreamViews,
+    /// Whether the rows go to a stream, stored or not. Its views have different entities, so the rows are not grouped.
+    pub(super) is_stream: bool,
+    pub(super) identities: Identities,
     pub(super) view: String,
     /// The event time for files that have none.
     pub(super) event_time: Option<Timestamp>,
