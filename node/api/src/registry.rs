@@ -8,8 +8,8 @@ use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::registry_server::Registry;
 use covey_registry::import::{self, Import};
-use covey_registry::python;
 use covey_registry::registry::{self, AliasChange};
+use covey_registry::{python, stale_inputs};
 use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -143,16 +143,26 @@ impl Registry for RegistryApi {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
         let pii_policy = Guard::pii_policy(request.extensions());
+        let visibility = Guard::visibility(request.extensions())?;
         let model_import = Import::from_wire(request.into_inner())?;
         if model_import.file.name == python::DESCRIPTION_FILE {
             files.check_run_python(&model_import.model)?;
         }
         let inputs: Vec<Artifact> = model_import.artifacts().map(|(_, file)| file.clone()).collect();
         files.check_inputs(&inputs).await?;
+        let (is_pinned, mut warnings) = (model_import.service_revision.is_some(), Vec::new());
         let version = import::import(&self.context, &caller, model_import).await?;
+        if !is_pinned {
+            let is_visible = |name: &str| visibility.lists(ObjectKind::Dataset, name);
+            warnings.extend(stale_inputs::warning(&self.context, &caller, &version.spec, &is_visible).await);
+        }
         let personal = pii_policy.hidden_in_import(&version);
         let reply = v1::ModelVersion::from(version);
-        Ok(Response::new(v1::ModelVersion { personal, ..reply }))
+        Ok(Response::new(v1::ModelVersion {
+            personal,
+            warnings,
+            ..reply
+        }))
     }
 
     async fn get_version(

@@ -14,4 +14,5 @@ pub mod readers;
 pub mod registry;
 pub mod scorer;
 mod scores;
+pub mod stale_inputs;
 pub mod verification;

@@ -255,6 +255,7 @@ impl From<ModelVersion> for v1::ModelVersion {
             created_at_micros: version.created_at.micros(),
             created_by: version.created_by,
             personal: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }

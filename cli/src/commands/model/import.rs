@@ -11,7 +11,6 @@ use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{ColumnSelection, ColumnTypes};
 use covey_proto::v1;
-use covey_state::catalog::revision::UPGRADE_REVISION;
 use covey_state::registry::component;
 
 use super::external::{External, ModelFile};
@@ -48,36 +47,6 @@ pub struct Import {
     pub(crate) alias: Option<String>,
 }
 
-/// Warns if a training set has all of a version's inputs, and some with an earlier definition.
-async fn warn_about_revision(client: &Client, spec: &v1::VersionSpec) {
-    let Ok(listed) = client
-        .features()
-        .list_datasets(v1::ListDatasetsRequest::default())
-        .await
-    else {
-        return;
-    };
-    let inputs: BTreeSet<&str> = spec
-        .signature
-        .iter()
-        .map(|it| component::feature(&it.name))
-        .collect();
-    for set in listed.into_inner().datasets.iter().rev() {
-        if let Some(declared) = set.spec.as_ref().filter(|it| it.service == spec.service)
-            && inputs.iter().all(|name| set.columns.iter().any(|it| it == name))
-            && let Some(stale) = set.stale_features.iter().find(|it| inputs.contains(it.as_str()))
-        {
-            return warn(&format!(
-                "the version reads the current definition of `{stale}`, but training set `{}@{}` has an earlier one; if it was trained \
-                 on that set, import it again with `covey model import --service-revision {}`",
-                declared.name,
-                set.version,
-                set.service_revision.max(UPGRADE_REVISION)
-            ));
-        }
-    }
-}
-
 impl Import {
     /// Uploads the files and registers the version.
     pub(crate) async fn register(&self, client: &Client) -> Result<v1::ModelVersion, CliError> {
@@ -108,13 +77,7 @@ impl Import {
                 hidden.join(",")
             ));
         }
-        if let Some(spec) = version
-            .spec
-            .as_ref()
-            .filter(|it| self.service_revision.is_none() && !it.service.is_empty())
-        {
-            warn_about_revision(client, spec).await;
-        }
+        version.warnings.iter().for_each(|it| warn(it));
         Ok(version)
     }
 

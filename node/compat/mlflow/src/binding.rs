@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 
 use covey_registry::import::Import;
+use covey_registry::stale_inputs;
 use covey_runtime::error::Failure;
+use covey_state::access::ObjectKind;
 use covey_state::catalog::revision::ServiceRef;
-use covey_state::registry::Artifact;
 use covey_state::registry::tracking::RunContent;
+use covey_state::registry::{Artifact, VersionSpec};
 
 use super::artifact_path::normalize_path;
 use super::error::MlflowError;
@@ -106,6 +108,19 @@ impl Binding {
         import.masked_inputs.clone_from(&self.masked_inputs);
         import.reference.clone_from(&self.reference);
         import
+    }
+
+    /// A warning if the tags name no revision, and the version may need an earlier one.
+    pub(super) async fn revision_warning(
+        &self,
+        request: &MlflowRequest,
+        spec: &VersionSpec,
+    ) -> Option<String> {
+        if self.revision.is_some() {
+            return None;
+        }
+        let is_visible = |name: &str| request.visibility.lists(ObjectKind::Dataset, name);
+        stale_inputs::warning(&request.context, &request.caller, spec, &is_visible).await
     }
 
     /// Rejects the registration if the tags caused this failure.

@@ -49,7 +49,7 @@ const ADVICE: &str = "Alternatively, use Covey's `log_model`, or log the model w
 /// A version to register.
 pub(super) struct PreparedVersion {
     pub(super) spec: VersionSpec,
-    /// Why it cannot be served, or why its conversion failed.
+    /// Why it cannot be served, or may predict incorrectly.
     pub(super) status_message: Option<String>,
     /// The location of its files, if they are outside the cluster.
     pub(super) external_uri: Option<String>,

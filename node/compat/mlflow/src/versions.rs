@@ -105,6 +105,9 @@ async fn prepare_from_source(
             }
             let binding = Binding::from_tags(request, target, &found).await?;
             let mut prepared = prepare_version(request, &binding, &files).await?;
+            let warning = binding.revision_warning(request, &prepared.spec).await;
+            let messages = prepared.status_message.take().into_iter().chain(warning);
+            prepared.status_message = messages.reduce(|first, second| format!("{first}; {second}"));
             let metrics = found.metrics.into_iter();
             let metrics = metrics.map(|point| (point.metric, point.value.get()));
             prepared.spec.metrics = metrics.filter(|(_, value)| value.is_finite()).collect();

@@ -18,8 +18,9 @@ from ..catalog.declared import (
     Inputs,
     destination_columns,
     invalidate_schemas,
+    row_identities,
     service_inputs,
-    row_identities, view_keys,
+    view_keys,
     with_service_hint,
 )
 from ..errors import InvalidError, NotFoundError, warn
@@ -273,7 +274,10 @@ def _in_flight(view: str, table: pa.Table, types: Types) -> Plan[int]:
     identities = yield from row_identities(view)
     for names in identities:
         own = table.select([name for name in table.column_names if name in names])
-        if not own.columns or not duplicates.ordinals((yield from duplicates.identity(own, types))).all_unique:
+        if (
+            not own.columns
+            or not duplicates.ordinals((yield from duplicates.identity(own, types))).all_unique
+        ):
             return 1
     return effects.IN_FLIGHT if identities else 1
 

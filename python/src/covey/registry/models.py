@@ -27,7 +27,7 @@ from ..values.durations import Duration
 from ..values.tables import Rows, to_parquet
 from ..wire import features_pb2 as features
 from ..wire import registry_pb2 as registry
-from . import aliases, artifacts, revisions
+from . import aliases, artifacts
 
 if TYPE_CHECKING:
     from ..expressions.endpoint import Endpoint
@@ -332,8 +332,8 @@ def _import_python(
 def _import(request: registry.ImportModelRequest, file: registry.Artifact) -> Plan[Logged]:
     request.file.CopyFrom(file)
     version = yield from effects.call(api.IMPORT_MODEL, request, is_long=True)
-    if request.service and not request.service_revision:
-        yield from revisions.warn_about_revision(version.spec)
+    for message in version.warnings:
+        warn(message)
     if version.personal:
         warn(
             "the version receives the real values of PII that you may not read; if it was trained on masked "

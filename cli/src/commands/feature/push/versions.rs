@@ -1,9 +1,8 @@
 //! Finds batches that must not overtake earlier ones. Of two versions of a row, the one that is stored later wins.
 
-use covey_files::{Batch, DuplicateCounter};
+use covey_files::{Batch, DuplicateCounter, EVENT_TIME};
 use covey_proto::v1;
 
-const EVENT_TIME: &str = "event_time";
 /// The number of rows after which a batch waits anyway, which bounds the memory.
 const TRACKED_ROWS_MAX: usize = 1 << 19;
 
