@@ -8,16 +8,27 @@ use covey_state::time_span::format_time_span;
 
 /// The text before a duration, which is also in microseconds but is not a timestamp.
 const DURATION_PREFIX: &str = "tolerance of ";
+/// The texts after a duration.
+const DURATION_SUFFIXES: [&str; 4] = [
+    "is not a window",
+    "is not a length of time",
+    "is not a multiple",
+    "must be from",
+];
 
 /// The same text with its timestamps in RFC 3339.
 pub fn format_timestamps(text: &str) -> String {
     let mut output = String::with_capacity(text.len());
+    let mut rest = text;
     for word in text.split_inclusive(' ') {
+        rest = &rest[word.len()..];
+        let is_duration =
+            output.ends_with(DURATION_PREFIX) || DURATION_SUFFIXES.iter().any(|it| rest.starts_with(it));
         let is_punctuation = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
         let bare = word.trim_matches(is_punctuation);
         let micros = bare.strip_suffix("us").and_then(|digits| digits.parse().ok());
         let formatted = match micros {
-            Some(micros) if output.ends_with(DURATION_PREFIX) => format_time_span(micros),
+            Some(micros) if is_duration => format_time_span(micros),
             Some(micros) => format_timestamp(micros),
             None => bare.to_owned(),
         };
@@ -45,6 +56,7 @@ mod tests {
         );
         for same in [
             "alert `model/1/17us` exists",
+            "500000us is not a window from 1s to 400d",
             "status of us",
             "a  b ",
             "",
