@@ -330,6 +330,11 @@ impl Key {
         Self::History(entity, view, Reverse(RowVersion::newest_at(at)))
     }
 
+    /// The key of the log index at which a root group last learned of an erasure in a project.
+    pub fn last_erasure(project: &str) -> Self {
+        Self::LastNumber(format!("erasure/{project}"))
+    }
+
     /// The key of an object's last version number.
     pub fn last_number(kind: crate::governance::graph::Kind, name: &str) -> Self {
         Self::LastNumber(kind.named(name).to_string())

@@ -143,17 +143,7 @@ impl Dataset {
                 output_files::describe(card(&manifest), files, access.output).print(access.output);
             }
             Self::Download { dataset, to, parts } => {
-                let manifest = find(&client, &dataset).await?;
-                if manifest.erased_at_micros.is_some() {
-                    let message = format!(
-                        "`{}@{}` is erased, because it held an entity that was erased",
-                        dataset.name, manifest.version
-                    );
-                    return Err(CliError::rejected(
-                        message,
-                        "build a new version with `covey dataset build`",
-                    ));
-                }
+                let manifest = find_readable(&client, &dataset).await?;
                 artifact::check_pii_access("the training set", &manifest.personal)?;
                 if let Some(directory) = parts {
                     return output_files::download(&client, manifest, &directory).await;
@@ -245,6 +235,25 @@ pub(crate) async fn find(client: &Client, target: &VersionedName) -> Result<v1::
     })
 }
 
+/// Like [`find`], but rejects a version whose file was erased.
+pub(crate) async fn find_readable(
+    client: &Client,
+    dataset: &VersionedName,
+) -> Result<v1::DatasetManifest, CliError> {
+    let manifest = find(client, dataset).await?;
+    if manifest.erased_at_micros.is_some() {
+        let message = format!(
+            "`{}@{}` is erased, because it held an entity that was erased",
+            dataset.name, manifest.version
+        );
+        return Err(CliError::rejected(
+            message,
+            "build a new version with `covey dataset build`",
+        ));
+    }
+    Ok(manifest)
+}
+
 async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Result<(), CliError> {
     let spinner = progress::spinner("rebuilding the dataset");
     let request = v1::VerifyDatasetRequest {
@@ -268,7 +277,11 @@ async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Resu
     }
     Err(CliError::rejected(
         if reply.compared_by_row { "the rows differ" } else { "the bytes differ" },
-        "the history that it read may have expired; inspect the recorded version with `covey dataset download`",
+        if reply.erased_since_build {
+            "entities were erased since the build, and a rebuild lacks their rows; build a new version with `covey dataset build`"
+        } else {
+            "the history that it read may have expired; inspect the recorded version with `covey dataset download`"
+        },
     ))
 }
 

@@ -376,6 +376,9 @@ impl Features for FeaturesApi {
         let v1::VerifyDatasetRequest { name, version } = request.into_inner();
         let manifest = dataset::manifest(&self.ctx, &caller, &name, (version > 0).then_some(version)).await?;
         let (identical, rebuilt) = dataset::verify(&self.ctx, &caller, &manifest).await?;
+        let (indexes, views) = (&manifest.log_indexes, &manifest.view_versions);
+        let erased_since_build =
+            !identical && dataset::is_erased_since(&self.ctx, &caller, &name, indexes, views).await?;
         // A hash would let the caller test guesses of the hidden values.
         let is_visible = pii_policy
             .hidden_in_dataset(&self.ctx, &caller, &manifest)
@@ -387,6 +390,7 @@ impl Features for FeaturesApi {
             recorded_sha256: mask(manifest.content),
             rebuilt_sha256: rebuilt.map(mask).unwrap_or_default(),
             compared_by_row: rebuilt.is_none(),
+            erased_since_build,
         }))
     }
 

@@ -41,6 +41,7 @@ pub use grid_spine::grid_rows;
 use inputs::BuildInputs;
 pub use memory::run_parts_max;
 pub use rebuild::{for_model, verify};
+pub use registration::is_erased_since;
 pub use rewrite::{Removal, RowMask, without_rows};
 use tokio::time::Instant;
 

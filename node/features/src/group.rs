@@ -50,6 +50,7 @@ pub use replicas::{run_queries, run_query};
 pub use spine::{SpinePage, SpineRow, SpineRows};
 pub use traces::{
     EventMatches, EventScan, KeyLayout, KeyMatches, KeyScan, Search, TraceMatches, key_text, key_to_string,
+    logged_events,
 };
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 

@@ -15,6 +15,7 @@ mod batches;
 mod columns;
 mod contents;
 mod datasets;
+mod event_log;
 mod examples;
 mod exports;
 mod jobs;
@@ -23,6 +24,7 @@ mod lookups;
 mod models;
 mod predictions;
 mod purge;
+mod qualifier;
 mod records;
 mod related;
 mod report;
@@ -110,6 +112,7 @@ pub fn erase<'a>(
         let caller = &caller.clone().skipping(lost);
         let target = Target::resolve(&catalog, entities, project)
             .map_err(|failure| ctx.control.adjust_not_found(failure))?;
+        qualifier::check_unambiguous(&catalog, &target)?;
         let run = Run {
             options,
             visibility: Some(visibility),
@@ -190,24 +193,34 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     let mut report = Report::default();
     related::report(run, &mut report).await?;
     let (own_streams, other_streams) = streams::covered(run);
+    let events = event_log::find(run).await?;
     streams::erase(run, own_streams, &mut report).await?;
     // Erase rows first, so that no later prediction or training set uses them.
     records::erase_rows(run, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
-    predictions::erase(run, &mut report).await?;
-    records::erase_receipts(run, &mut report).await?;
+    let deployments = predictions::erase(run, &events, &mut report).await?;
+    records::erase_receipts(run, &events, &mut report).await?;
+    jobs::notify_builds(run).await?;
     // Listed before the training sets, so that a build that ends in between is found as one or the other.
     jobs::report_builds(run, &mut report).await?;
     let sets = datasets::erase(run, &mut report).await?;
-    // The search of a training set reads the events of its spine.
-    streams::erase(run, other_streams, &mut report).await?;
+    event_log::report_datasets(run, &deployments, &sets, &mut report).await?;
+    if !other_streams.is_empty() {
+        // The search of a training set reads the events of its spine.
+        streams::erase(run, other_streams, &mut report).await?;
+        jobs::notify_builds(run).await?;
+    }
     let batches = batches::erase(run, &sets, &mut report).await?;
     exports::report(run, &sets, &batches, &mut report).await?;
     // Likewise listed before the models.
     jobs::report_others(run, &sets, &mut report).await?;
     models::report(run, &sets, &mut report).await?;
     unsearched::report(run, &mut report).await?;
+    if run.target.is_exclusive() {
+        let what = "columns that are only named like the join keys, because the request names one entity";
+        report.unsearched.add_general(what.to_owned());
+    }
     for group in run.caller.skipped() {
         report
             .unsearched

@@ -68,6 +68,9 @@ impl<'a> LogEntry<'a> {
         if let Some(outputs) = &prediction.output_values {
             features.extend(outputs.logged(&rows));
         }
+        if let Some(events) = crate::receipt_keys::events(context, query) {
+            features.push(ServedColumn::of_events(rows.iter().map(|row| events[*row])));
+        }
         let has_failed = |row: usize| {
             prediction
                 .reasons

@@ -1,6 +1,7 @@
 //! The entities that a call which records events has touched. Its receipt stores their digests, by which an erasure finds it.
 
 use covey_features::group::key_text;
+use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
@@ -37,6 +38,17 @@ pub(crate) fn written_by(catalog: &ControlState, destination: &str, events: &Tab
         }
     }
     found
+}
+
+/// The digest of each event's stream and ID, if the query records events in a stored stream.
+pub(crate) fn events(context: &Context, query: &PredictQuery) -> Option<Vec<u64>> {
+    let (name, catalog) = (query.record()?, context.control.current());
+    let stream = catalog
+        .views
+        .get(name)
+        .filter(|it| it.definition.stores_stream())?;
+    let found = digests(name, &stream.join_keys, &[&query.rows]);
+    (found.len() == query.rows.len()).then_some(found)
 }
 
 /// One digest for each row that has all these join keys. The tables have the same rows.

@@ -17,7 +17,7 @@ use covey_state::access::project::{Succession, project_of};
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
-use covey_state::rows::suppression::ListFile;
+use covey_state::rows::suppression::{ListFile, qualified_names};
 use covey_state::topology::split::{Cut, ShardState, SlotTable};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, StateReader, Timestamp, Value, ViewId};
 use covey_storage::{GroupState, OperatorKey, StateDb, StateDbConfig};
@@ -190,10 +190,12 @@ fn erased_until(
         Some(Succession::Successor(floor)) => Some(floor),
         Some(Succession::Predecessor) | None => None,
     };
+    let entity = &view.definition.entity;
+    let qualified = qualified_names(entity, names);
     let hashes = list
         .keys
         .iter()
-        .map(|key| key.hash(project_of(&view.definition.entity), names, values));
+        .flat_map(|key| [names, qualified.as_slice()].map(|it| key.hash(project_of(entity), it, values)));
     let entries = hashes.filter_map(|hash| list.entries.get(&hash));
     entries
         .filter(|entry| entry.is_after(floor))

@@ -11,6 +11,7 @@ use crate::entity::{EntityKey, JoinKey};
 use crate::machine::rejection::Rejection;
 use crate::machine::validation::ensure;
 use crate::row::DELETED;
+use crate::rows::suppression::{QUALIFIER_END, qualified_names};
 use crate::value::{DataType, Value};
 
 /// The maximum number of views per stream.
@@ -97,8 +98,13 @@ impl InstalledView {
             .map(EntityKey)
     }
 
-    /// The join key names of the other entities that the events of this stored stream refer to.
-    pub fn entity_keys<'a>(&self, entities: impl IntoIterator<Item = &'a Entity>) -> Vec<Vec<String>> {
+    /// The join key names of the other entities that the events of this stored stream refer to. Those of its derived views
+    /// are also listed as [`qualified_names`].
+    pub fn entity_keys<'a>(
+        &self,
+        entities: impl IntoIterator<Item = &'a Entity>,
+        views: impl IntoIterator<Item = &'a Self>,
+    ) -> Vec<Vec<String>> {
         let project = project_of(&self.definition.entity);
         let others = entities
             .into_iter()
@@ -109,7 +115,15 @@ impl InstalledView {
                 .map(|key| key.name.clone())
                 .collect::<Vec<_>>()
         });
-        let names: BTreeSet<Vec<String>> = names.filter(|it| self.key_fields(it).is_some()).collect();
+        let mut names: BTreeSet<Vec<String>> = names.filter(|it| self.key_fields(it).is_some()).collect();
+        for view in views {
+            if view.definition.is_fed_by(&self.definition.name)
+                && view.definition.entity != self.definition.entity
+            {
+                let keys: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
+                names.insert(qualified_names(&view.definition.entity, &keys));
+            }
+        }
         names.into_iter().collect()
     }
 
@@ -125,7 +139,11 @@ impl InstalledView {
             dropped.or_else(|| features?.first().copied()).map(Field::Column)
         };
         let find = |name: &String| self.field(name).map(|(field, _)| field).or_else(|| former(name));
-        names.iter().map(find).collect()
+        let find_qualified = |name: &String| find(&name.split_once(QUALIFIER_END)?.1.to_owned());
+        names
+            .iter()
+            .map(|name| find(name).or_else(|| find_qualified(name)))
+            .collect()
     }
 }
 

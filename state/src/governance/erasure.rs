@@ -122,6 +122,14 @@ pub enum Erasure {
         #[cbor(n(1), with = "crate::machine::packed")]
         versions: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
     },
+    /// Nothing. It sets [`Key::last_erasure`], by which a training set build learns that it may have read erased data. Needs cluster
+    /// version 4.
+    #[n(23)]
+    Notice {
+        /// The projects that an erasure has reached.
+        #[n(0)]
+        projects: BTreeSet<String>,
+    },
 }
 
 /// The location of one day's predictions from one flush; see [`Key::Served`].

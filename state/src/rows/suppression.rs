@@ -8,6 +8,7 @@
 //!
 //! Invariants: no join key value is stored; a copy has every change up to its [`SuppressionList::revision`].
 
+pub mod events;
 mod file;
 mod hash;
 mod scope;
@@ -18,11 +19,12 @@ use std::ops::ControlFlow;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::access::project::{Succession, project_of};
+use crate::access::project::{Succession, local_name, project_of};
 use crate::catalog::InstalledView;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
 use crate::machine::state_reader::{Fault, StateReader};
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::record::Record;
 use crate::row::IncomingRow;
 use crate::rows::dead_letter::Provenance;
@@ -191,6 +193,26 @@ impl ListFile {
 /// The key at which a scan of the entries begins.
 pub const FIRST_ENTRY: Key = Key::Suppression(Digest::new([0; 32]));
 
+/// Follows the entity in [`qualified_names`]. No column name has it. Exported lists depend on it, so it must never change.
+pub const QUALIFIER_END: char = '\u{1f}';
+
+/// The names under which an entry applies to one entity, and not to others with the same join keys.
+pub fn qualified_names(entity: &str, names: &[String]) -> Vec<String> {
+    let entity = local_name(entity);
+    names
+        .iter()
+        .map(|name| format!("{entity}{QUALIFIER_END}{name}"))
+        .collect()
+}
+
+fn scope_of(view: &InstalledView) -> SuppressionScope<'_> {
+    let floor = match view.succession {
+        Some(Succession::Successor(floor)) => Some(floor),
+        Some(Succession::Predecessor) | None => None,
+    };
+    SuppressionScope::new(project_of(&view.definition.entity), floor, &view.origins)
+}
+
 /// The positions of the rows that a group's list suppresses, in a write that needs at least this level to be suppressed. For
 /// `entity_keys`, see [`crate::rows::marks::RowMarks::entity_keys`].
 pub fn suppressed_rows(
@@ -199,6 +221,7 @@ pub fn suppressed_rows(
     rows: &[IncomingRow],
     level: SuppressionLevel,
     entity_keys: &[Vec<String>],
+    version: ClusterVersion,
 ) -> Result<BTreeSet<u32>, Fault> {
     let (list, mut suppressed) = (SuppressionList::read(group)?.unwrap_or_default(), BTreeSet::new());
     let newest = match level {
@@ -208,17 +231,18 @@ pub fn suppressed_rows(
     let Some(newest) = newest.filter(|_| !list.keys.is_empty()) else {
         return Ok(suppressed);
     };
-    let floor = match view.succession {
-        Some(Succession::Successor(floor)) => Some(floor),
-        Some(Succession::Predecessor) | None => None,
-    };
-    let scope = SuppressionScope::new(project_of(&view.definition.entity), floor, &view.origins);
+    let scope = scope_of(view);
     let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
+    let qualified = version
+        .supports(ClusterFeature::StoredStreams)
+        .then(|| qualified_names(&view.definition.entity, &names));
     let (mut runs, mut keys, mut start) = (Vec::new(), Vec::new(), 0);
     for run in rows.chunk_by(IncomingRow::has_same_key) {
         if run.iter().any(|row| row.event_time <= newest) {
-            keys.extend(scope.entry_keys(&list, &names, &run[0].key));
-            runs.push((start, run));
+            for names in qualified.iter().chain([&names]) {
+                keys.extend(scope.entry_keys(&list, names, &run[0].key));
+                runs.push((start, run));
+            }
         }
         start += u32::try_from(run.len()).unwrap_or(u32::MAX);
     }

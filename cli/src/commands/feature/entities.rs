@@ -7,6 +7,7 @@ use covey_client::Client;
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::DataType;
+use covey_state::access::project::local_name;
 
 use super::{Rows, catalog, join_key_types};
 use crate::commands::input::FormatFlags;
@@ -31,6 +32,16 @@ pub(super) async fn read_entities(
     let keys = catalog.entities.iter().flat_map(|entity| &entity.join_keys);
     let strings = keys.filter(|key| key.data_type() == v1::DataType::String);
     types.extend(strings.map(|key| (key.name.clone(), DataType::String)));
+    for entity in &catalog.entities {
+        let owner = local_name(&entity.name);
+        for key in &entity.join_keys {
+            if let Some(data_type) = types.get(&key.name).copied() {
+                for prefix in [owner, "*"] {
+                    types.entry(format!("{prefix}.{}", key.name)).or_insert(data_type);
+                }
+            }
+        }
+    }
     let batch = rows.read(types)?;
     Ok(table::to_wire(batch.names, batch.columns))
 }

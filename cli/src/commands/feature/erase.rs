@@ -18,7 +18,8 @@ use crate::commands::input::FormatFlags;
 /// Options of `covey feature erase`.
 #[derive(Debug, clap::Args)]
 pub struct Erase {
-    /// Entity to erase, identified by all of its join keys
+    /// Entity to erase, identified by all of its join keys. Write ENTITY.NAME if a stored stream's ID has the same name as
+    /// another column
     #[arg(long, value_name = "NAME=VALUE", num_args = 1.., value_parser = cell::parse_pair, required_unless_present = "file")]
     entity: Vec<(String, String)>,
     /// File listing up to 1,000 entities to erase, one per row, with the join keys as columns

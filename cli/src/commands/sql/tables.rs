@@ -111,7 +111,7 @@ async fn load_training_set(
     let reference = name.name.parse();
     let reference = reference
         .map_err(|reason| CliError::rejected(reason, "use datasets.NAME or datasets.\"NAME@VERSION\""))?;
-    let manifest = dataset::find(client, &reference).await?;
+    let manifest = dataset::find_readable(client, &reference).await?;
     artifact::check_pii_access("the training set", &manifest.personal)?;
     let directory =
         covey_private::temp_dir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;

@@ -158,7 +158,9 @@ fn check_retained(dataset: &DatasetManifest, retained: u64) -> Result<(), Failur
         && retained != dataset.rows
     {
         let rows = dataset.rows;
-        let reason = format!("deployment `{deployment}` retains only {retained} of its {rows} predictions");
+        let reason = format!(
+            "deployment `{deployment}` retains only {retained} of its {rows} predictions; the others expired or were erased"
+        );
         return Err(Failure::invalid("spine.served", reason));
     }
     Ok(())

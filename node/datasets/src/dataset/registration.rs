@@ -1,9 +1,12 @@
 //! Registers a built training set, and withdraws it if its inputs were erased or deleted meanwhile.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::project::project_of;
 use covey_state::governance::erasure::Erasure;
 use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, PinnedInputs};
@@ -122,6 +125,49 @@ async fn withdraw_if_deleted(
     checked
 }
 
+/// Whether entities were erased after these log indexes, in the project of the named dataset or of one of its views. Before cluster
+/// version 4, an erasure in any project counts.
+pub async fn is_erased_since(
+    ctx: &Context,
+    caller: &Caller,
+    name: &str,
+    log_indexes: &BTreeMap<GroupId, u64>,
+    views: &BTreeMap<String, u32>,
+) -> Result<bool, Failure> {
+    let mut keys = vec![Key::Clock];
+    let has_notices = ctx
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::StoredStreams);
+    if has_notices {
+        let projects: BTreeSet<&str> = views
+            .keys()
+            .map(String::as_str)
+            .chain([name])
+            .map(project_of)
+            .collect();
+        keys.extend(projects.into_iter().map(Key::last_erasure));
+    }
+    let mut reads = Vec::new();
+    for group in log_indexes.keys() {
+        reads.push(
+            ctx.groups
+                .get_many(caller, *group, keys.clone(), Consistency::Linearizable),
+        );
+    }
+    let (mut is_erased, mut is_reached) = (false, !has_notices);
+    for (records, index) in try_join_all(reads).await?.into_iter().zip(log_indexes.values()) {
+        for record in records.into_iter().flatten() {
+            match record {
+                Record::Clock(clock) => is_erased |= clock.erased > *index,
+                notice => is_reached |= u64::try_from(notice).is_ok_and(|at| at > *index),
+            }
+        }
+    }
+    Ok(is_erased && is_reached)
+}
+
 /// Erases a new version if entities were erased after its rows had been read: the search for them may have come before the version was
 /// registered.
 async fn withdraw_if_erased(
@@ -130,14 +176,7 @@ async fn withdraw_if_erased(
     (name, version): (&str, u64),
     pinned: &PinnedInputs,
 ) -> Result<(), Failure> {
-    let clocks = pinned.log_indexes.iter().map(async |(group, index)| {
-        let clock = ctx
-            .groups
-            .get(caller, *group, Key::Clock, Consistency::Linearizable);
-        let is_later = |clock| matches!(clock, Some(Record::Clock(clock)) if clock.erased > *index);
-        clock.await.map(is_later)
-    });
-    if !try_join_all(clocks).await?.contains(&true) {
+    if !is_erased_since(ctx, caller, name, &pinned.log_indexes, &pinned.view_versions).await? {
         return Ok(());
     }
     let erasure = Erasure::Dataset {

@@ -17,6 +17,7 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::monitoring::prediction_log::{ServedColumn, ServedRows};
 use covey_state::record::DeadLetter;
 use covey_state::row::{Columns, RowVersion};
+use covey_state::serving::receipt::key_digest;
 use covey_state::serving::retrieval::POSITION_COLUMN;
 use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
@@ -68,7 +69,7 @@ pub enum Search {
     },
     /// The receipts of calls that read features or recorded events of these entities. Needs cluster version 3.
     Receipts {
-        /// The entities; see [`covey_state::serving::receipt::key_digest`].
+        /// The entities; see [`key_digest`].
         digests: BTreeSet<u64>,
         /// The response bucket and the request id at which the page begins.
         from: (Timestamp, RequestId),
@@ -102,6 +103,17 @@ pub enum Search {
         /// The names of the fields.
         names: Vec<String>,
         keys: KeyStrings,
+    },
+    /// The logged predictions that may be those of some events of a stored stream. Needs cluster version 4.
+    LoggedEvents {
+        /// The stream's name.
+        stream: String,
+        /// The names of its join keys.
+        names: Vec<String>,
+        /// The events; see [`logged_events`].
+        digests: BTreeSet<u64>,
+        /// The position where the previous page ended.
+        after: PredictionLogPosition,
     },
 }
 
@@ -152,6 +164,21 @@ pub fn key_text(value: &Value) -> Option<String> {
     }
 }
 
+/// The digests of the events of a stream that a prediction may be for: the one that it recorded, or else those that its ID and its
+/// columns name. `names` are the stream's join keys.
+pub fn logged_events(rows: &ServedRows, row: usize, stream: &str, names: &[String]) -> Vec<u64> {
+    if let Some(recorded) = rows.event_digest(row) {
+        return vec![recorded];
+    }
+    let text = |name: &String| {
+        let mut columns = rows.keys.iter().chain(&rows.features);
+        key_text(&columns.find(|column| column.name == *name)?.values[row])
+    };
+    let in_columns: Option<Vec<String>> = names.iter().map(text).collect();
+    let ids = in_columns.into_iter().chain([vec![rows.ids[row].clone()]]);
+    ids.map(|id| key_digest(stream, &id)).collect()
+}
+
 /// Searches a view of the group.
 pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<TraceMatches, Fault> {
     find_up_to(group, search, ERASURE_BATCH_MAX)
@@ -195,6 +222,22 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
         } => dead_letters(group, *view, limit, |letter| {
             events::texts(fields, &letter.row.key, &letter.row.values).is_some_and(|it| keys.contains(&it))
                 || raw_keys::event_has(letter, names, keys)
+        }),
+        Search::LoggedEvents {
+            stream,
+            names,
+            digests,
+            after,
+        } => predictions(group, after, |rows| {
+            let is_match = |row: &usize| {
+                logged_events(rows, *row, stream, names)
+                    .iter()
+                    .any(|it| digests.contains(it))
+            };
+            (0..rows.len())
+                .filter(is_match)
+                .map(|row| rows.ids[row].clone())
+                .collect()
         }),
         Search::Count(search) => find_up_to(group, search, usize::MAX).map(into_count),
     }

@@ -10,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_state::catalog::InstalledView;
 use covey_state::rows::suppression::{SuppressionLevel, SuppressionList, suppressed_rows};
 use covey_state::topology::split::Fragment;
-use covey_state::{Fault, GroupId, StateReader};
+use covey_state::{ClusterVersion, Fault, GroupId, StateReader};
 
 use super::fragments;
 use super::routing::Part;
@@ -61,14 +61,21 @@ fn find(
 ) -> Result<BTreeSet<u32>, Fault> {
     let level = SuppressionLevel::of(part.provenance.as_ref());
     let Some(packed) = &part.packed else {
-        return suppressed_rows(control, view, &part.rows, level, entity_keys);
+        return suppressed_rows(
+            control,
+            view,
+            &part.rows,
+            level,
+            entity_keys,
+            ClusterVersion::CURRENT,
+        );
     };
     // Only pushes are packed.
     if SuppressionList::read(control)?.is_none_or(|list| list.newest_for_pushes.is_none()) {
         return Ok(BTreeSet::new());
     }
     match packed.unpack() {
-        Ok((rows, _)) => suppressed_rows(control, view, &rows, level, entity_keys),
+        Ok((rows, _)) => suppressed_rows(control, view, &rows, level, entity_keys, ClusterVersion::CURRENT),
         Err(_) => Ok(BTreeSet::new()),
     }
 }

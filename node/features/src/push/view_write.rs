@@ -95,7 +95,7 @@ impl ViewWrite {
         view.check_writable()?;
         let (parts, mut metadata) = split_into_parts((version, ctx.clock.now()), &view, input, trace)?;
         if view.definition.stores_stream() {
-            metadata.entity_keys = view.entity_keys(catalog.entities.values());
+            metadata.entity_keys = view.entity_keys(catalog.entities.values(), catalog.views.values());
         }
         // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
         // Of two versions of an event, the later one wins. An entity's rows are cheapest to write in order.

@@ -1,16 +1,47 @@
 //! Reports the jobs other than batch predictions whose files, checkpoints or results are in no training set or model yet.
 
+use std::collections::BTreeSet;
+
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::access::project::project_of;
+use covey_state::governance::erasure::Erasure;
 use covey_state::jobs::dataset::Spine;
 use covey_state::jobs::job::{DatasetBuild, Job};
-use covey_state::{Key, Record};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record};
 
 use super::columns::{KeyFile, RowFilter};
 use super::datasets::DatasetFindings;
 use super::lineage::KeyColumns;
+use super::suppression::{all_projects, created, internal};
 use super::{Finding, Report, Run};
+
+/// Makes the running builds of the reached projects withdraw their results. Other projects' builds continue.
+pub(super) async fn notify_builds(run: &Run<'_>) -> Result<(), Failure> {
+    let catalog = run.ctx.groups.fresh_catalog(run.caller).await?;
+    if run.options.dry_run || catalog.version().lacks(ClusterFeature::StoredStreams) {
+        return Ok(());
+    }
+    let projects: BTreeSet<String> = all_projects(&catalog)
+        .filter(|it| run.lineage.reaches(it))
+        .map(str::to_owned)
+        .collect();
+    let mut roots: BTreeSet<GroupId> = catalog
+        .views
+        .values()
+        .flat_map(|view| view.span.roots())
+        .collect();
+    roots.extend(run.ctx.groups.data_groups());
+    roots.retain(|group| !run.caller.skips(*group));
+    let caller = internal(run.caller);
+    for group in created(&catalog, roots) {
+        let notice = Command::Erase(Erasure::Notice {
+            projects: projects.clone(),
+        });
+        run.ctx.groups.propose_unique(&caller, group, notice).await?;
+    }
+    Ok(())
+}
 
 /// Reports the unfinished builds that may hold the entities.
 pub(super) async fn report_builds(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {

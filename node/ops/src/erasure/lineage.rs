@@ -98,7 +98,8 @@ impl KeyColumns {
             self.bound.insert(names);
             return;
         }
-        let is_own_project = target.has_project(project_of(&view.definition.entity));
+        let is_own_project =
+            !target.is_exclusive() && target.has_project(project_of(&view.definition.entity));
         let is_key = |name: &String| view.join_keys.iter().any(|key| key.name == *name);
         // Within a project, join keys of the same name are the same key.
         for key in &view.join_keys {
@@ -131,7 +132,7 @@ impl KeyColumns {
     pub(super) fn identifying(&self, target: &Target, project: &str) -> Aliases {
         let mut found = self.bound.clone();
         found.extend(self.parts.iter().cloned());
-        if target.has_project(project) {
+        if target.has_project(project) && !target.is_exclusive() {
             let aliases = target.aliases.get(project).into_iter().flatten();
             let named = aliases.chain([&target.names]);
             found.extend(named.filter(|names| !self.claims(names)).cloned());

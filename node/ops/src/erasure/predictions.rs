@@ -20,24 +20,34 @@ use covey_state::serving::outputs::parse_logged_name;
 use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::{GroupId, Key, Record};
 
+use super::event_log::ErasedEvents;
 use super::lineage::{Aliases, KeyColumns, has_key, selection_of};
 use super::records::{count, find, purge_ancestors, unexpected_response};
 use super::{Report, Run};
 
 /// Prediction ids by their position in the log.
-type Predictions = BTreeMap<PredictionLogPosition, BTreeSet<String>>;
+pub(super) type Predictions = BTreeMap<PredictionLogPosition, BTreeSet<String>>;
 
-/// Erases the predictions, and reports those that may be the entities'.
-pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+/// Erases the predictions, and reports those that may be the entities'. Returns the deployments in which only the events found some.
+pub(super) async fn erase(
+    run: &Run<'_>,
+    events: &[ErasedEvents],
+    report: &mut Report,
+) -> Result<BTreeSet<String>, Failure> {
     let (catalog, mut groups) = (run.ctx.groups.fresh_catalog(run.caller).await?, Vec::new());
     for root in run.ctx.groups.data_groups() {
         groups.extend(catalog.slots.family(root));
     }
     groups.retain(|group| !run.caller.skips(*group));
     let mut doubtful: BTreeMap<String, usize> = BTreeMap::new();
+    let (mut by_events, mut same_ids) = (BTreeSet::new(), BTreeMap::<String, BTreeSet<String>>::new());
     for group in groups {
         let mut found = Predictions::new();
-        for (place, mentioned) in candidates(run, group).await? {
+        let mut places = candidates(run, group).await?;
+        for stream in events {
+            stream.add_candidates(run, group, &mut places).await?;
+        }
+        for (place, mentioned) in places {
             let record = run
                 .ctx
                 .groups
@@ -45,7 +55,22 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
             let Some(Record::Served(rows)) = record.await? else {
                 continue;
             };
-            let (ids, others) = classify(run, &place.deployment, &rows, mentioned);
+            let (mut ids, others) = classify(run, &place.deployment, &rows, mentioned);
+            let mut unsure = BTreeSet::<String>::new();
+            for stream in events {
+                let (certain, possible) = stream.classify(run, &place.deployment, &rows);
+                if !certain.is_subset(&ids) {
+                    by_events.insert(place.deployment.clone());
+                }
+                ids.extend(certain);
+                unsure.extend(possible);
+            }
+            for id in unsure.difference(&ids) {
+                same_ids
+                    .entry(place.deployment.clone())
+                    .or_default()
+                    .insert(id.clone());
+            }
             if others > 0 {
                 *doubtful.entry(place.deployment.clone()).or_default() += others;
             }
@@ -63,7 +88,13 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
             )
         });
     }
-    Ok(())
+    for (deployment, ids) in same_ids {
+        let count = ids.len();
+        report.left.add(run, (ObjectKind::Deployment, &deployment), |name| {
+            format!("logged predictions of deployment `{name}` ({count}), which have the ID of an erased event, but another time")
+        });
+    }
+    Ok(by_events)
 }
 
 /// The predictions in a group that have one of the entities' values in a column that may be a join key.

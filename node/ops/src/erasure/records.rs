@@ -15,6 +15,7 @@ use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
+use super::event_log::ErasedEvents;
 use super::report::Subject;
 use super::streams;
 use super::target::{KeyStrings, key_strings};
@@ -194,11 +195,16 @@ async fn report_unmatched_letters(
 
 /// Erases the stored results of calls that read the entities' features or recorded their events. A split copies all of them to the
 /// child, whichever entities it receives.
-pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+pub(super) async fn erase_receipts(
+    run: &Run<'_>,
+    events: &[ErasedEvents],
+    report: &mut Report,
+) -> Result<(), Failure> {
     if !run.is_v3() {
         return Ok(());
     }
-    let digests = run.target.receipt_digests();
+    let mut digests = run.target.receipt_digests();
+    digests.extend(events.iter().flat_map(|it| &it.receipt_digests));
     for root in run.ctx.groups.data_groups() {
         let (mut walk, mut counted) = (GroupWalk::new(root), BTreeSet::new());
         while let Some(group) = walk.current() {

@@ -60,6 +60,7 @@ fn report_entities(run: &Run<'_>, report: &mut Report) {
     for entity in run.catalog.entities.values() {
         let names: Vec<&String> = entity.join_keys.iter().map(|key| &key.name).collect();
         if target.has_project(project_of(&entity.name))
+            && !(target.is_exclusive() && names.len() == target.names.len())
             && names.iter().any(|name| target.names.contains(name))
             && target
                 .entities

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_datasets::dataset;
-use covey_features::group::{EventScan, Search, TraceMatches};
+use covey_features::group::{EventScan, Search, TraceMatches, key_text};
 use covey_features::stream::{Projection, outbox, read_some, stored};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
@@ -25,8 +25,10 @@ use covey_state::{Command, GroupId, Key, Timestamp};
 
 use super::Run;
 use super::datasets;
+use super::qualifier::refers;
 use super::records::{erase_dead_letters, find, purge_ancestors, unexpected_response};
 use super::report::Report;
+use super::suppression::tombstones;
 use super::target::key_strings;
 
 /// Events of a view, each by its entity and its event key.
@@ -39,14 +41,17 @@ struct Found {
     current: BTreeSet<EntityKey>,
     /// The replaced versions that do, by event.
     replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+    /// All those events, by the entity's join keys in the order of the request.
+    by_entity: BTreeMap<Vec<String>, Vec<EntityKey>>,
     /// For each derived view, what it has of all those events.
     derived: Vec<Events>,
 }
 
 /// Where the events of a stored stream have the entities' join keys; `None` for any other view.
 fn key_fields(run: &Run<'_>, view: &InstalledView) -> Option<Vec<Field>> {
-    let is_searched =
-        view.definition.stores_stream() && run.target.has_project(project_of(&view.definition.entity));
+    let is_searched = view.definition.stores_stream()
+        && run.target.has_project(project_of(&view.definition.entity))
+        && (!run.target.is_exclusive() || refers(run.target, view));
     is_searched.then(|| view.key_fields(&run.target.names))?
 }
 
@@ -106,6 +111,7 @@ pub(super) async fn erase(
             }
         }
         if !ids.is_empty() && !run.options.dry_run {
+            tombstones::write(run, stream, &found.by_entity).await?;
             erase_found(run, stream, &views, &found, report).await?;
         }
     }
@@ -204,10 +210,20 @@ async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView])
             );
         }
     };
+    let fields = key_fields(run, stream).unwrap_or_default();
     for scan in scans(run, stream) {
         let is_current = matches!(scan.from, Key::Latest(..));
         for (id, row) in scan_stream(run, stream, scan).await? {
             add_version(&mut found.derived, &id, &row.values);
+            let parts: Vec<Value> = id.0.iter().map(Value::from).collect();
+            let entity = fields
+                .iter()
+                .filter_map(|it| key_text(it.value(&parts, &row.values)));
+            found
+                .by_entity
+                .entry(entity.collect())
+                .or_default()
+                .push(id.clone());
             if is_current {
                 found.current.insert(id);
             } else {
@@ -233,7 +249,7 @@ async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView])
 }
 
 /// The first pages of the searches in a stream. The current rows come first, because a correction turns one into a replaced row.
-fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
+pub(super) fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
     let mut scans = Vec::new();
     for (entity, keys) in run
         .target
@@ -261,7 +277,7 @@ fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
     scans
 }
 
-async fn scan_stream(
+pub(super) async fn scan_stream(
     run: &Run<'_>,
     stream: &InstalledView,
     scan: EventScan,

@@ -4,6 +4,7 @@
 //! repeated import finishes an interrupted one.
 
 mod search;
+pub(super) mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,10 +27,11 @@ use covey_state::entity::{EntityKey, JoinKey, KeyPart};
 use covey_state::machine::output::CommandOutput;
 use covey_state::rows::suppression::{
     HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel, SuppressionList,
-    SuppressionScope, snapshot_hash,
+    SuppressionScope, qualified_names, snapshot_hash,
 };
 use covey_state::{
-    Command, DataType, Digest, GroupId, Rejection, RequestId, StateReader as _, Timestamp, Value,
+    ClusterFeature, Command, DataType, Digest, GroupId, Rejection, RequestId, StateReader as _, Timestamp,
+    Value,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use uuid::Uuid;
@@ -71,7 +73,7 @@ pub(super) async fn record(
     // An erasure is audited through the data that it erases.
     let caller = if level == SuppressionLevel::Pushes { caller } else { &internal };
     for (entity, keys) in &target.entities {
-        let (project, names) = (project_of(&entity.name), key_names(entity));
+        let (project, names) = (project_of(&entity.name), target.listed_names(&key_names(entity)));
         let hashes = hashes.entry(project).or_default();
         for parts in keys {
             let values: Vec<Value> = parts.0.iter().map(Value::from).collect();
@@ -85,7 +87,7 @@ pub(super) async fn record(
             target
                 .given
                 .iter()
-                .map(|it| key.hash(project, &target.names, &values(it)))
+                .map(|it| key.hash(project, &target.listed_names(&target.names), &values(it)))
                 .collect()
         });
     }
@@ -113,6 +115,7 @@ pub async fn suppress_pushes(
     let project = erased_project(caller, visibility, &ALTERED_KINDS)?;
     let catalog = fresh_catalog(ctx, caller).await?;
     let target = Target::resolve(&catalog, entities, project)?;
+    super::qualifier::check_unambiguous(&catalog, &target)?;
     record(ctx, caller, &catalog, &target, SuppressionLevel::Pushes)
         .await
         .map(drop)
@@ -141,17 +144,16 @@ pub async fn remove(
             .collect()
     };
     let mut keys: Vec<Vec<Value>> = (0..entities.len()).map(row).collect();
+    let mut names = entities.names().to_vec();
     // An erasure has listed the keys as each entity stores them. An entry can outlive its entity.
     if let Ok(target) = Target::resolve(&catalog, entities, project) {
+        names = target.listed_names(&target.names);
         let as_values = |key: &Vec<String>| key.iter().cloned().map(Value::String).collect();
         keys.extend(target.keys.iter().map(as_values));
     }
     for values in &keys {
         for &project in &projects {
-            let own = stored
-                .keys
-                .iter()
-                .map(|key| key.hash(project, entities.names(), values));
+            let own = stored.keys.iter().map(|key| key.hash(project, &names, values));
             hashes.entry(project).or_default().extend(own);
         }
     }
@@ -161,7 +163,7 @@ pub async fn remove(
         .filter_map(|name| catalog.access.rules.project(name))
     {
         if !project.origins.is_empty() {
-            let inherited = inherited(ctx, caller, &stored, project, entities.names(), &keys).await?;
+            let inherited = inherited(ctx, caller, &stored, project, &names, &keys).await?;
             if !inherited.is_empty() {
                 removed += propose(ctx, caller, SuppressionCommand::Override(inherited)).await?;
                 update_groups(ctx, caller, &hashes).await?;
@@ -257,23 +259,25 @@ async fn erase_entries(
     if pending.entries.is_empty() {
         return Ok(reply);
     }
+    let listed = listed_entities(&catalog);
     let wanted = Arc::new(Wanted {
         inherited: applied_by_restores(ctx, caller, &catalog, &pending).await?,
         list: pending,
         floors: floors(&catalog),
-        layouts: catalog
-            .entities
-            .values()
-            .map(|entity| layout(&catalog, entity))
+        layouts: listed
+            .iter()
+            .map(|(entity, names)| KeyLayout {
+                names: names.clone(),
+                ..layout(&catalog, entity)
+            })
             .collect(),
-        key_types: catalog
-            .entities
-            .values()
-            .map(|entity| entity.join_keys.iter().map(|key| key.data_type).collect())
+        key_types: listed
+            .iter()
+            .map(|(entity, _)| entity.join_keys.iter().map(|key| key.data_type).collect())
             .collect(),
     });
     let (found, mut matched) = (search::find(ctx, caller, &wanted, roots).await?, BTreeSet::new());
-    for (position, entity) in catalog.entities.values().enumerate() {
+    for (position, (entity, names)) in listed.iter().enumerate() {
         let mut cutoffs = Vec::new();
         for strings in found.entities.iter().filter(|(layout, _)| *layout == position) {
             let entries = wanted.entries_of(strings);
@@ -283,7 +287,7 @@ async fn erase_entries(
             }
         }
         for batch in cutoffs.chunks(ENTITIES_MAX) {
-            let erased = erase(ctx, caller, entity, batch).await?;
+            let erased = erase(ctx, caller, entity, names, batch).await?;
             add_report(&mut reply, erased);
         }
     }
@@ -303,11 +307,24 @@ async fn erase_entries(
     Ok(reply)
 }
 
+/// The entities, once for each form in which the list may name their join keys.
+fn listed_entities(catalog: &ControlState) -> Vec<(&Entity, Vec<String>)> {
+    let mut listed = Vec::new();
+    for entity in catalog.entities.values() {
+        listed.push((entity, key_names(entity)));
+        if catalog.version().supports(ClusterFeature::StoredStreams) {
+            listed.push((entity, qualified_names(&entity.name, &key_names(entity))));
+        }
+    }
+    listed
+}
+
 /// Runs the normal erasure in the entity's project.
 async fn erase(
     ctx: &Context,
     caller: &Caller,
     entity: &Entity,
+    names: &[String],
     batch: &[(EntityKey, Timestamp)],
 ) -> Result<v1::EraseEntitiesReply, Failure> {
     let (mut columns, mut cutoffs) = (vec![Vec::new(); entity.join_keys.len()], Cutoffs::default());
@@ -317,7 +334,7 @@ async fn erase(
             column.push(Value::from(part));
         }
     }
-    let entities = TableRows::new("entities", key_names(entity), columns)?;
+    let entities = TableRows::new("entities", names.to_vec(), columns)?;
     let mut caller = caller.clone();
     caller.set_scope(Scope::new(project_of(&entity.name)));
     super::erase_listed(ctx, &caller, &entities, cutoffs).await
@@ -388,7 +405,7 @@ async fn update_groups(ctx: &Context, caller: &Caller, hashes: &ProjectHashes<'_
 }
 
 /// The names of the current and the deleted projects.
-fn all_projects(catalog: &ControlState) -> impl Iterator<Item = &str> {
+pub(super) fn all_projects(catalog: &ControlState) -> impl Iterator<Item = &str> {
     let rules = &catalog.access.rules;
     let names = rules
         .projects()
@@ -470,14 +487,14 @@ async fn propose(ctx: &Context, caller: &Caller, command: SuppressionCommand) ->
 }
 
 /// A caller for steps that the audit log covers through their request.
-fn internal(caller: &Caller) -> Caller {
+pub(super) fn internal(caller: &Caller) -> Caller {
     Caller::internal("erasure")
         .restart(caller.deadline)
         .skipping(caller.skipped())
 }
 
 /// The groups that exist. The others receive the list with their first schema.
-fn created(catalog: &ControlState, roots: BTreeSet<GroupId>) -> Vec<GroupId> {
+pub(super) fn created(catalog: &ControlState, roots: BTreeSet<GroupId>) -> Vec<GroupId> {
     catalog
         .created_groups()
         .filter(|group| roots.contains(group))

@@ -10,9 +10,11 @@ use covey_runtime::rows::{TableRows, quoted};
 use covey_state::access::project::{local_name, project_of};
 use covey_state::catalog::{Entity, InstalledView};
 use covey_state::entity::{EntityKey, JoinKey, KeyPart};
+use covey_state::rows::suppression::qualified_names;
 use covey_state::serving::receipt::key_digest;
 use covey_state::{DataType, Rejection, Value};
 
+use super::qualifier;
 use super::suppression::Cutoffs;
 
 /// The maximum number of entities per request.
@@ -34,6 +36,8 @@ pub(super) enum Spelling {
 pub(super) struct Target {
     /// The names of the join keys.
     pub(super) names: Vec<String>,
+    /// What precedes the names in the request; see [`qualifier`].
+    pub(super) qualifier: Option<String>,
     /// The join keys of each entity as strings, in the order of the names, as given and as each declared entity stores them.
     pub(super) keys: Arc<KeyStrings>,
     /// Those that the request gives.
@@ -75,7 +79,10 @@ impl Target {
             let (what, limit) = ("entities that are erased at once".to_owned(), ENTITIES_MAX as u64);
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
         }
-        let declared = declared_entities(catalog, table, project)?;
+        let (qualifier, plain) = qualifier::split(catalog, table, project)?.unzip();
+        let table = plain.as_ref().unwrap_or(table);
+        let only = qualifier.as_deref().filter(|it| *it != qualifier::ALL);
+        let declared = declared_entities(catalog, table, project, only)?;
         // Entities with the same key names may differ in the types, so the values need to fit only one of them.
         if declared
             .iter()
@@ -89,6 +96,7 @@ impl Target {
         };
         let mut target = Self {
             names: table.names().to_vec(),
+            qualifier,
             keys: Arc::default(),
             given: (0..table.len()).map(key_strings).collect(),
             covers_all_projects: project.is_none(),
@@ -117,6 +125,17 @@ impl Target {
         target.keys = Arc::new(stored.chain(target.given.iter().cloned()).collect());
         target.add_aliases(catalog);
         Ok(target)
+    }
+
+    /// Whether the request names one entity, so that a column's name alone does not attribute it.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.qualifier.as_deref().is_some_and(|it| it != qualifier::ALL)
+    }
+
+    /// The names under which the suppression list has these join keys.
+    pub(super) fn listed_names(&self, names: &[String]) -> Vec<String> {
+        let entity = self.qualifier.as_deref().filter(|_| self.is_exclusive());
+        entity.map_or_else(|| names.to_vec(), |it| qualified_names(it, names))
     }
 
     fn add_aliases(&mut self, catalog: &ControlState) {
@@ -210,16 +229,19 @@ pub(super) fn key_strings(key: &EntityKey) -> Vec<String> {
         .collect()
 }
 
-/// At least one entity with exactly the table's join keys.
+/// At least one entity with exactly the table's join keys, and with the name `only`.
 fn declared_entities<'a>(
     catalog: &'a ControlState,
     table: &TableRows,
     project: Option<&str>,
+    only: Option<&str>,
 ) -> Result<Vec<&'a Entity>, Failure> {
     let is_in_scope = |entity: &&Entity| project.is_none_or(|project| project_of(&entity.name) == project);
     let has_join_keys = |entity: &&Entity| {
         let (keys, names) = (&entity.join_keys, table.names());
-        keys.len() == names.len() && keys.iter().all(|key| names.contains(&key.name))
+        keys.len() == names.len()
+            && keys.iter().all(|key| names.contains(&key.name))
+            && only.is_none_or(|it| it == local_name(&entity.name))
     };
     let (declared, others): (Vec<&Entity>, Vec<&Entity>) = catalog
         .entities
@@ -242,7 +264,11 @@ fn declared_entities<'a>(
         (Some(project), false) => format!("in project `{project}`, {}", known.join(", ")),
         (None, false) => known.join(", "),
     };
-    let reason = format!("no entity has the join keys {}; {hint}", table.quoted_names());
+    let named = only.map(|it| format!(" `{it}`")).unwrap_or_default();
+    let reason = format!(
+        "no entity{named} has the join keys {}; {hint}",
+        table.quoted_names()
+    );
     Err(Failure::invalid("entities", reason))
 }
 

@@ -31,7 +31,7 @@ pub(in crate::run) fn erase_listed_events(
 ) -> anyhow::Result<EventIds> {
     let (mut ids, mut erasures) = (EventIds::new(), Vec::new());
     for stream in covey_features::stream::stored(catalog).filter(|_| !list.entries.is_empty()) {
-        let mut keys = stream.entity_keys(catalog.entities.values());
+        let mut keys = stream.entity_keys(catalog.entities.values(), catalog.views.values());
         keys.push(stream.join_keys.iter().map(|key| key.name.clone()).collect());
         let keys: Vec<_> = keys
             .iter()

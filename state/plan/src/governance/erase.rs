@@ -40,6 +40,13 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Job { id } => job(draft, id)?,
         Erasure::Receipts { receipts } => self::receipts(draft, receipts)?,
         Erasure::Rewrite { name, versions } => rewrite(draft, name, versions)?,
+        Erasure::Notice { projects } => {
+            let index: u64 = draft.position.index;
+            for project in projects {
+                draft.put(Key::last_erasure(project), index);
+            }
+            return Ok(CommandOutput::Number(0));
+        }
     };
     draft.mark_erasure();
     Ok(CommandOutput::Number(erased as u64))

@@ -6,6 +6,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::machine::output::RowWarning;
 use covey_state::machine::state_reader::Fault;
 use covey_state::rows::dead_letter::Provenance;
+use covey_state::rows::suppression::events::StreamWrite;
 use covey_state::rows::suppression::{SuppressionLevel, suppressed_rows};
 
 use crate::draft::Draft;
@@ -20,14 +21,28 @@ pub(super) fn find(
     if !draft.has_suppressions {
         return Ok(BTreeSet::new());
     }
-    let suppressed = suppressed_rows(
+    let mut suppressed = suppressed_rows(
         draft.view(),
         schema,
         incoming.rows,
         SuppressionLevel::of(provenance),
         &incoming.marks.entity_keys,
+        draft.version,
     )?;
-    // Nodes filter rows before they propose them. These raced with an erasure, and must be purged from the log.
+    if schema.definition.stores_stream() {
+        let rows = (0u32..).zip(incoming.rows);
+        let write = StreamWrite {
+            stream: schema,
+            rows: rows
+                .filter(|(it, _)| !suppressed.contains(it) && !incoming.deleted.contains(it))
+                .collect(),
+            level: SuppressionLevel::of(provenance),
+            is_partial: incoming.is_partial,
+            entity_keys: &incoming.marks.entity_keys,
+        };
+        suppressed.extend(write.erased_rows(draft.view())?);
+    }
+    // Nodes filter rows before they propose them. These raced with an erasure or have a tombstone, and must be purged from the log.
     if !suppressed.is_empty() {
         draft.mark_erasure();
     }

@@ -227,7 +227,7 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
         | Of::Outcomes { deployment: _, outcomes: _ } | Of::Dataset { name: _, version: _ } | Of::Job { id: _ } => (Erasure, Nothing),
         Of::Receipts { receipts: _ } => (DeploymentOutputs, Nothing),
         Of::RowsUntil { view: _, entity: _, until: _ } => (Suppression, Nothing),
-        Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } => (StoredStreams, Nothing),
+        Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } | Of::Notice { projects: _ } => (StoredStreams, Nothing),
         Of::Rewrite { name: _, versions } => (Suppression, Files(versions.iter().flat_map(dataset_files).collect())),
     };
     facts(feature.since(), alter("erase entities"), stores)

@@ -15,6 +15,8 @@ use crate::{DataType, Timestamp, Value};
 
 /// Begins the column's name. For each feature, the hash of its name and its fingerprint follow.
 const PREFIX: &str = "covey.fingerprints:";
+/// The column that identifies the events of a stored stream that a call recorded, so that an erasure finds their predictions.
+const EVENTS: &str = "covey.events";
 /// The hexadecimal digits of a hash.
 const DIGITS: usize = 16;
 
@@ -76,6 +78,15 @@ impl ServedColumn {
         }
     }
 
+    /// The column with the [digest](crate::serving::receipt::key_digest) of each recorded event's stream and ID.
+    pub fn of_events(digests: impl Iterator<Item = u64>) -> Self {
+        Self {
+            name: EVENTS.to_owned(),
+            data_type: DataType::Int64,
+            values: digests.map(|it| Value::Int64(it.cast_signed())).collect(),
+        }
+    }
+
     pub fn has_fingerprints(&self) -> bool {
         self.name.starts_with(PREFIX)
     }
@@ -93,9 +104,18 @@ impl ServedColumn {
 }
 
 impl ServedRows {
-    /// Removes the column with the fingerprints.
+    /// Removes the columns with the fingerprints and the events.
     pub fn remove_fingerprints(&mut self) {
-        self.features.retain(|column| !column.has_fingerprints());
+        self.features
+            .retain(|column| !column.has_fingerprints() && column.name != EVENTS);
+    }
+
+    /// The digest of the event that a prediction recorded; see [`ServedColumn::of_events`].
+    pub fn event_digest(&self, row: usize) -> Option<u64> {
+        match self.features.iter().rfind(|column| column.name == EVENTS)?.values[row] {
+            Value::Int64(digest) => Some(digest.cast_unsigned()),
+            _ => None,
+        }
     }
 
     /// When a recorded event arrived, if it was scored with that second cutoff.

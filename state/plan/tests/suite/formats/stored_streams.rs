@@ -55,6 +55,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         ..samples::installed(samples::payments(), 1)
     };
     let (id, card) = (EntityKey::integer(9), EntityKey::text("c1"));
+    let projects = ["risk".to_owned()].into();
     let acknowledge = StreamCommand::Acknowledge {
         stream: VIEW,
         entries: [3, 5].into(),
@@ -90,6 +91,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
                 events: [(card, id.clone())].into(),
             }),
         ),
+        ("Erase.Notice", Command::Erase(Erasure::Notice { projects })),
         (
             "Erase.Versions",
             Command::Erase(Erasure::Versions {

@@ -1,0 +1,123 @@
+//! Keeps an erased event of a stored stream from returning through a row that lacks the erased key, such as a late label.
+//!
+//! An erasure gives each event a *tombstone*: a copy of its entity's entry, under a hash of the event's ID. Only the stream's groups
+//! store tombstones, so they are not part of an exported list.
+//!
+//! Invariant: a tombstone has no effect on an event that is stored, or that a row with a listed key stores again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{HashKey, Suppression, SuppressionLevel, SuppressionList, scope_of};
+use crate::catalog::InstalledView;
+use crate::entity::EntityKey;
+use crate::id::{Digest, ViewId};
+use crate::key::Key;
+use crate::machine::state_reader::{Fault, StateReader};
+use crate::row::IncomingRow;
+use crate::value::Value;
+
+/// The hash of the tombstone of an event that was erased by the join keys with these names.
+pub fn tombstone_hash(key: &HashKey, stream: ViewId, names: &[String], id: &[Value]) -> Digest {
+    let mut names = names.to_vec();
+    names.sort();
+    let positions: Vec<String> = (0..id.len()).map(|it| it.to_string()).collect();
+    key.hash(&format!("{}/{}", stream.get(), names.join("/")), &positions, id)
+}
+
+/// A write to a stored stream.
+#[derive(Debug)]
+pub struct StreamWrite<'a> {
+    pub stream: &'a InstalledView,
+    /// The rows that would be stored, with their positions.
+    pub rows: Vec<(u32, &'a IncomingRow)>,
+    /// The lowest level that suppresses it.
+    pub level: SuppressionLevel,
+    pub is_partial: bool,
+    /// See [`crate::rows::marks::RowMarks::entity_keys`].
+    pub entity_keys: &'a [Vec<String>],
+}
+
+impl StreamWrite<'_> {
+    /// The positions of the rows that tombstones suppress. A row without a value for the erased key always is. One with another
+    /// value is if the entity's entry would have suppressed it.
+    pub fn erased_rows(&self, group: &dyn StateReader) -> Result<BTreeSet<u32>, Fault> {
+        let list = SuppressionList::read(group)?.unwrap_or_default();
+        let own: Vec<String> = self.stream.join_keys.iter().map(|key| key.name.clone()).collect();
+        let mut erased = BTreeSet::new();
+        for names in self.entity_keys.iter().chain(self.is_partial.then_some(&own)) {
+            for (id, ordinals) in self.erased_by(group, &list, names, *names == own)? {
+                if group.get(&Key::Latest(id, self.stream.id))?.is_none() {
+                    erased.extend(ordinals);
+                }
+            }
+        }
+        Ok(erased)
+    }
+
+    /// By event, the rows that the tombstones for these join keys apply to. `is_id` if they are the stream's own.
+    fn erased_by(
+        &self,
+        group: &dyn StateReader,
+        list: &SuppressionList,
+        names: &[String],
+        is_id: bool,
+    ) -> Result<BTreeMap<EntityKey, Vec<u32>>, Fault> {
+        let mut found: BTreeMap<EntityKey, Vec<u32>> = BTreeMap::new();
+        let Some(fields) = self.stream.key_fields(names) else {
+            return Ok(found);
+        };
+        let lacks_key =
+            |row: &IncomingRow| is_id || fields.iter().any(|it| it.value(&row.key, &row.values).is_null());
+        let newest = if self.level == SuppressionLevel::Pushes {
+            list.newest_for_pushes
+        } else {
+            list.newest
+        };
+        let (mut keys, mut candidates) = (Vec::new(), Vec::new());
+        for &(ordinal, row) in &self.rows {
+            if lacks_key(row) || Some(row.event_time) <= newest {
+                for key in &list.keys {
+                    keys.push(Key::Suppression(tombstone_hash(
+                        key,
+                        self.stream.id,
+                        names,
+                        &row.key,
+                    )));
+                    candidates.push((ordinal, row));
+                }
+            }
+        }
+        for ((ordinal, row), record) in candidates.into_iter().zip(group.get_many(&keys)?) {
+            if let Some(entry) = record.map(Suppression::try_from).transpose()?
+                && (lacks_key(row) || (entry.level >= self.level && row.event_time <= entry.at))
+                && let Some(id) = id_of(row)
+            {
+                found.entry(id).or_default().push(ordinal);
+            }
+        }
+        for &(_, row) in &self.rows {
+            if !found.is_empty()
+                && !lacks_key(row)
+                && let Some(id) = id_of(row).filter(|id| found.contains_key(id))
+            {
+                let values: Vec<Value> = fields
+                    .iter()
+                    .map(|it| it.value(&row.key, &row.values).clone())
+                    .collect();
+                let entries = group.get_many(&scope_of(self.stream).entry_keys(list, names, &values))?;
+                if entries.iter().any(Option::is_some) {
+                    found.remove(&id);
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn id_of(row: &IncomingRow) -> Option<EntityKey> {
+    row.key
+        .iter()
+        .map(Value::key_part)
+        .collect::<Option<_>>()
+        .map(EntityKey)
+}
