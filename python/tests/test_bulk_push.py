@@ -66,3 +66,34 @@ def test_the_cli_groups_rows_across_files(client: covey.Client, view: str, tmp_p
     assert by_file == {"a.parquet": [1, 7], "b.parquet": [2, 2]}
     [stored] = cli(client, "sql", f"select count(*) as n, sum(amount) as total from history.{view}")
     assert stored == {"n": ROWS - 3, "total": np.nansum(table["amount"].to_numpy())}
+
+
+@pytest.mark.parametrize("route", ["python", "cli"])
+@pytest.mark.parametrize("kind", ["view", "events", "stream", "stored_stream"])
+def test_the_last_version_wins_across_requests(
+    client: covey.Client, tmp_path: Path, route: str, kind: str
+) -> None:
+    """The correction is alone in the last request, which would overtake the full one before it."""
+    name = f"{route}_{kind}"
+    stream = {"stream": f"{name}_all", "stored_stream": name}.get(kind)
+    key = () if kind == "view" else "id"
+    client.apply(
+        covey.Entity(name=name, join_keys={"id": "int64"}),
+        covey.FeatureView(name=name, entity=name, stream=stream, event_key=key, columns={"amount": "int64"}),
+        covey.FeatureService(name=name, views=[covey.Selection(name, ["amount"])]),
+    )
+    table = pa.table({"id": [*range(10_000), 9_999], "amount": [1] * 10_000 + [2]})
+    if route == "python":
+        client.push(stream or name, table, event_time="2026-01-01")
+    else:
+        pq.write_table(table, tmp_path / "rows.parquet")
+        options = ("--file", tmp_path / "rows.parquet", "--event-time", "2026-01-01", "--batch-size", 10_000)
+        cli(client, "feature", "push", stream or name, *options)
+    assert client.features(name, {"id": [9_998, 9_999]})[f"{name}__amount"].to_pylist() == [1, 2]
+
+
+def test_lanes_keep_distinct_keys_in_order() -> None:
+    table = pa.table({"shop": np.arange(ROWS) % 7, "receipt": np.arange(ROWS)[::-1]})
+    lanes = bulk.lanes(table, table.columns)
+    assert len(lanes) > 1
+    assert np.concatenate(lanes).tolist() == list(range(ROWS))

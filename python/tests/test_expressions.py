@@ -8,6 +8,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pandas as pd
 import polars as pl
 import pyarrow as pa
@@ -43,6 +44,19 @@ def test_every_kind_of_input_yields_the_same_events(client: covey.Client, tmp_pa
     for number, rows in enumerate([*inputs, str(tmp_path / "sales.csv"), tmp_path / "sales.parquet"]):
         events = client.events(f"input{number}", rows, id="id", time="ts")
         assert events.history().to_pylist() == frame.to_dict("records")
+
+
+def test_numpy_functions_and_scalars_build_expressions(client: covey.Client) -> None:
+    def features(amount: Any) -> list[Any]:
+        two = np.float64(2)
+        return [np.log(amount), np.log1p(amount), np.sqrt(amount), np.abs(two - amount), two < amount]
+
+    events = client.events("numpy", sales(), id="id", time="ts")
+    data = events.training_set(built := features(events["amount"]))
+    for feature, expected in zip(built, features(sales().amount), strict=True):
+        assert data[feature.name].to_pylist() == pytest.approx(list(expected))
+    with pytest.raises(covey.Error, match=r"numpy\.sin"):
+        np.sin(events["amount"])
 
 
 def test_a_date_column_is_a_time_at_midnight(client: covey.Client) -> None:

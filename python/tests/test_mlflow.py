@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -132,6 +133,21 @@ def test_tags_bind_a_version_once(plain: covey.Client, mlflow: Any, tmp_path: Pa
     registry.delete_registered_model_tag("tagged", "covey.service")
     expected = model.predict_proba(ROWS.to_numpy())[:, 1]
     assert serve(plain, "tagged", ROWS[["amount"]]) == pytest.approx(expected)
+
+
+def test_a_version_reports_that_its_training_set_has_earlier_definitions(
+    plain: covey.Client, mlflow: Any
+) -> None:
+    plain.apply(replace(SERVICE, name="edited"))
+    examples = ROWS[["amount"]].assign(fraud=LABELS, event_time="2026-01-01")
+    plain.build_dataset("before", examples, service="edited", label="fraud")
+    plain.apply(replace(SERVICE, name="edited", transformations={"size": "amount * 3"}))
+    model = xgboost.XGBClassifier(n_estimators=3, n_jobs=1).fit(ROWS, LABELS)
+    uri, tags = mlflow.xgboost.log_model(model, name="model").model_uri, {"covey.service": "edited"}
+    assert "`before@1` has an earlier one" in mlflow.register_model(uri, "edited", tags=tags).status_message
+    assert not mlflow.register_model(
+        uri, "edited", tags=tags | {"covey.service_revision": "1"}
+    ).status_message
 
 
 def test_mlflow_loads_a_trained_model(plain: covey.Client, mlflow: Any) -> None:

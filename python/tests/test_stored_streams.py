@@ -248,6 +248,21 @@ def test_erasing_a_card_erases_its_events_in_every_view(cluster: Cluster) -> Non
     assert totals(client, "gone", "shop", day(1.5)) == [0, 300, 0, 0, 0]
 
 
+@pytest.mark.parametrize("removal", ["erased", "deleted"])
+def test_an_event_counts_where_all_events_of_a_tile_were_removed(cluster: Cluster, removal: str) -> None:
+    client, name, first = cluster.client, f"tile_{removal}", 1_000 * len(removal)
+    declare(client, name, *KINDS)
+    burst = [event(first + number, name, "k0", 1.0) for number in range(100)]
+    client.push(name, burst)
+    assert totals(client, name, "shop")[0] == 100
+    if removal == "erased":
+        client.erase({"card": name})
+    else:
+        client.push(name, [{**each, "deleted": True, "created_time": day(2)} for each in burst])
+    client.push(name, [event(first + 100, None, "k0", 7.0)])
+    assert totals(client, name, "shop")[0] == 7
+
+
 def test_an_erased_version_does_not_revive_the_one_before_it(cluster: Cluster) -> None:
     client = cluster.client
     declare(client, "middle", *KINDS)

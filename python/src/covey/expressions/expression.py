@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime, timedelta
-from typing import TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
+
+import numpy as np
 
 from ..errors import ArgumentTypeError, ArgumentValueError
 from ..values.arguments import listed, plain
@@ -22,6 +24,28 @@ _TIMES = ("timestamp", "date")
 _ARITHMETIC = {"+": "plus", "-": "minus", "*": "times", "/": "over", "%": "mod", "**": "pow"}
 COMPARISONS = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "==": "eq", "!=": "ne"}
 _WORDS = _ARITHMETIC | COMPARISONS | {"&": "and", "|": "or"}
+_NUMPY_OPERATORS = {
+    "add": "+",
+    "subtract": "-",
+    "multiply": "*",
+    "divide": "/",
+    "remainder": "%",
+    "power": "**",
+    "less": "<",
+    "less_equal": "<=",
+    "greater": ">",
+    "greater_equal": ">=",
+    "equal": "==",
+    "not_equal": "!=",
+    "bitwise_and": "&",
+    "bitwise_or": "|",
+}
+_NUMPY_FUNCTIONS: dict[str, Callable[[Expression], Expression]] = {
+    "log": lambda value: value.log(),
+    "log1p": lambda value: (value + 1).log(),
+    "sqrt": lambda value: value.sqrt(),
+    "absolute": abs,
+}
 
 Operand: TypeAlias = "Expression | bool | int | float | str | date"
 E = TypeVar("E", bound="Expression")
@@ -39,8 +63,19 @@ class Expression(Guided):
     code: str
     operands: tuple[Expression, ...] = field(default=(), kw_only=True)
 
-    # Makes a NumPy scalar on the left defer to the reflected operators.
-    __array_ufunc__ = None
+    def __array_ufunc__(
+        self, function: np.ufunc, method: str, *operands: Any, **options: object
+    ) -> Expression:
+        """Translates a NumPy function, or an operator with a NumPy scalar on its left."""
+        name = function.__name__ if method == "__call__" and not options else ""
+        if name in _NUMPY_OPERATORS:
+            # NumPy passes the scalar of a comparison as an array without dimensions.
+            left, right = (it[()] if isinstance(it, np.ndarray) else it for it in operands)
+            return _binary(_NUMPY_OPERATORS[name], left, right)
+        if name in _NUMPY_FUNCTIONS:
+            return _NUMPY_FUNCTIONS[name](self)
+        next_step = f"use operators, the methods of an expression, or NumPy's {', '.join(_NUMPY_FUNCTIONS)}"
+        raise ArgumentTypeError(f"this call of `numpy.{function.__name__}` cannot take `{self}`", next_step)
 
     def alias(self: E, name: str) -> E:
         """The same values under another name."""
