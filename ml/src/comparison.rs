@@ -1,19 +1,30 @@
 //! Compares a candidate model with a baseline. Shadow, canary and blue/green rollouts and pipeline gates all use this procedure.
 //!
 //! The improvement of the candidate gets confidence bounds: a sequence if it is checked repeatedly, and a t-interval if it is
-//! checked once. The candidate passes if both bounds are above the tolerated loss, and fails if both are below.
+//! checked once. The candidate passes if both bounds are above the tolerated loss, and fails if both are below. The variance is
+//! clustered by entity and by time; see [`crate::dependence`].
 //!
 //! Invariant: the standard error is never less than the effect of one more event, so a sample that has not yet shown a rare
-//! failure cannot prove its absence.
+//! failure cannot prove its absence. With `days_min`, the same holds for one more day, if the days differ.
 
+mod description;
 mod fixed_sample;
 mod sequence;
 
+use crate::dependence::{Coverage, Dependence, Spread};
 use crate::error::{Error, Result};
 use crate::quality::{Direction, Influence, Metric, Sample};
 
 /// The minimum number of events, such as positives for AUC, below which the variance cannot be estimated.
 pub const EVENTS_MIN: u64 = 10;
+/// The [`Criterion::days_min`] that covers a weekly cycle.
+pub const DAYS_RECOMMENDED: u32 = 7;
+/// The loss on an unusual day, such as a storm or a sale, as a multiple of the tolerance.
+const UNUSUAL_DAY_TOLERANCES: f64 = 5.0;
+/// The smallest loss that fails before `days_min`, as a share of the baseline's metric.
+const GROSS_LOSS_SHARE: f64 = 0.1;
+/// The share of the variance from which days or entities are reported as missing.
+const LIMITING_SHARE: f64 = 0.25;
 /// The largest multiple of the current rows for which the number of missing rows is estimated.
 const GROWTH_MAX: f64 = 1e6;
 /// The ratio between the sample sizes that this estimate tries.
@@ -30,6 +41,8 @@ pub struct Criterion {
     pub tolerance: f64,
     /// How often the comparison is made.
     pub looks: Looks,
+    /// The days that the rows must cover, or 0. Until they do, nothing passes, and only a gross loss fails.
+    pub days_min: u32,
 }
 
 /// How often a comparison is made. This determines the test; both have an error rate of about 0.05 on each side.
@@ -70,25 +83,68 @@ pub struct Comparison {
     pub lower: f64,
     /// Its upper confidence bound.
     pub upper: f64,
-    /// About how many more rows a decision needs if the improvement stays the same. `None` after a decision, and if the
+    /// About how many more rows a decision needs if the improvement stays the same. `None` if the bounds suffice, and if the
     /// improvement is too close to the tolerance for an estimate.
     pub rows_needed: Option<u64>,
+    /// The days and entities of the candidate's rows.
+    pub coverage: Coverage,
+    /// About how many more days a decision needs, if more rows from the same days would not do.
+    pub days_needed: Option<u64>,
+    /// The same for entities.
+    pub entities_needed: Option<u64>,
+}
+
+/// One model's metric on clustered rows.
+struct Measured {
+    influence: Influence,
+    spread: Spread,
+    /// See [`Dependence::repetition`].
+    repetition: f64,
 }
 
 /// The estimated improvement and its sources of uncertainty.
 struct Difference {
     improvement: f64,
-    variance: f64,
+    spread: Spread,
     resolution: f64,
+    /// How far one unusual day that the sample lacks could lower the improvement.
+    day_resolution: f64,
     /// How much noise is expected to inflate the losses of the candidate and of the baseline.
     inflation: (f64, f64),
-    events: u64,
+    /// The number of independent events.
+    events: f64,
     /// The improvement that the confidence sequence is tuned to resolve.
     scale: f64,
 }
 
+impl Measured {
+    fn new(influence: Influence, dependence: &Dependence) -> Self {
+        Self {
+            spread: dependence.spread(&influence.terms),
+            repetition: dependence.repetition(&influence.terms),
+            influence,
+        }
+    }
+
+    fn has_known_sign(&self) -> bool {
+        self.influence.value.abs() > KNOWN_SIGN_ERRORS * self.spread.variance.sqrt()
+    }
+
+    fn events(&self) -> f64 {
+        self.influence.events as f64 / self.repetition
+    }
+
+    fn resolution(&self) -> f64 {
+        self.influence.resolution * self.repetition
+    }
+
+    fn inflation(&self) -> f64 {
+        self.influence.inflation * self.spread.design_effect().sqrt()
+    }
+}
+
 impl Criterion {
-    /// Compares two models on the same rows, in the same order.
+    /// Compares two models on the same rows, in the same order. The entities and times are those of `candidate`.
     ///
     /// # Errors
     /// [`Error::Shape`] if the samples differ in size, and those of [`Metric::estimate`].
@@ -104,29 +160,34 @@ impl Criterion {
                 actual: new.terms.len(),
             });
         }
-        let has_known_sign = |it: &Influence| it.value.abs() > KNOWN_SIGN_ERRORS * it.variance().sqrt();
-        let paired_variance = |sign: f64| -> f64 {
-            let differences = new
-                .terms
-                .iter()
-                .zip(&old.terms)
-                .map(|(new, old)| new - sign * old);
-            differences.map(|difference| difference * difference).sum()
+        let dependence = self.metric.dependence(candidate)?;
+        let (new, old) = (Measured::new(new, &dependence), Measured::new(old, &dependence));
+        let paired_spread = |sign: f64| {
+            let pairs = new.influence.terms.iter().zip(&old.influence.terms);
+            let terms: Vec<f64> = pairs.map(|(new, old)| new - sign * old).collect();
+            if self.days_min > 0 {
+                dependence.spread_across_days(&terms)
+            } else {
+                dependence.spread(&terms)
+            }
         };
-        let variance = if !matches!(self.metric, Metric::Bias | Metric::CalibrationError) {
-            paired_variance(1.0)
+        let spread = if !matches!(self.metric, Metric::Bias | Metric::CalibrationError) {
+            paired_spread(1.0)
         } else if self.metric == Metric::Bias
             && self.looks == Looks::Once
-            && has_known_sign(&new)
-            && has_known_sign(&old)
+            && new.has_known_sign()
+            && old.has_known_sign()
         {
-            paired_variance(new.value.signum() * old.value.signum())
+            paired_spread(new.influence.value.signum() * old.influence.value.signum())
         } else {
             // These take absolute values, and the noise of both models cancels only if their unknown signs agree.
-            let deviation = new.variance().sqrt() + old.variance().sqrt();
-            deviation * deviation
+            let deviation = new.spread.variance.sqrt() + old.spread.variance.sqrt();
+            Spread {
+                variance: deviation * deviation,
+                ..new.spread.plus(&old.spread)
+            }
         };
-        Ok(self.decide(&new, &old, variance, candidate.labels.len()))
+        Ok(self.decide(&new, &old, spread, candidate.labels.len(), dependence.coverage()))
     }
 
     /// Compares two models on separate rows from the same population. This needs more rows than [`Criterion::paired`].
@@ -138,47 +199,45 @@ impl Criterion {
             self.metric.influence(candidate)?,
             self.metric.influence(baseline)?,
         );
+        let dependence = self.metric.dependence(candidate)?;
+        let new = Measured::new(new, &dependence);
+        let old = Measured::new(old, &self.metric.dependence(baseline)?);
         let rows = candidate.labels.len().min(baseline.labels.len());
-        Ok(self.decide(&new, &old, new.variance() + old.variance(), rows))
+        Ok(self.decide(
+            &new,
+            &old,
+            new.spread.plus(&old.spread),
+            rows,
+            dependence.coverage(),
+        ))
     }
 
-    /// Explains a result in one sentence.
-    pub fn describe(&self, comparison: &Comparison) -> String {
-        let requirement = if self.tolerance > 0.0 {
-            format!("the tolerated loss of {}", self.tolerance)
-        } else {
-            format!("the required improvement of {}", self.tolerance.abs())
-        };
-        let verdict = match (comparison.outcome, comparison.rows_needed) {
-            (Outcome::Pass, _) => format!("passes {requirement}"),
-            (Outcome::Fail, _) => format!("fails {requirement}"),
-            (Outcome::Insufficient, Some(rows)) => {
-                format!("needs about {rows} more labels for a decision on {requirement}")
-            }
-            (Outcome::Insufficient, None) => format!("is too close to {requirement} for labels to decide"),
-        };
-        format!(
-            "`{}` {verdict}: it is {} against {} on {} labels, and the improvement is between {} and {}",
-            self.metric,
-            rounded(comparison.candidate),
-            rounded(comparison.baseline),
-            comparison.rows,
-            rounded(comparison.lower),
-            rounded(comparison.upper),
-        )
+    /// How many days rows with this coverage are short of `days_min`, if any.
+    pub fn days_missing(&self, coverage: Coverage) -> Option<u64> {
+        let missing = u64::from(self.days_min).saturating_sub(coverage.days.unwrap_or(0));
+        (missing > 0).then_some(missing)
     }
 
-    fn decide(&self, new: &Influence, old: &Influence, variance: f64, rows: usize) -> Comparison {
-        let scales = [self.tolerance.abs(), old.value.abs() / 100.0];
+    fn decide(
+        &self,
+        new: &Measured,
+        old: &Measured,
+        spread: Spread,
+        rows: usize,
+        coverage: Coverage,
+    ) -> Comparison {
+        let (candidate, baseline) = (new.influence.value, old.influence.value);
+        let scales = [self.tolerance.abs(), baseline.abs() / 100.0];
         let difference = Difference {
             improvement: match self.metric.direction() {
-                Direction::Higher => new.value - old.value,
-                Direction::Lower | Direction::Zero => old.value.abs() - new.value.abs(),
+                Direction::Higher => candidate - baseline,
+                Direction::Lower | Direction::Zero => baseline.abs() - candidate.abs(),
             },
-            variance,
-            resolution: new.resolution.max(old.resolution),
-            inflation: (new.inflation, old.inflation),
-            events: new.events.min(old.events),
+            spread,
+            resolution: new.resolution().max(old.resolution()),
+            day_resolution: self.unusual_day_loss(new, old, &spread) / coverage.days.unwrap_or(1) as f64,
+            inflation: (new.inflation(), old.inflation()),
+            events: new.events().min(old.events()),
             scale: scales.into_iter().find(|scale| *scale > 0.0).unwrap_or(0.01),
         };
         let (outcome, (lower, upper)) = (self.outcome(&difference, 1.0), self.bounds(&difference, 1.0));
@@ -186,25 +245,52 @@ impl Criterion {
         let growth = growths
             .take_while(|growth| outcome == Outcome::Insufficient && *growth <= GROWTH_MAX)
             .find(|growth| self.outcome(&difference, *growth) != Outcome::Insufficient);
+        let more = |count: u64| growth.map(|growth| (count as f64 * (growth - 1.0)).ceil() as u64);
+        let gross_loss =
+            (UNUSUAL_DAY_TOLERANCES * self.tolerance.abs()).max(GROSS_LOSS_SHARE * baseline.abs());
+        let is_gross = outcome == Outcome::Fail && upper < -self.tolerance - gross_loss;
+        let days_missing = self.days_missing(coverage).filter(|_| !is_gross);
+        let lacks_days = spread.by_time > LIMITING_SHARE * spread.variance || difference.day_resolution > 0.0;
+        let lacks_entities = [spread, old.spread]
+            .iter()
+            .any(|it| it.by_entity > LIMITING_SHARE * it.variance);
         Comparison {
-            outcome,
+            outcome: if days_missing.is_some() { Outcome::Insufficient } else { outcome },
             rows: rows as u64,
-            candidate: new.value,
-            baseline: old.value,
+            candidate,
+            baseline,
             improvement: difference.improvement,
-            standard_error: variance.sqrt(),
+            standard_error: spread.variance.sqrt(),
             lower,
             upper,
-            rows_needed: growth.map(|growth| (rows as f64 * (growth - 1.0)).ceil() as u64),
+            rows_needed: more(rows as u64),
+            coverage,
+            days_needed: coverage
+                .days
+                .filter(|_| lacks_days)
+                .and_then(more)
+                .max(days_missing),
+            entities_needed: coverage.entities.filter(|_| lacks_entities).and_then(more),
         }
     }
 
-    /// The outcome if the same difference were observed on `growth` times as many rows.
+    /// The loss on an unseen day that repeated looks allow for, because they would otherwise stop after any calm week. It is 0 if
+    /// neither model's quality changes with time, and at most the typical difference on one row, so that a copy need not wait.
+    fn unusual_day_loss(&self, new: &Measured, old: &Measured, spread: &Spread) -> f64 {
+        let days_differ = new.spread.by_time > 0.0 || old.spread.by_time > 0.0;
+        if self.days_min == 0 || self.looks == Looks::Once || !days_differ {
+            return 0.0;
+        }
+        let row_difference = (spread.independent * new.influence.terms.len() as f64).sqrt();
+        row_difference.min(UNUSUAL_DAY_TOLERANCES * self.tolerance.abs())
+    }
+
+    /// The outcome if the same difference were observed on `growth` times as many rows, entities and days.
     fn outcome(&self, difference: &Difference, growth: f64) -> Outcome {
         if self.tolerance >= self.span() {
             return Outcome::Pass;
         }
-        if difference.events as f64 * growth < EVENTS_MIN as f64 {
+        if difference.events * growth < EVENTS_MIN as f64 {
             return Outcome::Insufficient;
         }
         let (lower, upper) = self.bounds(difference, growth);
@@ -219,14 +305,17 @@ impl Criterion {
 
     fn bounds(&self, difference: &Difference, growth: f64) -> (f64, f64) {
         let resolution = difference.resolution / growth;
-        let variance = (difference.variance / growth).max(resolution * resolution);
+        let variance = (difference.spread.variance / growth).max(resolution * resolution);
+        let degrees = difference.spread.degrees * growth;
         let radius = match self.looks {
-            Looks::Repeated => sequence::radius(variance, difference.scale),
-            Looks::Once => fixed_sample::radius(variance, difference.events as f64 * growth),
+            Looks::Repeated => sequence::radius(variance, difference.scale, degrees),
+            Looks::Once => fixed_sample::radius(variance, difference.events * growth, degrees),
         };
+        let day = difference.day_resolution / growth;
+        let below = radius.max(sequence::radius(day * day, difference.scale, f64::INFINITY));
         let (new, old) = difference.inflation;
         (
-            (difference.improvement - radius - old / growth.sqrt()).max(-self.span()),
+            (difference.improvement - below - old / growth.sqrt()).max(-self.span()),
             (difference.improvement + radius + new / growth.sqrt()).min(self.span()),
         )
     }
@@ -236,9 +325,4 @@ impl Criterion {
         let (lowest, highest) = self.metric.range();
         highest - lowest
     }
-}
-
-/// Rounds to four significant digits.
-fn rounded(value: f64) -> f64 {
-    format!("{value:.3e}").parse().unwrap_or(value)
 }

@@ -142,7 +142,7 @@ impl Metric {
         if self.needs_queries() {
             Dependence::of_queries(sample.queries, sample.entities, sample.times)
         } else {
-            Dependence::new(sample.labels.len(), sample.entities, sample.times)
+            Dependence::of_requests(sample.labels.len(), sample.entities, sample.times, sample.queries)
         }
     }
 

@@ -21,6 +21,7 @@ fn criterion(metric: &str, tolerance: f64) -> Criterion {
         metric: metric.parse().unwrap(),
         tolerance,
         looks: Looks::Repeated,
+        days_min: 0,
     }
 }
 

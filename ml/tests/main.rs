@@ -5,6 +5,7 @@
 mod boosting;
 mod classes;
 mod comparison;
+mod dependence;
 mod drift;
 mod forest_explain;
 mod forest_kernel;

@@ -22,7 +22,7 @@ CHECKED = {
     "DeploymentSpec": "log_retention_micros log_sample rules_service",
     "Ensemble": "service",
     "Rollout": "by",
-    "Rollout.Limits": "auc_loss labels_min quality",
+    "Rollout.Limits": "auc_loss labels_min days_min quality",
     "Scaling": "queue_micros in_flight latency_micros processor calm_micros",
     "LabelPolicy": "default_number default_class",
     "Monitor": "deployment watch pipeline ks_threshold new_category_share segments reference quality",
@@ -78,7 +78,7 @@ EFFECTIVE = {
     "Program": "command image environment files memory_bytes processors time_micros network role",
     "Pipeline": (
         "name model alias holdout_micros gate_margin cooldown_micros schedule run label_maturity_micros "
-        "predict paused"
+        "gate_days_min predict paused"
     ),
     "Pipeline.Schedule": "cron time_zone",
     "Pipeline.Predict": "entities grid into",

@@ -43,6 +43,12 @@ MISTAKEN = """
 {kind: Deployment, name: shadow, model: risk, alias: live, log_predictions: true,
  rollout: {steps: [{share: 0, for: 1h}], by: [id], limits: {auc_loss: 0}}}
 ---
+{kind: Deployment, name: unlabeled, model: risk, alias: live,
+ rollout: {steps: [{share: 0, for: 1h}], by: [id], limits: {days_min: 7}}}
+---
+{kind: Deployment, name: expiring, model: risk, alias: live, log_predictions: true, log_retention: 3d,
+ rollout: {steps: [{share: 0, for: 1h}], limits: {auc_loss: 0.01, days_min: 7}}}
+---
 {kind: Pipeline, name: bad, model: other, alias: live, dataset: risk, algorithm: gradient_boosting,
  parameters: {n_jobs: 2, validation_fraction: 0.2}, exclude: [cards__ag], lookback: 1d, holdout: 2d,
  gate: {metric: rmse}, cooldown: 1d}
@@ -61,7 +67,9 @@ MISTAKEN = """
 """
 EXPECTED = {
     "Deployment/bad": "log_retention replicas.target rollout.by rollout.limits.labels_min",
-    "Deployment/shadow": "rollout.by rollout.limits",
+    "Deployment/shadow": "rollout.limits",
+    "Deployment/unlabeled": "rollout.by rollout.limits.days_min",
+    "Deployment/expiring": "rollout.limits",
     "Pipeline/bad": "exclude gate.metric lookback parameters.n_jobs parameters.validation_fraction",
     "Pipeline/typos": "dataset parameters.trees",
     "Monitor/bad": "js_threshold ks_threshold new_category_share pipeline quality segments watch",

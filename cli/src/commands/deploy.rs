@@ -112,6 +112,9 @@ pub struct Deploy {
     /// the new version's predictions are compared but never returned. A step without a duration waits for `covey rollout promote`
     #[arg(long, value_name = "SHARE[:LENGTH],…")]
     rollout: Option<String>,
+    /// Days that labels must cover before a quality limit of the rollout passes, such as 7. Use 0 for no minimum
+    #[arg(long, value_name = "DAYS")]
+    rollout_days_min: Option<u32>,
     /// Reset the settings that are not given to their defaults. Without this, an existing deployment keeps its operational settings
     #[arg(long, requires = "model")]
     replace: bool,
@@ -219,6 +222,9 @@ impl Deploy {
         }
         let existing = existing.unwrap_or_else(default_spec);
         let mut spec = self.merge(existing.clone())?;
+        if let Some(days) = self.rollout_days_min {
+            rollout::set_days_min(&mut spec, days)?;
+        }
         check_logging(spec.log_predictions, self.log_retention, self.log_sample)?;
         if self.model.is_some() && given.ensemble.is_none() {
             spec.ensemble = inherited::without_other_models(&client, &existing, &given).await?;

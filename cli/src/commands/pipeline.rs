@@ -177,6 +177,7 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
         "into",
         "owner",
         "paused reason",
+        "days min",
     ]);
     for (position, pipeline) in reply.pipelines.iter().enumerate() {
         let owned = reply.owners.get(position).cloned().unwrap_or_default();
@@ -198,6 +199,7 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
             pipeline.predict.as_ref().map(|it| it.into.clone()).into(),
             owned.owner.into(),
             owned.reason.into(),
+            pipeline.gate_days_min.into(),
         ]);
     }
     listing
@@ -269,6 +271,8 @@ fn card(run: &v1::PipelineRun, output: Output) -> Card {
         .with("holdout labels", comparison.labels)
         .with("improvement lower", bound(comparison.lower))
         .with("improvement upper", bound(comparison.upper))
+        .with("holdout days", comparison.days)
+        .with("holdout entities", comparison.entities)
 }
 
 /// Why a run failed, or why its gate decided as it did.

@@ -308,6 +308,10 @@ fn comparisons(comparisons: &[v1::QualityComparison], output: Output) -> Listing
         "improvement lower",
         "improvement upper",
         "labels needed",
+        "days",
+        "entities",
+        "days needed",
+        "entities needed",
     ]);
     let number =
         |number: Option<f64>| number.map_or(serde_json::Value::Null, |number| metric_json(number, output));
@@ -321,6 +325,10 @@ fn comparisons(comparisons: &[v1::QualityComparison], output: Output) -> Listing
             number(comparison.lower),
             number(comparison.upper),
             comparison.labels_needed.into(),
+            comparison.days.into(),
+            comparison.entities.into(),
+            comparison.days_needed.into(),
+            comparison.entities_needed.into(),
         ]);
     }
     listing

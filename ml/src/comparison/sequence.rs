@@ -2,6 +2,8 @@
 //!
 //! Invariant: the probability that a bound ever excludes the true value is at most about 0.05 on each side.
 
+use crate::dependence::student_quantile;
+
 /// The two-sided error probability.
 const ALPHA: f64 = 0.1;
 /// The precision of the mixture, times the squared scale. The sequence is then tightest near the sample size that a fixed-sample
@@ -19,8 +21,9 @@ const SCALES: [(f64, f64); 7] = [
     (512.0, 0.01),
 ];
 
-/// The distance from the estimate to each bound, for a sequence that is tuned to differences of `scale`.
-pub(super) fn radius(variance: f64, scale: f64) -> f64 {
+/// The distance from the estimate to each bound, for a sequence that is tuned to differences of `scale`. The variance has
+/// `degrees` degrees of freedom.
+pub(super) fn radius(variance: f64, scale: f64, degrees: f64) -> f64 {
     if variance == 0.0 {
         return 0.0;
     }
@@ -28,7 +31,7 @@ pub(super) fn radius(variance: f64, scale: f64) -> f64 {
         let scale = scale * multiple;
         boundary(PRECISION * variance / (scale * scale), ALPHA * share)
     });
-    variance.sqrt() * standard_errors.fold(f64::MAX, f64::min)
+    variance.sqrt() * student_quantile(standard_errors.fold(f64::MAX, f64::min), degrees)
 }
 
 /// The radius in standard errors.

@@ -2,7 +2,7 @@
 
 use covey_ml::comparison::{self, Criterion};
 use covey_state::registry::tracking::MetricValue;
-use covey_state::serving::comparison::{Comparison, Estimates, Outcome};
+use covey_state::serving::comparison::{Comparison, Coverage, Estimates, Outcome};
 
 /// The record of a comparison. `metric` is the metric's name as declared.
 pub fn record(metric: &str, criterion: &Criterion, result: &comparison::Comparison) -> Comparison {
@@ -23,5 +23,11 @@ pub fn record(metric: &str, criterion: &Criterion, result: &comparison::Comparis
             required: MetricValue::new(-criterion.tolerance),
         }),
         rows_needed: result.rows_needed,
+        coverage: Some(Box::new(Coverage {
+            days: result.coverage.days,
+            entities: result.coverage.entities,
+            days_needed: result.days_needed,
+            entities_needed: result.entities_needed,
+        })),
     }
 }

@@ -19,6 +19,7 @@ use covey_state::registry::{ModelVersion, SignatureField, component};
 use tokio::time::Instant;
 
 use super::measurements::{Measurements, invalid, relevant};
+use super::row_origins::RowOrigins;
 use super::scored_rows::ScoredRows;
 use super::stored_dataset::StoredDataset;
 use super::worker::DECODING;
@@ -36,7 +37,17 @@ pub(super) async fn score_rows(
     rows: Range<u64>,
 ) -> Result<(ScoredRows, Lease), Failure> {
     let scorer = load(context, version, dataset).await?;
-    let (measurements, memory) = score(context, scorer, &version.spec.signature, dataset, rows, None).await?;
+    let origins = RowOrigins::of(&context.control.current(), dataset);
+    let (measurements, memory) = score(
+        context,
+        scorer,
+        &version.spec.signature,
+        dataset,
+        rows,
+        None,
+        origins,
+    )
+    .await?;
     Ok((
         context.compute.run(move || measurements.into_rows()).await?,
         memory,
@@ -87,7 +98,8 @@ pub(super) async fn measure(
     rows: Range<u64>,
     split: Option<&TestSplit>,
 ) -> Result<BTreeMap<String, f64>, Failure> {
-    let (measurements, _memory) = score(context, scorer, signature, dataset, rows, split).await?;
+    let origins = RowOrigins::default();
+    let (measurements, _memory) = score(context, scorer, signature, dataset, rows, split, origins).await?;
     context.compute.run(move || measurements.into_metrics()).await
 }
 
@@ -99,9 +111,10 @@ async fn score(
     dataset: &DatasetManifest,
     rows: Range<u64>,
     split: Option<&TestSplit>,
+    origins: RowOrigins,
 ) -> Result<(Measurements, Lease), Failure> {
     let scorer = Arc::new(scorer);
-    let mut measurements = Measurements::new(Arc::clone(&scorer), signature, dataset)?;
+    let mut measurements = Measurements::new(Arc::clone(&scorer), signature, dataset, origins)?;
     let count = rows
         .end
         .saturating_sub(rows.start + split.map_or(0, TestSplit::training_rows));

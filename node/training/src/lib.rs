@@ -28,6 +28,7 @@ mod order;
 pub mod pipelines;
 mod progress;
 mod reporting;
+mod row_origins;
 mod runner;
 mod scored_rows;
 mod settings;

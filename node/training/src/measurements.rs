@@ -15,6 +15,7 @@ use covey_runtime::error::Failure;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::SignatureField;
 
+use super::row_origins::RowOrigins;
 use super::scored_rows::ScoredRows;
 use super::settings::{query_column, sampling};
 
@@ -40,6 +41,7 @@ pub(super) struct Measurements {
     /// The query column of each partition, for a ranking model.
     queries: Vec<Frame>,
     inertia: Option<f64>,
+    origins: RowOrigins,
 }
 
 impl Measurements {
@@ -48,6 +50,7 @@ impl Measurements {
         scorer: Arc<Scorer>,
         signature: &[SignatureField],
         dataset: &DatasetManifest,
+        origins: RowOrigins,
     ) -> Result<Self, Failure> {
         let output = match scorer.class_names().len() {
             0..=2 => scorer.output(),
@@ -77,13 +80,14 @@ impl Measurements {
             scores: ModelScores::default(),
             queries: Vec::new(),
             inertia: None,
+            origins,
         })
     }
 
     /// The memory per row: its outputs, label and prediction, and scratch space for sorting.
     pub(super) fn row_bytes(&self) -> u64 {
         let copies = if self.sampling.is_some() { 2 } else { 1 };
-        8 * copies * (self.scorer.outputs().len() as u64 + 5)
+        8 * copies * (self.scorer.outputs().len() as u64 + 5) + self.origins.row_bytes()
     }
 
     /// Adds the rows in `mask` that have a label. Returns their inputs, whose scores must be added next.
@@ -95,6 +99,7 @@ impl Measurements {
             }
         }
         let frame = frame.filter(&mask).map_err(invalid)?;
+        self.origins.add(&frame);
         if let Some(label) = self.label.as_ref().filter(|_| self.sampling.is_some()) {
             self.stored_labels
                 .extend_from_slice(frame.floats(label).map_err(invalid)?);
@@ -132,6 +137,7 @@ impl Measurements {
             probabilities: if self.scorer.has_class_outputs() { self.scores.outputs } else { Vec::new() },
             queries,
             classes: self.scorer.class_names().to_vec(),
+            origins: self.origins,
         };
         Ok(rows.allow_unseen_classes())
     }

@@ -3,6 +3,8 @@
 use covey_ml::Output;
 use covey_ml::quality::Sample;
 
+use super::row_origins::RowOrigins;
+
 /// Labeled predictions, in the row order of their dataset.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ScoredRows {
@@ -14,6 +16,7 @@ pub(crate) struct ScoredRows {
     /// The query of each row, if the model has a query column.
     pub(crate) queries: Vec<u64>,
     pub(crate) classes: Vec<String>,
+    pub(crate) origins: RowOrigins,
 }
 
 impl ScoredRows {
@@ -37,6 +40,8 @@ impl ScoredRows {
             probabilities: &self.probabilities,
             queries: &self.queries,
             classes: &self.classes,
+            entities: &self.origins.entities,
+            times: &self.origins.times,
         }
     }
 }

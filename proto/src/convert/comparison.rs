@@ -7,6 +7,7 @@ use crate::v1;
 impl From<Comparison> for v1::QualityComparison {
     fn from(comparison: Comparison) -> Self {
         let estimates = comparison.estimates;
+        let coverage = comparison.coverage.unwrap_or_default();
         Self {
             metric: comparison.metric,
             outcome: comparison.outcome.name().to_owned(),
@@ -18,6 +19,10 @@ impl From<Comparison> for v1::QualityComparison {
             upper: estimates.map(|estimates| estimates.upper.get()),
             labels_needed: comparison.rows_needed,
             required_improvement: estimates.map(|estimates| estimates.required.get()),
+            days: coverage.days,
+            entities: coverage.entities,
+            days_needed: coverage.days_needed,
+            entities_needed: coverage.entities_needed,
         }
     }
 }

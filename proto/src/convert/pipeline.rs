@@ -26,6 +26,7 @@ impl TryFrom<v1::Pipeline> for Pipeline {
             holdout_micros: pipeline.holdout_micros,
             gate_metric: pipeline.gate_metric,
             gate_margin: pipeline.gate_margin,
+            gate_days_min: (pipeline.gate_days_min > 0).then_some(pipeline.gate_days_min),
             cooldown_micros: pipeline.cooldown_micros,
             text_parameters: pipeline.text_parameters,
             schedule: pipeline.schedule.map(|schedule| Schedule {
@@ -129,6 +130,7 @@ impl From<Pipeline> for v1::Pipeline {
             holdout_micros: pipeline.holdout_micros,
             gate_metric: pipeline.gate_metric,
             gate_margin: pipeline.gate_margin,
+            gate_days_min: pipeline.gate_days_min.unwrap_or(0),
             cooldown_micros: pipeline.cooldown_micros,
             text_parameters: pipeline.text_parameters,
             schedule: pipeline.schedule.map(v1::pipeline::Schedule::from),
@@ -238,6 +240,7 @@ mod tests {
             holdout_micros: 2,
             gate_metric: "auc".to_owned(),
             gate_margin: -0.01,
+            gate_days_min: Some(1),
             cooldown_micros: 3,
             text_parameters: [("objective".to_owned(), "regression".to_owned())].into(),
             schedule: Some(Schedule {

@@ -138,7 +138,8 @@ impl Command {
             Self::Rollout(name, change) => nested::rollout(name, change),
             Self::Scale(_, _) => facts(Autoscaling.since(), INTERNAL, Nothing),
             Self::Approval(command) => nested::approval(command),
-            Self::ScorePairs(_) | Self::FinishGate(_) => facts(Comparisons.since(), INTERNAL, Nothing),
+            Self::ScorePairs(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.change.is_clustered())]), INTERNAL, Nothing),
+            Self::FinishGate(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.result.comparison.coverage.is_some())]), INTERNAL, Nothing),
             Self::KeepReceipt(_) => facts(DeploymentOutputs.since(), INTERNAL, Nothing),
             Self::PutMonitor(monitor) => definitions::monitor(monitor),
             Self::FlushDrift { deployment: _, source: _, sequence: _, windows: _, predictions: _, served, details } =>

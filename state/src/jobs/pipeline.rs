@@ -68,6 +68,10 @@ pub struct Pipeline {
     /// The improvement required of the candidate; a negative value tolerates a regression.
     #[n(11)]
     pub gate_margin: f64,
+    /// Minimum number of days that the compared rows must cover. Since cluster version 4.
+    #[n(20)]
+    #[serde(skip)]
+    pub gate_days_min: Option<u32>,
     /// Event time that must pass between two runs, in microseconds.
     #[n(12)]
     pub cooldown_micros: i64,
@@ -147,9 +151,10 @@ impl Pipeline {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             name: _, model: _, alias: _, dataset: _, lookback_micros: _, algorithm: _, parameters: _, seed: _, exclude: _, holdout_micros: _,
-            gate_metric, gate_margin: _, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, owner,
+            gate_metric, gate_margin: _, gate_days_min, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, owner,
         } = self;
         needs([
+            (Feature::ClusteredComparisons, gate_days_min.is_some()),
             (Feature::CustomJobs, run.is_some()),
             (Feature::ExtendedTraining, !text_parameters.is_empty()),
             (Feature::Schedules, schedule.is_some() || !["auc", "log_loss"].contains(&gate_metric.as_str())),

@@ -12,6 +12,10 @@ use crate::registry::tracking::MetricValue;
 pub const PAIRS_PER_COMMAND_MAX: usize = 1_000;
 /// Maximum number of score pairs per rollout. Later ones are not stored.
 pub const PAIRS_MAX: u64 = 1_000_000;
+/// Maximum number of key columns by which a comparison is clustered.
+pub const ENTITY_COLUMNS_MAX: usize = 4;
+/// Maximum value of a rollout's `days_min`.
+pub const ROLLOUT_DAYS_MAX: u32 = 90;
 
 /// The outcome of a comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -48,6 +52,24 @@ pub struct Comparison {
     /// About how many more labeled rows a decision needs, if that is known.
     #[n(5)]
     pub rows_needed: Option<u64>,
+    /// Since cluster version 4.
+    #[n(6)]
+    #[serde(skip)]
+    pub coverage: Option<Box<Coverage>>,
+}
+
+/// The traffic that a comparison covers, and about how much more a decision needs. Unknown counts are `None`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Coverage {
+    /// The UTC dates of the labeled rows' event times.
+    #[n(0)]
+    pub days: Option<u64>,
+    #[n(1)]
+    pub entities: Option<u64>,
+    #[n(2)]
+    pub days_needed: Option<u64>,
+    #[n(3)]
+    pub entities_needed: Option<u64>,
 }
 
 /// The numbers behind an outcome.
@@ -83,6 +105,10 @@ pub struct ScorePair {
     /// A random number that the rows of one request share. They form a query for NDCG.
     #[n(3)]
     pub request: u64,
+    /// The hash of each key column's value, or 0 without one. Since cluster version 4.
+    #[n(4)]
+    #[serde(skip)]
+    pub entities: Option<[u32; ENTITY_COLUMNS_MAX]>,
 }
 
 /// Describes a deployment's score pairs, which all belong to one rollout; see [`crate::Key::PairSet`].
@@ -96,6 +122,10 @@ pub struct PairSet {
     /// When they expire, together with the newest of their logged predictions.
     #[n(2)]
     pub until: Timestamp,
+    /// The first and last event time, if the rollout has `days_min`.
+    #[n(3)]
+    #[serde(skip)]
+    pub span: Option<(Timestamp, Timestamp)>,
 }
 
 /// A change to the score pairs of a rollout.
@@ -122,10 +152,26 @@ pub enum PairChange {
         /// The retention of the deployment's prediction log, in microseconds.
         #[n(1)]
         retention_micros: i64,
+        /// The rollout's `days_min`. With it, pairs are admitted at a pace that leaves capacity for later days.
+        #[n(2)]
+        #[serde(skip)]
+        days_min: Option<u32>,
     },
     /// Deletes the pairs, because the rollout has ended.
     #[n(1)]
     Discard,
+}
+
+impl PairChange {
+    /// Whether it has a field of cluster version 4.
+    pub(crate) fn is_clustered(&self) -> bool {
+        match self {
+            Self::Add { pairs, days_min, .. } => {
+                days_min.is_some() || pairs.iter().any(|(_, pair)| pair.entities.is_some())
+            }
+            Self::Discard => false,
+        }
+    }
 }
 
 impl Comparison {
@@ -138,6 +184,7 @@ impl Comparison {
             rows,
             estimates: None,
             rows_needed: None,
+            coverage: None,
         }
     }
 }
@@ -151,4 +198,15 @@ impl Outcome {
             Self::Insufficient => "insufficient",
         }
     }
+}
+
+/// The columns by which a comparison is clustered: the first distinct ones of these.
+pub fn entity_columns(names: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut columns = Vec::new();
+    for name in names {
+        if columns.len() < ENTITY_COLUMNS_MAX && !columns.contains(&name) {
+            columns.push(name);
+        }
+    }
+    columns
 }

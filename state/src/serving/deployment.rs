@@ -120,6 +120,7 @@ impl Deployment {
             (Feature::Ensembles, ensemble.is_some()),
             (Feature::PredictionLog, log_retention_micros.is_some()),
             (Feature::Rollouts, rollout.is_some()),
+            (Feature::ClusteredComparisons, rollout.iter().any(|it| it.limits.days_min.is_some())),
             (Feature::Comparisons, rollout.iter().any(|it| !it.limits.quality.is_empty())),
             (Feature::DegradedMode, max_staleness_micros.is_some()),
             (Feature::DeploymentOutputs, !outputs.is_empty() || retrieval.is_some()),

@@ -84,6 +84,10 @@ pub struct Limits {
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub quality: BTreeMap<String, u64>,
+    /// Minimum number of days that the labels must cover before a quality limit passes. Since cluster version 4.
+    #[n(7)]
+    #[serde(skip)]
+    pub days_min: Option<u32>,
 }
 
 impl Limits {
@@ -324,11 +328,11 @@ pub enum RolloutChange {
 }
 
 impl RolloutChange {
-    /// Whether it carries comparisons, which need cluster version 3.
-    pub(crate) fn has_comparisons(&self) -> bool {
+    /// The comparisons in its evidence.
+    pub(crate) fn comparisons(&self) -> &[Comparison] {
         match self {
-            Self::Judge { evidence, .. } | Self::Steer { evidence, .. } => !evidence.comparisons.is_empty(),
-            Self::Aim { .. } | Self::Revert { .. } => false,
+            Self::Judge { evidence, .. } | Self::Steer { evidence, .. } => evidence.comparisons.as_slice(),
+            Self::Aim { .. } | Self::Revert { .. } => &[],
         }
     }
 }
@@ -373,6 +377,12 @@ impl ManualAction {
 /// Whether a row is routed to the candidate at this share. All nodes agree, and a routed row stays routed as the share grows.
 /// `salt` differs per rollout, so that the same entities do not go first each time.
 pub fn routes_to_candidate<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, share: u32) -> bool {
+    let bucket = (u64::from(key_hash(salt, values)) * u64::from(PPM_SCALE)) >> 32;
+    bucket < u64::from(share)
+}
+
+/// A hash of key values that is the same on every node.
+pub fn key_hash<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>) -> u32 {
     let mut hash = crc32c::crc32c(salt.as_bytes());
     for value in values {
         // A key hashes the same whether it is sent as a number or a string.
@@ -382,8 +392,7 @@ pub fn routes_to_candidate<'a>(salt: &str, values: impl IntoIterator<Item = &'a 
         };
         hash = crc32c::crc32c_append(hash, &[0xff]);
     }
-    let bucket = (u64::from(mix(hash)) * u64::from(PPM_SCALE)) >> 32;
-    bucket < u64::from(share)
+    mix(hash)
 }
 
 /// The finalizer of MurmurHash3: without it, similar keys would land in nearby buckets.

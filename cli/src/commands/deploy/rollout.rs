@@ -37,6 +37,23 @@ pub(super) fn steps(text: &str) -> Result<v1::Rollout, CliError> {
     .map_err(invalid)
 }
 
+/// Sets the minimum number of days of a deployment's quality limits.
+pub(super) fn set_days_min(spec: &mut v1::DeploymentSpec, days: u32) -> Result<(), CliError> {
+    let limits = spec.rollout.as_mut().and_then(|rollout| rollout.limits.as_mut());
+    let Some(limits) = limits.filter(|it| days == 0 || it.auc_loss.is_some() || !it.quality.is_empty())
+    else {
+        return Err(CliError::usage(
+            format!(
+                "--rollout-days-min is {days}, but `{}` has no quality limit",
+                spec.name
+            ),
+            "declare `rollout.limits.quality` in YAML",
+        ));
+    };
+    limits.days_min = days;
+    Ok(())
+}
+
 /// Adds the rollout, if any, to a deployment's card.
 pub(super) fn add_to_card(card: Card, rollout: Option<&v1::Rollout>) -> Card {
     let Some(rollout) = rollout else {

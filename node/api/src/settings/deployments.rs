@@ -161,7 +161,15 @@ fn check_rollout(plan: &Rollout) -> Vec<Ineffective> {
             fix,
         ));
     }
-    if !plan.by.is_empty() && !plan.steps.iter().any(Step::is_split) {
+    if !plan.limits.needs_labels() && plan.limits.days_min.is_some() {
+        let fix = "add `limits.quality`, or remove it";
+        found.push(ineffective(
+            "rollout.limits.days_min",
+            "no limit uses labels",
+            fix,
+        ));
+    }
+    if !plan.by.is_empty() && !plan.limits.needs_labels() && !plan.steps.iter().any(Step::is_split) {
         let fix = "add a step with a `share` between 0 and 1, or remove it";
         found.push(ineffective("rollout.by", "no step splits the traffic", fix));
     }

@@ -3,7 +3,7 @@
 import { extent, scale } from './chart.js';
 import { h, s } from './dom.js';
 import { badge, prose, quiet, table, wrapped } from './parts.js';
-import { count, measure, number, signed } from './words.js';
+import { count, measure, number, plural, signed } from './words.js';
 
 /** @type {Record<string, [string, 'good' | 'bad' | 'warn']>} */
 const OUTCOMES = { pass: ['pass', 'good'], fail: ['fail', 'bad'], insufficient: ['insufficient evidence', 'warn'] };
@@ -41,12 +41,23 @@ export function interval(comparison) {
 }
 
 /** The number of labels used, and how many more a decision needs. @param {any} comparison */
-export const labels = ({ labels, labelsNeeded, outcome, lower }) => [
+export const labels = ({ labels, labelsNeeded, daysNeeded, outcome, lower }) => [
   count(labels),
   labelsNeeded
     ? h('small', `about ${count(labelsNeeded)} more needed`)
-    : outcome === 'insufficient' && lower !== undefined && h('small', 'too close to the limit'),
+    : outcome === 'insufficient' && lower !== undefined && !daysNeeded && h('small', 'too close to the limit'),
 ];
+
+/** The days and entities that the labels cover, and how many more a decision needs. @param {any} comparison */
+export function coverage({ days, entities, daysNeeded, entitiesNeeded }) {
+  /** @type {(days: any, entities: any, more: string) => string} */
+  const listed = (days, entities, more) =>
+    [days && plural(number(days), `${more}day`), entities && plural(number(entities), `${more}entity`, `${more}entities`)]
+      .filter(Boolean)
+      .join(', ');
+  const needed = listed(daysNeeded, entitiesNeeded, 'more ');
+  return [listed(days, entities, '') || '–', needed && h('small', `about ${needed} needed`)];
+}
 
 /** The baseline's and the candidate's metric. @param {any} comparison */
 export const change = ({ baseline, candidate }) =>
@@ -67,4 +78,5 @@ export const comparisonTable = (comparisons) =>
     'stable → candidate': change,
     improvement: interval,
     '#labels': labels,
+    coverage,
   });

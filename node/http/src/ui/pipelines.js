@@ -1,7 +1,7 @@
 // Retraining pipelines, their runs and the results of their gates.
 
 import { call, list, tryCall } from './api.js';
-import { INTERVAL_NOTE, change, interval, labels, outcome } from './comparison.js';
+import { INTERVAL_NOTE, change, coverage, interval, labels, outcome } from './comparison.js';
 import { h } from './dom.js';
 import { badge, card, empty, facts, head, lineageLink, link, prose, quiet, table, time, wrapped } from './parts.js';
 import { at } from './route.js';
@@ -73,7 +73,7 @@ async function one(name) {
           model: [link('models', pipeline.model), ` @${pipeline.alias}`],
           dataset: link('datasets', pipeline.dataset),
           algorithm: pipeline.algorithm || 'custom job',
-          gate: `${pipeline.gateMetric}, margin ${signed(pipeline.gateMargin)}`,
+          gate: `${pipeline.gateMetric}, margin ${signed(pipeline.gateMargin)}${pipeline.gateDaysMin ? `, at least ${plural(pipeline.gateDaysMin, 'day')}` : ''}`,
           lookback: span(pipeline.lookbackMicros),
           holdout: span(pipeline.holdoutMicros),
           'label maturity': span(pipeline.labelMaturityMicros),
@@ -108,6 +108,7 @@ export const runTable = (runs) => [
     improvement: ({ comparison, reason, trigger }) =>
       comparison ? interval(comparison) : wrapped(reason ? prose(reason) : quiet(trigger)),
     '#labels': ({ comparison }) => (comparison ? labels(comparison) : '–'),
+    coverage: ({ comparison }) => (comparison ? coverage(comparison) : '–'),
   }),
   runs.some(({ comparison }) => comparison) && h('p.details', INTERVAL_NOTE),
 ];

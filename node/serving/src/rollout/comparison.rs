@@ -114,8 +114,11 @@ impl ShadowComparison {
         tokio::spawn(async move {
             let (now, request) = (context.clock.now(), rand::random::<u64>());
             let mut pairs = Pairs::new();
+            let version = context.control.current().version();
+            let stores_entities = self.stores_pairs && version.supports(ClusterFeature::ClusteredComparisons);
             for part in parts {
                 let (times, ids) = (part.query.event_times(now), part.query.ids.clone());
+                let entities = if stores_entities { self.split.entities(&part.query) } else { Vec::new() };
                 let scores = self.compare(&context, &local, part).await.unwrap_or_default();
                 for (row, (id, (stable, candidate))) in ids.into_iter().zip(scores).enumerate() {
                     let pair = ScorePair {
@@ -123,16 +126,13 @@ impl ShadowComparison {
                         stable,
                         candidate,
                         request,
+                        entities: entities.get(row).copied(),
                     };
                     pairs.push((id, pair));
                 }
             }
-            let is_supported = context
-                .control
-                .current()
-                .version()
-                .supports(ClusterFeature::Comparisons);
-            if self.stores_pairs && is_supported && local.logs_predictions() {
+            if self.stores_pairs && version.supports(ClusterFeature::Comparisons) && local.logs_predictions()
+            {
                 // Only logged predictions get a label.
                 if let Some(sample) = covey_state::monitoring::prediction_log::LogSample::of(&local.spec()) {
                     pairs.retain(|(id, _)| sample.may_contain(id));

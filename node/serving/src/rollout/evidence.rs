@@ -80,6 +80,11 @@ pub(super) fn storable(mut evidence: Evidence, version: ClusterVersion) -> Evide
     if version.lacks(ClusterFeature::Comparisons) {
         evidence.comparisons.clear();
     }
+    if version.lacks(ClusterFeature::ClusteredComparisons) {
+        for comparison in &mut evidence.comparisons {
+            comparison.coverage = None;
+        }
+    }
     evidence
 }
 

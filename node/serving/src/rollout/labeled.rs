@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::monitoring::prediction_log::ServedPrediction;
-use covey_state::serving::comparison::{PAIRS_MAX, ScorePair};
+use covey_state::serving::comparison::{ENTITY_COLUMNS_MAX, PAIRS_MAX, ScorePair};
 use covey_state::serving::labels::ClassIndex;
 use covey_state::{GroupId, Key, Record, Timestamp};
 
@@ -25,6 +25,10 @@ pub(super) struct Scored {
     pub(super) predictions: Vec<f64>,
     /// The request of each row; empty if it is unknown.
     pub(super) requests: Vec<u64>,
+    /// The event time of each row, in microseconds; empty if it is unknown.
+    pub(super) times: Vec<i64>,
+    /// The entities of each row; empty if the times are.
+    pub(super) entities: Vec<[u64; ENTITY_COLUMNS_MAX]>,
 }
 
 /// The labeled predictions of both versions.
@@ -32,7 +36,7 @@ pub(super) struct Scored {
 pub(super) struct Labeled {
     pub(super) candidate: Scored,
     pub(super) stable: Scored,
-    /// Whether both versions have the same rows, in the same order.
+    /// Whether both versions have the same rows, in the same order. Only the candidate then has their times and entities.
     pub(super) is_paired: bool,
     /// The number of predictions that were read, with or without a label.
     pub(super) read: u64,
@@ -80,6 +84,8 @@ impl Scored {
         for (row, request) in self.requests.iter().enumerate() {
             if sizes[request] > 1 {
                 rankings.push(self.labels[row], self.predictions[row], Some(*request));
+                rankings.times.extend(self.times.get(row));
+                rankings.entities.extend(self.entities.get(row));
             }
         }
         rankings
@@ -126,6 +132,9 @@ pub(super) async fn paired(
             match label.map(|label| encoding.encode(label.number)) {
                 Some(Some(label)) => {
                     labeled.candidate.push(label, pair.candidate, Some(pair.request));
+                    labeled.candidate.times.push(pair.at.micros());
+                    let entities = pair.entities.unwrap_or_default();
+                    labeled.candidate.entities.push(entities.map(u64::from));
                     labeled.stable.push(label, pair.stable, Some(pair.request));
                 }
                 Some(None) => labeled.invalid += 1,
@@ -219,6 +228,7 @@ mod tests {
             stable: 0.5,
             candidate: 0.25,
             request: 1,
+            entities: None,
         };
         let matches = |model: &str, number: u64, score: f64| {
             let logged = ServedPrediction {

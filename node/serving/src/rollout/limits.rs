@@ -10,6 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::serving::deployment::{Deployment, PREDICTION_LOG_RETENTION_MICROS};
 use covey_state::serving::rollout::PPM_SCALE;
+use covey_state::time_span::DAY;
 use covey_state::{ClusterFeature, ClusterVersion};
 
 use crate::pinned::resolve;
@@ -47,13 +48,18 @@ pub fn ineffective_limits(
     let retention = spec
         .log_retention_micros
         .unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
+    let maturity = spec.labels.as_ref().map_or(0, |policy| policy.maturity_micros);
+    let mature_micros = retention.saturating_sub(maturity);
+    let days = i64::from(plan.limits.days_min.unwrap_or(0));
     let causes = [
         (!spec.log_predictions, NOT_LOGGED),
         (
-            spec.labels
-                .as_ref()
-                .is_some_and(|policy| policy.maturity_micros >= retention),
+            mature_micros <= 0,
             "predictions expire before their labels are mature; raise `log_retention`",
+        ),
+        (
+            (1..=(days - 1).saturating_mul(DAY)).contains(&mature_micros),
+            "predictions expire before mature labels cover `days_min`; raise `log_retention`",
         ),
         (
             version.lacks(ClusterFeature::Comparisons) && plan.steps.iter().any(|step| !step.is_split()),

@@ -86,7 +86,7 @@ impl PairBuffer {
 
     /// Stores a rollout's pairs, or discards all of them if it has ended.
     async fn flush(&self, context: &Context, rollout: &RolloutKey, mut pairs: Pairs) -> Result<(), Failure> {
-        let Some(retention_micros) = retention_if_active(context, rollout) else {
+        let Some((retention_micros, days_min)) = settings_if_active(context, rollout) else {
             propose(context, rollout, PairChange::Discard).await?;
             self.lock().remove(rollout);
             return Ok(());
@@ -96,6 +96,7 @@ impl PairBuffer {
             let change = PairChange::Add {
                 pairs: pairs[..count].to_vec(),
                 retention_micros,
+                days_min,
             };
             match propose(context, rollout, change).await {
                 Ok(CommandOutput::Number(stored)) if stored >= PAIRS_MAX => {
@@ -162,13 +163,16 @@ async fn flush_or_warn(context: &Context, buffer: &PairBuffer, rollout: RolloutK
     tracing::warn!(deployment, error, "cannot write the score pairs of a rollout");
 }
 
-/// The retention of the deployment's prediction log, in microseconds; `None` if the rollout has ended.
-fn retention_if_active(context: &Context, (name, id): &RolloutKey) -> Option<i64> {
+/// The retention of the deployment's prediction log, in microseconds, and the rollout's `days_min`; `None` if it has ended.
+fn settings_if_active(context: &Context, (name, id): &RolloutKey) -> Option<(i64, Option<u32>)> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(name)?;
     let current = record.progress.as_ref()?.current.as_ref()?;
-    let retention = record.spec.log_retention_micros;
-    (current.id() == *id).then_some(retention.unwrap_or(PREDICTION_LOG_RETENTION_MICROS))
+    let retention = record
+        .spec
+        .log_retention_micros
+        .unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
+    (current.id() == *id).then_some((retention, current.plan.limits.days_min))
 }
 
 async fn propose(
@@ -200,6 +204,7 @@ mod tests {
             stable: 0.5,
             candidate,
             request: 7,
+            entities: None,
         };
         (id.to_owned(), pair)
     }

@@ -1,6 +1,7 @@
 //! Evaluates a rollout's quality limits on labeled predictions.
 
 use covey_ml::comparison::{Criterion, Looks};
+use covey_ml::dependence::Dependence;
 use covey_ml::quality::{Metric, Sample};
 use covey_ml::{Error, Output};
 use covey_registry::comparison::record;
@@ -9,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::ClusterFeature;
 use covey_state::registry::VersionId;
-use covey_state::serving::comparison::{Comparison, Outcome, PAIRS_MAX};
+use covey_state::serving::comparison::{Comparison, Coverage, Outcome, PAIRS_MAX};
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::rollout::{ActiveRollout, Limits, PPM_SCALE};
 
@@ -58,7 +59,7 @@ pub(super) async fn assess(
         let model = (task.output, task.classes.as_slice());
         let comparisons = limits
             .tolerances()
-            .map(|limit| compare(limit, limits.labels_min, model, &labeled));
+            .map(|limit| compare(limit, limits.labels_min, limits.days_min, model, &labeled));
         (comparisons.map(shorten).collect::<Vec<_>>(), labeled.read)
     };
     Ok(context.compute.run(compare_all).await)
@@ -75,6 +76,7 @@ pub(super) fn unavailable(limits: &Limits, cause: &str) -> Vec<Comparison> {
 fn compare(
     (name, tolerance): (&str, u64),
     labels_min: u64,
+    days_min: Option<u32>,
     model: ModelKind<'_>,
     labeled: &Labeled,
 ) -> Comparison {
@@ -98,18 +100,23 @@ fn compare(
         None => (&labeled.candidate, &labeled.stable),
     };
     let rows = candidate.labels.len().min(stable.labels.len()) as u64;
-    if rows < labels_min {
-        return Comparison {
-            rows_needed: Some(labels_min - rows),
-            ..Comparison::unavailable(name, rows, &missing_labels(&metric, rows, labels_min, labeled))
-        };
-    }
     let criterion = Criterion {
         metric,
         tolerance: tolerance as f64 / f64::from(PPM_SCALE),
         looks: Looks::Repeated,
+        days_min: days_min.unwrap_or(0),
     };
     let (candidate, stable) = (sample(candidate, model), sample(stable, model));
+    let waiting = |cause: &str| Comparison {
+        coverage: coverage(&criterion, &candidate).map(Box::new),
+        ..Comparison::unavailable(name, rows, cause)
+    };
+    if rows < labels_min {
+        return Comparison {
+            rows_needed: Some(labels_min - rows),
+            ..waiting(&missing_labels(&criterion.metric, rows, labels_min, labeled))
+        };
+    }
     let result = if labeled.is_paired {
         criterion.paired(&candidate, &stable)
     } else {
@@ -117,20 +124,41 @@ fn compare(
     };
     let mut comparison = match result {
         Ok(result) => record(name, &criterion, &result),
-        Err(error @ Error::TooFew { .. }) => {
-            Comparison::unavailable(name, rows, &format!("it needs more labels ({error})"))
-        }
+        Err(error @ Error::TooFew { .. }) => waiting(&format!("it needs more labels ({error})")),
         Err(error) => Comparison::unavailable(name, rows, &error.to_string()),
     };
     if labeled.is_paired && labeled.read >= PAIRS_MAX && comparison.outcome == Outcome::Insufficient {
         comparison.reason += &format!("; only labels for the first {PAIRS_MAX} compared rows count");
     }
+    if comparison
+        .coverage
+        .as_ref()
+        .is_some_and(|it| it.entities.is_none())
+    {
+        comparison.reason +=
+            "; each row counts as its own entity, because no join key or `by` column was recorded";
+    }
     comparison
+}
+
+/// The coverage of rows that are too few to compare.
+fn coverage(criterion: &Criterion, sample: &Sample<'_>) -> Option<Coverage> {
+    let covered = Dependence::new(sample.labels.len(), sample.entities, sample.times)
+        .ok()?
+        .coverage();
+    Some(Coverage {
+        days: covered.days,
+        entities: covered.entities,
+        days_needed: criterion.days_missing(covered),
+        entities_needed: None,
+    })
 }
 
 fn sample<'a>(scored: &'a Scored, (output, classes): (Output, &'a [String])) -> Sample<'a> {
     Sample {
         queries: &scored.requests,
+        entities: scored.entities.as_flattened(),
+        times: &scored.times,
         classes,
         ..Sample::new(output, &scored.labels, &scored.predictions)
     }
@@ -170,6 +198,7 @@ mod tests {
             labels: labels.clone(),
             predictions: labels.clone(),
             requests: (0..rows).map(|row| row / request_rows).collect(),
+            ..Scored::default()
         };
         Labeled {
             candidate: Scored {
@@ -184,7 +213,7 @@ mod tests {
     }
 
     fn outcome(metric: &str, labeled: &Labeled) -> Outcome {
-        compare((metric, 20_000), 200, BINARY, labeled).outcome
+        compare((metric, 20_000), 200, None, BINARY, labeled).outcome
     }
 
     #[test]
@@ -226,7 +255,13 @@ mod tests {
             ("auc", 10, "10 of 200 mature labels"),
             ("rmse", 400, "does not apply to a binary classifier"),
         ] {
-            let comparison = compare((metric, 20_000), 200, BINARY, &labeled(rows, 2, |label| label));
+            let comparison = compare(
+                (metric, 20_000),
+                200,
+                None,
+                BINARY,
+                &labeled(rows, 2, |label| label),
+            );
             assert_eq!(comparison.outcome, Outcome::Insufficient);
             assert!(comparison.reason.contains(expected), "{comparison:?}");
         }

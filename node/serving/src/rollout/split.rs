@@ -11,9 +11,10 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
+use covey_state::serving::comparison::{ENTITY_COLUMNS_MAX, entity_columns};
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::ensemble::Member;
-use covey_state::serving::rollout::{ActiveRollout, routes_to_candidate};
+use covey_state::serving::rollout::{ActiveRollout, key_hash, routes_to_candidate};
 use tokio::time::Instant;
 
 use super::Side;
@@ -42,6 +43,8 @@ pub(crate) struct TrafficSplit {
     salt: String,
     /// The columns whose values determine a row's version.
     key_columns: Vec<String>,
+    /// The columns by which quality limits are clustered.
+    entity_columns: Vec<String>,
     pub(super) counts: ComparisonCounts,
     started_at: Instant,
     /// When the next comparison is due, in microseconds since the start.
@@ -120,11 +123,9 @@ impl TrafficSplit {
         if let Some(existing) = existing.filter(is_same) {
             return Some(Arc::clone(existing));
         }
-        let key_columns = if current.plan.by.is_empty() {
-            join_keys(catalog, primary)
-        } else {
-            current.plan.by.clone()
-        };
+        let (by, keys) = (&current.plan.by, join_keys(catalog, primary));
+        let entity_columns = entity_columns(by.iter().chain(&keys).cloned());
+        let key_columns = if by.is_empty() { keys } else { by.clone() };
         let pair_sink = (current.step.is_some() && current.plan.limits.needs_labels()).then(|| {
             let rollout = (record.spec.name.clone(), current.id());
             (replica_table.rollouts().pairs.clone(), rollout)
@@ -137,6 +138,7 @@ impl TrafficSplit {
             share: current.step().map_or(0, |step| step.share),
             salt: format!("{}/{number}", record.spec.name),
             key_columns,
+            entity_columns,
             counts: ComparisonCounts::default(),
             started_at: Instant::now(),
             next_comparison: AtomicU64::new(0),
@@ -174,6 +176,23 @@ impl TrafficSplit {
         } else {
             (stable, new)
         }
+    }
+
+    /// The entities of each row, for its score pair; empty if the request has no key column.
+    pub(super) fn entities(&self, query: &PredictQuery) -> Vec<[u32; ENTITY_COLUMNS_MAX]> {
+        let mut entities: Vec<[u32; ENTITY_COLUMNS_MAX]> = Vec::new();
+        for (key, name) in self.entity_columns.iter().enumerate() {
+            let Some(values) = query.rows.column(name) else {
+                continue;
+            };
+            entities.resize(values.len(), [0; ENTITY_COLUMNS_MAX]);
+            for (row, value) in entities.iter_mut().zip(values) {
+                if !matches!(value, Value::Null) {
+                    row[key] = key_hash(&self.salt, [value]).max(1);
+                }
+            }
+        }
+        entities
     }
 
     /// The new version.

@@ -70,6 +70,7 @@ pub(super) fn decide(
         metric,
         tolerance: -pipeline.gate_margin,
         looks: Looks::Once,
+        days_min: pipeline.gate_days_min.unwrap_or(0),
     };
     let result = criterion.paired(&new, &old).map_err(undefined)?;
     Ok(Decision {
@@ -105,6 +106,7 @@ pub(super) mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::row_origins::RowOrigins;
 
     /// A pipeline with this gate.
     pub(in crate::pipelines) fn pipeline(gate_metric: &str, gate_margin: f64) -> Pipeline {
@@ -121,6 +123,7 @@ pub(super) mod tests {
             holdout_micros: 100,
             gate_metric: gate_metric.to_owned(),
             gate_margin,
+            gate_days_min: None,
             cooldown_micros: 0,
             text_parameters: BTreeMap::new(),
             schedule: None,
@@ -142,6 +145,7 @@ pub(super) mod tests {
             probabilities: Vec::new(),
             queries: (0..rows).map(|row| row / 2).collect(),
             classes: Vec::new(),
+            origins: RowOrigins::default(),
         }
     }
 

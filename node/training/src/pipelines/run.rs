@@ -328,17 +328,18 @@ impl RunExecutor {
         &self,
         run: &PipelineRun,
         stage: Stage,
-        result: Option<GateResult>,
+        mut result: Option<GateResult>,
     ) -> Result<bool, Failure> {
         let continues = !stage.is_final();
         let (name, number, from) = (self.pipeline.clone(), self.number, run.stage.rank());
         let groups = &self.context.groups;
-        let is_storable = self
-            .context
-            .control
-            .current()
-            .version()
-            .supports(ClusterFeature::Comparisons);
+        let version = self.context.control.current().version();
+        if let Some(result) = &mut result
+            && version.lacks(ClusterFeature::ClusteredComparisons)
+        {
+            result.comparison.coverage = None;
+        }
+        let is_storable = version.supports(ClusterFeature::Comparisons);
         let command = match result.filter(|_| is_storable) {
             Some(result) => Command::FinishGate(FinishGate {
                 name,

@@ -244,6 +244,7 @@ struct GateDefinition {
     metric: GateMetric,
     #[serde(default, deserialize_with = "empty_is_default")]
     margin: f64,
+    days_min: Option<u32>,
 }
 
 /// `kind: Pipeline`.
@@ -316,6 +317,7 @@ impl PipelineDefinition {
             exclude: self.exclude,
             holdout_micros: self.holdout.map_or(0, TimeSpan::micros),
             gate_margin: self.gate.as_ref().map_or(0.0, |gate| gate.margin),
+            gate_days_min: self.gate.as_ref().and_then(|gate| gate.days_min).unwrap_or(0),
             gate_metric: self.gate.map(|gate| gate.metric.0).unwrap_or_default(),
             label_maturity_micros: self.label_maturity.map_or(0, TimeSpan::micros),
             cooldown_micros: self.cooldown.map_or(0, TimeSpan::micros),

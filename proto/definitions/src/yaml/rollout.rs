@@ -39,6 +39,7 @@ struct LimitsDefinition {
     difference: Option<f64>,
     auc_loss: Option<f64>,
     labels_min: Option<u64>,
+    days_min: Option<u32>,
     #[serde(default, deserialize_with = "empty_is_default")]
     quality: BTreeMap<String, f64>,
 }
@@ -63,6 +64,7 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
             difference: limits.difference,
             auc_loss: limits.auc_loss,
             labels_min: limits.labels_min.unwrap_or(0),
+            days_min: limits.days_min.unwrap_or(0),
             quality: limits.quality,
         };
         normalize(Self {

@@ -80,6 +80,7 @@ impl TryFrom<wire::Limits> for Limits {
             difference: difference.transpose()?,
             auc_loss: auc_loss.transpose()?,
             labels_min: or_default(limits.labels_min, LABELS_MIN_DEFAULT),
+            days_min: (limits.days_min > 0).then_some(limits.days_min),
             quality: tolerances(limits.quality)?,
         })
     }
@@ -94,6 +95,7 @@ impl From<Limits> for wire::Limits {
             difference: limits.difference.map(decimal),
             auc_loss: limits.auc_loss.map(|loss| decimal(loss.into())),
             labels_min: limits.labels_min,
+            days_min: limits.days_min.unwrap_or(0),
             quality: limits
                 .quality
                 .into_iter()

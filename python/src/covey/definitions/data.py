@@ -236,10 +236,14 @@ class Training(Normalized):
 
 @dataclass(frozen=True)
 class Gate(Normalized):
-    """The metric, such as `auc` or `rmse`, and the margin by which a candidate must beat the champion."""
+    """The metric, such as `auc` or `rmse`, and the margin by which a candidate must beat the champion.
+
+    With `days_min`, such as 7, the compared rows must cover that many days.
+    """
 
     metric: str
     margin: float = 0.0
+    days_min: int = 0
 
 
 @dataclass(frozen=True)
@@ -320,6 +324,7 @@ class Pipeline(Normalized):
             holdout_micros=duration_micros("holdout", "0s" if self.holdout is None else self.holdout),
             gate_metric=self.gate.metric if self.gate else "",
             gate_margin=self.gate.margin if self.gate else 0.0,
+            gate_days_min=self.gate.days_min if self.gate else 0,
             cooldown_micros=duration_micros("cooldown", "0s" if self.cooldown is None else self.cooldown),
             schedule=self.schedule.wire() if self.schedule else None,
             label_maturity_micros=duration_micros("label_maturity", self.label_maturity or "0s"),

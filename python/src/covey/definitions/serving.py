@@ -148,7 +148,8 @@ class Rollout(Normalized):
     promotion. The version is rolled back automatically if it exceeds a limit: the rate of `errors`, the mean
     `latency`, the mean `difference` between the versions' predictions, the drop in AUC, or the
     tolerated loss of a metric in `quality`, such as `{"mae": 0.5}`. A step waits until labels show that the
-    limits on AUC and quality hold.
+    limits on AUC and quality hold. With `days_min`, such as 7, the labels must also cover that many days.
+    Rows that share a join key, or a value of a column in `by`, count as one entity.
     """
 
     steps: Sequence[tuple[float, Duration | None]]
@@ -160,6 +161,7 @@ class Rollout(Normalized):
     labels_min: int = 0
     by: Sequence[str] = ()
     quality: Mapping[str, float] | None = None
+    days_min: int = 0
 
     def wire(self) -> serving.Rollout:
         """Converts this definition to its protobuf message."""
@@ -176,6 +178,7 @@ class Rollout(Normalized):
             auc_loss=self.auc_loss,
             labels_min=self.labels_min,
             quality=self.quality,
+            days_min=self.days_min,
         )
         return proto(steps=steps, limits=limits, by=self.by)
 

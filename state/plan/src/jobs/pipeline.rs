@@ -22,6 +22,7 @@ use covey_state::machine::validation::{
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::serving::comparison::Outcome;
+use covey_state::time_span::{DAY, format_time_span};
 use covey_state::topology::schedule::Cron;
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -333,6 +334,13 @@ fn check_retraining(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), 
     })?;
     check_cooldown(pipeline)?;
     check_finite("gate_margin", pipeline.gate_margin)?;
+    let days = i64::from(pipeline.gate_days_min.unwrap_or(0));
+    ensure(days <= (holdout - 1) / DAY + 1, "gate_days_min", || {
+        format!(
+            "a holdout of {} is shorter than {days} days; lengthen `holdout`",
+            format_time_span(holdout)
+        )
+    })?;
     check_schedule(pipeline)?;
     let maturity = pipeline.label_maturity_micros.unwrap_or_default();
     ensure(maturity >= 0, "label_maturity_micros", || {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::machine::expiry::Expiry;
 use covey_state::machine::output::CommandOutput;
@@ -16,8 +17,12 @@ use covey_state::serving::checks::check_retention;
 use covey_state::serving::comparison::{
     Comparison, PAIRS_MAX, PAIRS_PER_COMMAND_MAX, PairChange, PairCommand, PairSet, ScorePair,
 };
+use covey_state::time_span::DAY;
 
 use crate::draft::{Draft, PlanError, PlanResult};
+
+/// A rollout with `days_min` reaches [`PAIRS_MAX`] after this multiple of it, at the earliest.
+const HORIZON_MULTIPLE: u64 = 4;
 
 /// Adds or discards score pairs. Returns how many the rollout has afterwards.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult {
@@ -35,6 +40,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult
     let PairChange::Add {
         pairs,
         retention_micros,
+        days_min,
     } = &command.change
     else {
         return Ok(CommandOutput::Number(0));
@@ -43,9 +49,10 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult
     let mut set = stored.unwrap_or(PairSet {
         rollout,
         pairs: 0,
+        span: None,
         until: draft.now.plus_micros(*retention_micros),
     });
-    add(draft, name, &mut set, pairs)?;
+    add(draft, name, &mut set, pairs, *days_min)?;
     let (until, expiry) = (
         draft.now.plus_micros(*retention_micros),
         Expiry::ScorePairs(name.to_owned()),
@@ -107,6 +114,7 @@ fn add(
     name: &str,
     set: &mut PairSet,
     pairs: &[(String, ScorePair)],
+    days_min: Option<u32>,
 ) -> Result<(), PlanError> {
     check_limit(pairs.len(), PAIRS_PER_COMMAND_MAX, "score pairs of one command")?;
     let keys = |key: fn(String, String) -> Key| -> Vec<Key> {
@@ -121,18 +129,31 @@ fn add(
         _ => draft.get_many::<ScorePair>(&keys(Key::ScorePair))?,
     };
     let predictions = draft.get_many::<PredictionRecord>(&keys(Key::Prediction))?;
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut admitted) = (BTreeSet::new(), None);
     for (((id, pair), existing), prediction) in pairs.iter().zip(existing).zip(predictions) {
         check_text("pairs.id", id)?;
         check_finite("pairs.stable", pair.stable)?;
         check_finite("pairs.candidate", pair.candidate)?;
         let owns_id = prediction.is_none_or(|prediction| is_same_row(&prediction, pair));
-        if existing.is_none() && owns_id && set.pairs < PAIRS_MAX && seen.insert(id) {
+        let (first, last) = set.span.unwrap_or((pair.at, pair.at));
+        let span = (first.min(pair.at), last.max(pair.at));
+        // The rows of a request stay together, because they are a query for NDCG.
+        let is_due =
+            admitted == Some(pair.request) || days_min.is_none_or(|days| set.pairs < allowance(span, days));
+        if existing.is_none() && owns_id && is_due && set.pairs < PAIRS_MAX && seen.insert(id) {
             draft.put(Key::ScorePair(name.to_owned(), id.clone()), *pair);
             set.pairs += 1;
+            set.span = days_min.and(Some(span));
+            admitted = Some(pair.request);
         }
     }
     Ok(())
+}
+
+/// How many pairs a rollout may have whose event times have this span: one day's share at once, and the rest evenly.
+fn allowance((first, last): (Timestamp, Timestamp), days_min: u32) -> u64 {
+    let daily = PAIRS_MAX / (HORIZON_MULTIPLE * u64::from(days_min.max(1)));
+    daily + daily.saturating_mul(last.micros().abs_diff(first.micros())) / DAY.unsigned_abs()
 }
 
 /// Whether the logged prediction is one of the pair. If not, the id was reused, and its label belongs to another row.

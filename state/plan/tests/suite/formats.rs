@@ -3,6 +3,7 @@
 //! `tests/golden/formats.txt` has a line for each: what it is, its kind, its format, the bytes. A line is never changed. A
 //! new kind gets its lines with `UPDATE_GOLDEN=1 cargo test --workspace formats`.
 
+mod comparisons;
 mod stored_streams;
 mod version_4;
 

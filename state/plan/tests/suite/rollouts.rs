@@ -25,6 +25,7 @@ pub(crate) fn plan() -> Rollout {
             difference: None,
             auc_loss: None,
             labels_min: 200,
+            days_min: None,
             quality: BTreeMap::new(),
         },
         by: Vec::new(),

@@ -363,6 +363,7 @@ pub(crate) fn pipeline() -> Pipeline {
         holdout_micros: DAY,
         gate_metric: "auc".to_owned(),
         gate_margin: 0.0,
+        gate_days_min: None,
         cooldown_micros: HOUR,
         label_maturity_micros: None,
         predict: None,

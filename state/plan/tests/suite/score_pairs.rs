@@ -28,10 +28,12 @@ fn pairs(ids: &[&str], candidate: f64) -> PairChange {
         stable: 0.5,
         candidate,
         request: 1,
+        entities: None,
     };
     PairChange::Add {
         pairs: ids.iter().map(|id| ((*id).to_owned(), pair)).collect(),
         retention_micros: HOUR,
+        days_min: None,
     }
 }
 
@@ -153,4 +155,32 @@ fn invalid_pairs_are_rejected() {
     assert!(too_many.contains("limit of 1000"), "{too_many}");
     let old = TestGroup::at_version(ClusterVersion::V2, []);
     assert!(old.request(add(1, &["b"])).check_version().is_err());
+}
+
+/// 1,000 pairs in requests of ten rows, for a rollout that admits 2,777 a day.
+fn paced(batch: u64, at: Timestamp) -> Command {
+    let pair = |row: u64| ScorePair {
+        at,
+        stable: 0.5,
+        candidate: 0.25,
+        request: row / 10,
+        entities: None,
+    };
+    let rows = batch * 1_000..(batch + 1) * 1_000;
+    let change = PairChange::Add {
+        pairs: rows.map(|row| (row.to_string(), pair(row))).collect(),
+        retention_micros: HOUR,
+        days_min: Some(90),
+    };
+    command(DEPLOYMENT, 1, change)
+}
+
+#[test]
+fn days_min_admits_whole_requests_at_a_pace_that_leaves_capacity_for_later_days() {
+    let mut world = TestGroup::at_version(ClusterVersion::V4, [0, 1, 2, 3].map(|batch| paced(batch, START)));
+    assert_eq!(stored(&world).len(), 2_780);
+    world.execute(paced(4, START.plus_micros(6 * HOUR))).unwrap();
+    assert_eq!(stored(&world).len(), 3_480);
+    world.execute(paced(5, START.plus_micros(-DAY))).unwrap();
+    assert_eq!(stored(&world).len(), 4_480);
 }

@@ -284,7 +284,8 @@ pub(super) fn tracking(command: &TrackingCommand) -> Facts<'_> {
 
 #[rustfmt::skip]
 pub(super) fn rollout<'a>(name: &str, change: &'a RolloutChange) -> Facts<'a> {
-    let version = needs([(Rollouts, true), (Comparisons, change.has_comparisons())]);
+    let has_coverage = change.comparisons().iter().any(|it| it.coverage.is_some());
+    let version = needs([(Rollouts, true), (Comparisons, !change.comparisons().is_empty()), (ClusteredComparisons, has_coverage)]);
     match change {
         RolloutChange::Aim { model: _, version: _ } | RolloutChange::Judge { number: _, step: _, evidence: _ } => facts(version, INTERNAL, Nothing),
         RolloutChange::Steer { order, reason: _, evidence: _ } => facts(version, alter("steer rollout").on(Deployment, name).detail(order.name()), Nothing),

@@ -140,6 +140,8 @@ features! {
     V4: {
         /// Changed fields in audit records.
         AuditChanges,
+        /// Entities in score pairs, the days and entities that a comparison covers, and its minimum number of days.
+        ClusteredComparisons,
         /// PII columns that are granted to models, and revoked shares.
         ColumnGrants,
         /// Column names with any printable characters.

@@ -2,6 +2,7 @@
 
 use crate::machine::rejection::Rejection;
 use crate::machine::validation::{check_limit, check_text, ensure};
+use crate::serving::comparison::ROLLOUT_DAYS_MAX;
 use crate::serving::deployment::Deployment;
 use crate::serving::rollout::{
     Limits, PPM_SCALE, QUALITY_LIMITS_MAX, ROUTING_COLUMNS_MAX, Rollout, STEPS_MAX,
@@ -49,6 +50,10 @@ pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> 
         "rollout.limits.auc_loss",
         || "labels are joined to logged predictions only: set `log_predictions`".to_owned(),
     )?;
+    let days = limits.days_min.unwrap_or(0);
+    ensure(days <= ROLLOUT_DAYS_MAX, "rollout.limits.days_min", || {
+        format!("{days} is above the limit of {ROLLOUT_DAYS_MAX}")
+    })?;
     check_quality(spec, limits)
 }
 

@@ -145,6 +145,7 @@ mod tests {
             difference: Some(100_000),
             auc_loss: Some(20_000),
             labels_min: 50,
+            days_min: None,
             quality: [("log_loss".to_owned(), 10_000)].into(),
         };
         let hold_micros = Some(30 * SECOND);

@@ -133,6 +133,7 @@ mod tests {
         difference: Some(100_000),
         auc_loss: Some(20_000),
         labels_min: 50,
+        days_min: None,
         quality: BTreeMap::new(),
     };
 

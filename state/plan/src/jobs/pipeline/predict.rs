@@ -38,7 +38,9 @@ pub(super) fn check(
         ("holdout", pipeline.holdout_micros == 0),
         (
             "gate",
-            pipeline.gate_metric.is_empty() && pipeline.gate_margin.to_bits() == 0,
+            pipeline.gate_metric.is_empty()
+                && pipeline.gate_margin.to_bits() == 0
+                && pipeline.gate_days_min.is_none(),
         ),
         ("label_maturity", pipeline.label_maturity_micros.is_none()),
     ];

@@ -19,7 +19,7 @@ use covey_state::serving::deployment::Deployment;
 use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Request};
 
-use super::{Lines, kind, stored_streams};
+use super::{Lines, comparisons, kind, stored_streams};
 use crate::suite::generated::access::{binding, origin, role, token};
 use crate::suite::owners::user;
 use crate::suite::world::{START, TestGroup};
@@ -178,7 +178,7 @@ fn commands() -> Vec<(String, Command)> {
         let transfer = OwnerCommand::Transfer { kind, name: "nightly".to_owned(), from: Some(user("ada")), to: bearer.clone() };
         (format!("Owner.Transfer.{kind:?}"), Command::Owner(transfer))
     });
-    named.into_iter().chain(stored_streams::commands()).map(|(name, command)| (name.to_owned(), command)).chain(transfers).collect()
+    named.into_iter().chain(stored_streams::commands()).chain(comparisons::commands()).map(|(name, command)| (name.to_owned(), command)).chain(transfers).collect()
 }
 
 fn project_origin() -> ProjectOrigin {
@@ -285,6 +285,7 @@ pub(super) fn encodings() -> Lines {
     records.push(("RoleBinding.delegated", Record::RoleBinding(delegated)));
     records.push(("Token.owner", Record::Token(owned_token().into())));
     records.extend(partial_records());
+    records.push(("PairSet.span", comparisons::paced_set()));
     records.extend(stored_streams::records());
     let (entry, record) = source_warning();
     keep(["entry", "Source.Advance.warnings", "4"], entry.encode());

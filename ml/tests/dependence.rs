@@ -1,0 +1,228 @@
+//! Clustered variances against statsmodels, and the error rates of comparisons on repeated entities and unequal days.
+
+use covey_ml::Output;
+use covey_ml::comparison::{Comparison, Criterion, Looks, Outcome};
+use covey_ml::dependence::{Coverage, Dependence, NO_ENTITY};
+use covey_ml::quality::Sample;
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256Plus;
+
+const HOUR: i64 = 3_600_000_000;
+const DAY: i64 = 24 * HOUR;
+const ROWS: usize = 600;
+
+/// Two rows for each of 30 entities on each of 10 days: the influence values of a mean, the entities and the days.
+fn panel() -> (Vec<f64>, Vec<u64>, Vec<i64>) {
+    let value = |row: usize| (row * row % 17 + row % 30 % 7 * 2 + row / 60 % 4 * 3) as f64;
+    let mean = (0..ROWS).map(value).sum::<f64>() / ROWS as f64;
+    (
+        (0..ROWS).map(|row| (value(row) - mean) / ROWS as f64).collect(),
+        (0..ROWS as u64).map(|row| 1 + row % 30).collect(),
+        (0..ROWS as i64).map(|row| row / 60 * DAY).collect(),
+    )
+}
+
+fn criterion(metric: &str, tolerance: f64, days_min: u32) -> Criterion {
+    Criterion {
+        metric: metric.parse().unwrap(),
+        tolerance,
+        looks: Looks::Repeated,
+        days_min,
+    }
+}
+
+/// Compares MAEs on 100 rows a day. Each day has the baseline's error, and the candidate's additional one.
+fn compare_days(criterion: &Criterion, days: &[(f64, f64)]) -> Comparison {
+    let rows = 100 * days.len();
+    let times: Vec<i64> = (0..rows as i64).map(|row| row / 100 * DAY).collect();
+    let old: Vec<f64> = (0..rows).map(|row| days[row / 100].0).collect();
+    let new: Vec<f64> = (0..rows)
+        .map(|row| old[row] + days[row / 100].1 + [-0.5, 0.5][row % 2])
+        .collect();
+    let labels = vec![0.0; rows];
+    let candidate = Sample {
+        times: &times,
+        ..Sample::new(Output::Number, &labels, &new)
+    };
+    criterion
+        .paired(
+            &candidate,
+            &Sample {
+                predictions: &old,
+                ..candidate
+            },
+        )
+        .unwrap()
+}
+
+#[test]
+fn variances_equal_those_of_statsmodels() {
+    // `cov_cluster` of a regression on a constant. The rows and the cells have `use_correction=False`.
+    let (by_row, by_entity, by_day, by_cell): (f64, f64, f64, f64) =
+        (0.097_029_167, 0.558_413_793, 1.132_598_765, 0.133_669_444);
+    let (terms, entities, days) = panel();
+    let check = |entities: &[u64], times: &[i64], expected: f64| {
+        let spread = Dependence::new(ROWS, entities, times).unwrap().spread(&terms);
+        assert!(
+            (spread.variance - expected).abs() < 1e-8,
+            "{spread:?}, not {expected}"
+        );
+    };
+    check(&[], &[], by_row);
+    check(&[NO_ENTITY; ROWS], &[], by_row);
+    check(&entities, &[], by_entity);
+    check(&[], &days, by_day);
+    check(&entities, &days, by_entity + by_day - by_cell);
+    let hours: Vec<i64> = days.iter().map(|time| time / 24).collect();
+    check(&[], &hours, by_day);
+    let seconds_around_midnight: Vec<i64> = days.iter().map(|time| (time - 2 * DAY) / 86_400).collect();
+    check(&[], &seconds_around_midnight, by_row);
+    let with_unique_key: Vec<u64> = (0..ROWS)
+        .flat_map(|row| [row as u64 + 1, entities[row]])
+        .collect();
+    check(&with_unique_key, &[], by_entity);
+}
+
+#[test]
+fn coverage_counts_dates_and_entities_and_shapes_are_checked() {
+    let dependence = Dependence::new(4, &[7, 7, NO_ENTITY, NO_ENTITY], &[-1, 0, DAY - 1, i64::MAX]).unwrap();
+    assert_eq!(
+        dependence.coverage(),
+        Coverage {
+            days: Some(3),
+            entities: Some(3)
+        }
+    );
+    assert_eq!(
+        Dependence::new(0, &[], &[]).unwrap().coverage(),
+        Coverage::default()
+    );
+    assert!(Dependence::new(2, &[1, 2, 3], &[]).is_err() && Dependence::new(2, &[], &[1]).is_err());
+}
+
+#[test]
+fn a_few_entities_are_segments_only_if_they_keep_returning() {
+    let times: Vec<i64> = (0..ROWS as i64).collect();
+    let effects = |entity: fn(u64) -> u64| {
+        let entities: Vec<u64> = (0..ROWS as u64).map(entity).collect();
+        let terms: Vec<f64> = entities.iter().map(|entity| *entity as f64 - 2.0).collect();
+        let dependence = Dependence::new(ROWS, &entities, &times).unwrap();
+        (
+            dependence.spread(&terms).design_effect().round(),
+            dependence.repetition(&terms).round(),
+        )
+    };
+    assert_eq!(effects(|row| 1 + row % 3), (1.0, 1.0));
+    // 200 equal rows each, times Bessel's correction for three.
+    assert_eq!(effects(|row| 1 + row / 200), (300.0, 300.0));
+}
+
+#[test]
+fn repeated_customers_do_not_pass_a_model_that_fails_on_a_few_of_them() {
+    let (accuracy, mut random) = (criterion("accuracy", 0.02, 0), Xoshiro256Plus::seed_from_u64(1));
+    let (labels, customers): (Vec<f64>, Vec<u64>) = (0..1_500_u64).map(|row| (1.0, 1 + row / 30)).unzip();
+    let (mut by_row, mut by_customer) = (0, 0);
+    for _ in 0..200 {
+        let draws: Vec<f64> = (0..50).map(|_| random.gen_range(0.0..1.0)).collect();
+        let [new, old] = [0.76, 0.8].map(|share: f64| -> Vec<f64> {
+            (0..1_500_usize)
+                .map(|row| f64::from(u8::from(draws[row / 30] < share)))
+                .collect()
+        });
+        let passes = |entities: &[u64]| {
+            let candidate = Sample {
+                entities,
+                ..Sample::new(Output::Probability, &labels, &new)
+            };
+            let comparison = accuracy
+                .paired(
+                    &candidate,
+                    &Sample {
+                        predictions: &old,
+                        ..candidate
+                    },
+                )
+                .unwrap();
+            u32::from(comparison.outcome == Outcome::Pass)
+        };
+        by_row += passes(&[]);
+        by_customer += passes(&customers);
+    }
+    // No customer shows the failure in 0.96^50, or 13%, of the trials.
+    assert!(by_row > 10 && by_customer <= 2, "{by_row} and {by_customer}");
+}
+
+#[test]
+fn unequal_days_keep_the_error_rate_of_one_look() {
+    let gate = Criterion {
+        looks: Looks::Once,
+        ..criterion("mae", 0.0, 7)
+    };
+    let (mut passed, mut random) = (0, Xoshiro256Plus::seed_from_u64(1));
+    for _ in 0..1_000 {
+        let days: Vec<(f64, f64)> = (0..7).map(|_| (2.0, random.gen_range(-0.5..0.5))).collect();
+        passed += u32::from(compare_days(&gate, &days).outcome == Outcome::Pass);
+    }
+    assert!((25..=80).contains(&passed), "{passed} of 1,000");
+}
+
+#[test]
+fn before_days_min_nothing_passes_and_only_a_gross_loss_fails() {
+    let mae = criterion("mae", 0.1, 7);
+    for (loss, early, late) in [
+        (0.0, Outcome::Insufficient, Outcome::Pass),
+        (0.3, Outcome::Insufficient, Outcome::Fail),
+        (1.0, Outcome::Fail, Outcome::Fail),
+    ] {
+        assert_eq!(compare_days(&mae, &[(2.0, loss); 6]).outcome, early, "{loss}");
+        assert_eq!(compare_days(&mae, &[(2.0, loss); 7]).outcome, late, "{loss}");
+    }
+    let reason = mae.describe(&compare_days(&mae, &[(2.0, 0.0); 6]));
+    assert!(
+        reason.contains("needs about 1 more day for") && reason.contains("600 labels from 6 days"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn if_days_differ_an_equal_model_waits_for_a_second_week_and_a_better_one_does_not() {
+    let after = |days: usize, loss: f64| {
+        compare_days(
+            &criterion("mae", 0.1, 7),
+            &[(2.0, loss), (3.0, loss)].repeat(days / 2),
+        )
+    };
+    let early = after(8, 0.0);
+    assert_eq!(
+        (early.outcome, early.days_needed),
+        (Outcome::Insufficient, Some(7))
+    );
+    assert_eq!(
+        (after(16, 0.0).outcome, after(8, -0.2).outcome),
+        (Outcome::Pass, Outcome::Pass)
+    );
+}
+
+#[test]
+fn queries_are_clustered_by_the_entities_that_their_rows_share() {
+    // Each of 30 users has 10 queries of the same two items.
+    let queries: Vec<u64> = (0..600).map(|row| row / 2).collect();
+    let entities: Vec<u64> = (0..600_u64).flat_map(|row| [1 + row % 2, 1 + row / 20]).collect();
+    let labels = [0.0, 1.0].repeat(300);
+    let scores: Vec<f64> = (0..600_u32).map(|row| f64::from((row + row / 20) % 2)).collect();
+    let candidate = Sample {
+        queries: &queries,
+        entities: &entities,
+        ..Sample::new(Output::Number, &labels, &scores)
+    };
+    let perfect = Sample {
+        predictions: &labels,
+        ..candidate
+    };
+    let comparison = criterion("ndcg_at_1", 0.1, 0)
+        .paired(&candidate, &perfect)
+        .unwrap();
+    assert_eq!(comparison.coverage.entities, Some(30));
+    // The standard error of 15 zeros and 15 ones.
+    assert!((comparison.standard_error - 0.5 / 29.0_f64.sqrt()).abs() < 1e-12);
+}

@@ -1,0 +1,72 @@
+//! The entities and event times of a dataset's rows, by which confidence bounds are clustered. Pure.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use covey_ml::dependence::NO_ENTITY;
+use covey_ml::{ColumnValues, Frame};
+use covey_runtime::control::ControlState;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::serving::comparison::entity_columns;
+
+use super::evaluate::time_column;
+
+/// The origins of the rows that were added so far. The default collects nothing.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct RowOrigins {
+    key_columns: Vec<String>,
+    time_column: Option<String>,
+    /// One hash per row and key column, in row-major order.
+    pub(crate) entities: Vec<u64>,
+    pub(crate) times: Vec<i64>,
+}
+
+impl RowOrigins {
+    /// Collects the time, and those join keys of the feature service and the spine view that the dataset has.
+    pub(crate) fn of(catalog: &ControlState, dataset: &DatasetManifest) -> Self {
+        let plan = ServicePlan::from_catalog(catalog, dataset.pinned_service()).ok();
+        let spine = dataset.spec.spine.view().and_then(|view| catalog.views.get(view));
+        let keys = plan.iter().flat_map(|plan| plan.request_keys());
+        let keys = keys.chain(spine.into_iter().flat_map(|view| &view.join_keys));
+        let names = keys.map(|key| key.name.clone());
+        Self {
+            key_columns: entity_columns(names.filter(|name| dataset.columns.contains(name))),
+            time_column: Some(time_column(&dataset.spec).to_owned()),
+            ..Self::default()
+        }
+    }
+
+    /// The memory per row: each column with its cluster numbers, and scratch space for sorting.
+    pub(crate) fn row_bytes(&self) -> u64 {
+        if self.time_column.is_some() {
+            20 * (self.key_columns.len() as u64 + 2)
+        } else {
+            0
+        }
+    }
+
+    pub(crate) fn add(&mut self, frame: &Frame) {
+        let times = self.time_column.as_ref().and_then(|name| frame.floats(name).ok());
+        self.times
+            .extend(times.unwrap_or_default().iter().map(|time| *time as i64));
+        let columns: Vec<_> = self
+            .key_columns
+            .iter()
+            .filter_map(|name| frame.column(name))
+            .collect();
+        for row in 0..frame.rows() {
+            self.entities
+                .extend(columns.iter().map(|column| match &column.values {
+                    ColumnValues::Float(numbers) if numbers[row].is_nan() => NO_ENTITY,
+                    ColumnValues::Float(numbers) => hash(numbers[row].to_bits()),
+                    ColumnValues::Text(strings) => strings.at(row).map_or(NO_ENTITY, hash),
+                }));
+        }
+    }
+}
+
+fn hash(key: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    hasher.finish()
+}
