@@ -88,13 +88,13 @@ def test_suppressed_rows_do_not_return_when_cells_run_again(payments: covey.Even
 def test_erasure_takes_any_column_and_spares_unrelated_ids(payments: covey.Events) -> None:
     client, rows = payments.client, history()[:3].assign(e__mail=["a", "b", "c"])
     other = client.events("other", rows, id="payment_id", time="ts", pii=["e__mail"])
-    with pytest.raises(covey.InvalidError, match="each of other, payments"):
+    with pytest.raises(covey.InvalidError, match="stream `other`, and also a column of entity `payments`"):
         client.erase({"payment_id": [0]})
     with pytest.raises(covey.InvalidError, match=r"covey.Entity.*{'~e%5F%5Fmail': 'string'}"):
         client.erase({"e__mail": ["b"]})
     client.apply(covey.Entity("mail", {"~e%5F%5Fmail": "string"}))
     client.erase({"e__mail": ["b"]})
-    client.erase({"payment_id": [2]}, everywhere=True)
+    client.erase({"*.payment_id": [2]})
     assert other.history()["payment_id"].to_pylist() == [0]
     assert payments.history()["payment_id"].to_pylist()[:3] == [0, 1, 3]
 

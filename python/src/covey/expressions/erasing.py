@@ -13,7 +13,7 @@ from .names import object_name, stored_name
 from .yaml_text import type_name
 
 
-def stored_keys(keys: pa.Table, *, everywhere: bool) -> Plan[pa.Table]:
+def stored_keys(keys: pa.Table) -> Plan[pa.Table]:
     """Gives the keys their stored names. Rejects an ID that may identify unrelated rows."""
     try:
         catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
@@ -23,11 +23,11 @@ def stored_keys(keys: pa.Table, *, everywhere: bool) -> Plan[pa.Table]:
     kinds = {it.name: kind for it in catalog.entities if (kind := annotated(it).get("kind"))}
     join_keys = {it.name: {key.name for key in it.join_keys} for it in catalog.entities}
     owners = sorted(it for it in kinds if join_keys[it] == set(names))
-    is_local = [it.lower() for it in names] == ["id"] or any(kinds[it] == "events" for it in owners)
-    if len(owners) > 1 and is_local and not everywhere:
+    # The server checks only the IDs of streams. To it, tables with the same key describe the same entities.
+    if len(owners) > 1 and [it.lower() for it in names] == ["id"] and "events" not in map(kinds.get, owners):
         raise InvalidError(
-            f"entities: `{keys.column_names[0]}` identifies the rows of each of {', '.join(owners)}",
-            "erase by a column that only one of them has, or pass everywhere=True to erase from all",
+            f"entities: `{names[0]}` identifies the rows of each of {', '.join(owners)}",
+            f"name one of them, as in `{owners[0]}.{names[0]}`, or erase from all with `*.{names[0]}`",
         )
     if set(keys.column_names) in join_keys.values():
         return keys

@@ -47,24 +47,23 @@ def erase(
     dry_run: bool = False,
     rewrite_datasets: bool = False,
     suppress_pushes: bool = False,
-    everywhere: bool = False,
 ) -> Plan[ErasureReport]:
     """Permanently erases entities, with the predictions, training sets and batch results that contain them.
 
     It is safe to repeat. Backups are not changed.
 
     Args:
-        entities: Up to 1,000 rows whose columns are exactly the join keys of an entity.
+        entities: Up to 1,000 rows whose columns are exactly the join keys of an entity. If a name is
+            ambiguous, write `ENTITY.KEY` for one entity, or `*.KEY` for all.
         dry_run: Whether to only report what would change.
         rewrite_datasets: Whether to replace each affected training set with a new version without the
             entities' rows, instead of only erasing it.
         suppress_pushes: Whether to also drop later pushes of rows whose event time is not after the erasure.
-        everywhere: Confirms an ID that several results of `events` and `table` have, to erase it from all.
 
     Raises:
         Error: If a training set could not be rewritten. Everything else is erased.
     """
-    keys = yield from stored_keys(to_original_table(entities), everywhere=everywhere or dry_run)
+    keys = yield from stored_keys(to_original_table(entities))
     table = columns.encode((yield from conversion.prepare(keys, {})))
     if dry_run:
         plan = features.PlanErasureRequest(entities=table, rewrite_datasets=rewrite_datasets)

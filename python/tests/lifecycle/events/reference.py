@@ -140,6 +140,7 @@ class State:
                     destination.append(version)
 
     def erase_card(self, card: int) -> None:
+        erased: set[int] = set()
         if self.is_stored:
             erased = {each.id for each in current(self.stream) if each.card == card}
             # An event that has left the card counts as deleted for the time in which it had it.
@@ -150,9 +151,11 @@ class State:
             ]
         else:
             self.received[CARD] = [each for each in self.received[CARD] if each.card != card]
-        for name in [name for name, each in self.log.items() if each.request.card == card]:
-            del self.log[name]
-            self.labels.pop(name, None)
+        for name, prediction in list(self.log.items()):
+            request = prediction.request
+            if request.card == card or (request.id in erased and request in self.recorded):
+                del self.log[name]
+                self.labels.pop(name, None)
 
     def spine(self) -> list[Version]:
         """The events of the stored stream, or else of the view of the cards."""

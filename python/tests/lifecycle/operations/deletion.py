@@ -34,7 +34,7 @@ def delete_model_version(project: Project, choice: int) -> None:
         del state.models[version]
 
 
-# An erasure withdraws every dataset that is being built, also those of other sequences.
+# An erasure withdraws every dataset that is being built in the project, also those of other sequences.
 @operation(0.5, when=lambda state: state.events, exclusive=True)
 def erase(project: Project, choice: int) -> None:
     """Also erases the datasets, since each has examples of every entity. Model versions keep their pins."""

@@ -15,7 +15,7 @@ from ..registry import operation
 from . import catalog, recording, rows
 
 
-# An erasure withdraws every dataset that is being built, also those of other sequences.
+# An erasure withdraws every dataset that is being built in the project, also those of other sequences.
 @operation(1.5, when=lambda state: state.stream, exclusive=True)
 def erase_card(project: Project, choice: int) -> None:
     """Also erases the card's logged predictions, and the results that are kept for retries."""
