@@ -118,10 +118,17 @@ struct Difference {
 }
 
 impl Measured {
-    fn new(influence: Influence, dependence: &Dependence) -> Self {
+    fn new(influence: Influence, labels: &[f64], dependence: &Dependence) -> Self {
+        let mut repetition = dependence.repetition(&influence.terms);
+        // The influence values of a model that is right about a handful of entities are all 0, but its labels still repeat.
+        if labels.len() == influence.terms.len() {
+            let mean = labels.iter().sum::<f64>() / labels.len() as f64;
+            let deviations: Vec<f64> = labels.iter().map(|label| label - mean).collect();
+            repetition = repetition.max(dependence.repetition(&deviations));
+        }
         Self {
             spread: dependence.spread(&influence.terms),
-            repetition: dependence.repetition(&influence.terms),
+            repetition,
             influence,
         }
     }
@@ -161,7 +168,10 @@ impl Criterion {
             });
         }
         let dependence = self.metric.dependence(candidate)?;
-        let (new, old) = (Measured::new(new, &dependence), Measured::new(old, &dependence));
+        let (new, old) = (
+            Measured::new(new, candidate.labels, &dependence),
+            Measured::new(old, baseline.labels, &dependence),
+        );
         let paired_spread = |sign: f64| {
             let pairs = new.influence.terms.iter().zip(&old.influence.terms);
             let terms: Vec<f64> = pairs.map(|(new, old)| new - sign * old).collect();
@@ -200,8 +210,8 @@ impl Criterion {
             self.metric.influence(baseline)?,
         );
         let dependence = self.metric.dependence(candidate)?;
-        let new = Measured::new(new, &dependence);
-        let old = Measured::new(old, &self.metric.dependence(baseline)?);
+        let new = Measured::new(new, candidate.labels, &dependence);
+        let old = Measured::new(old, baseline.labels, &self.metric.dependence(baseline)?);
         let rows = candidate.labels.len().min(baseline.labels.len());
         Ok(self.decide(
             &new,
@@ -251,9 +261,8 @@ impl Criterion {
         let is_gross = outcome == Outcome::Fail && upper < -self.tolerance - gross_loss;
         let days_missing = self.days_missing(coverage).filter(|_| !is_gross);
         let lacks_days = spread.by_time > LIMITING_SHARE * spread.variance || difference.day_resolution > 0.0;
-        let lacks_entities = [spread, old.spread]
-            .iter()
-            .any(|it| it.by_entity > LIMITING_SHARE * it.variance);
+        let lacks_entities = spread.by_entity > LIMITING_SHARE * spread.variance
+            || 1.0 - old.repetition.recip() > LIMITING_SHARE;
         Comparison {
             outcome: if days_missing.is_some() { Outcome::Insufficient } else { outcome },
             rows: rows as u64,

@@ -153,6 +153,26 @@ fn repeated_customers_do_not_pass_a_model_that_fails_on_a_few_of_them() {
 }
 
 #[test]
+fn a_perfect_ranking_of_four_customers_proves_nothing() {
+    let customers: Vec<u64> = (0..800).map(|row| 1 + row / 200).collect();
+    let labels: Vec<f64> = customers.iter().map(|customer| (customer % 2) as f64).collect();
+    let outcome = |entities: &[u64]| {
+        let sample = Sample {
+            entities,
+            ..Sample::new(Output::Probability, &labels, &labels)
+        };
+        criterion("auc", 0.02, 0)
+            .paired(&sample, &sample)
+            .unwrap()
+            .outcome
+    };
+    assert_eq!(
+        (outcome(&[]), outcome(&customers)),
+        (Outcome::Pass, Outcome::Insufficient)
+    );
+}
+
+#[test]
 fn unequal_days_keep_the_error_rate_of_one_look() {
     let gate = Criterion {
         looks: Looks::Once,
