@@ -58,15 +58,17 @@ impl Dependence {
     /// # Errors
     /// [`Error::Shape`] if they do not fit the number of rows.
     pub fn new(rows: usize, entities: &[u64], times: &[i64]) -> Result<Self> {
-        Self::of_requests(rows, entities, times, &[])
+        Self::of_requests(rows, entities, times, &[], &[])
     }
 
-    /// Like [`Self::new`]. If all rows have the same time, their `requests` show whether entities return.
+    /// Like [`Self::new`]. If all rows have the same time, their `requests` show whether entities return. Within a single
+    /// request, an entity has returned if its `labels` differ.
     pub(crate) fn of_requests(
         rows: usize,
         entities: &[u64],
         times: &[i64],
         requests: &[u64],
+        labels: &[f64],
     ) -> Result<Self> {
         let width = keys_per_row(rows, entities, times)?;
         let ends = times.iter().min().zip(times.iter().max());
@@ -76,8 +78,15 @@ impl Dependence {
         } else {
             later_half(times)
         };
+        let labels = (!is_late.is_empty() && !is_late.contains(&true)).then_some(labels);
         let mut keys: Vec<EntityKey> = (0..width)
-            .filter_map(|key| EntityKey::new(entities.iter().copied().skip(key).step_by(width), &is_late))
+            .filter_map(|key| {
+                EntityKey::new(
+                    entities.iter().copied().skip(key).step_by(width),
+                    &is_late,
+                    labels,
+                )
+            })
             .collect();
         let limiting = keys
             .iter()
@@ -127,7 +136,7 @@ impl Dependence {
                 }
             }));
         }
-        Self::of_requests(distinct.len(), &shared, &starts, &distinct)
+        Self::of_requests(distinct.len(), &shared, &starts, &distinct, &[])
     }
 
     pub const fn coverage(&self) -> Coverage {

@@ -142,7 +142,13 @@ impl Metric {
         if self.needs_queries() {
             Dependence::of_queries(sample.queries, sample.entities, sample.times)
         } else {
-            Dependence::of_requests(sample.labels.len(), sample.entities, sample.times, sample.queries)
+            Dependence::of_requests(
+                sample.labels.len(),
+                sample.entities,
+                sample.times,
+                sample.queries,
+                sample.labels,
+            )
         }
     }
 

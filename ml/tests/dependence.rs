@@ -173,6 +173,23 @@ fn a_perfect_ranking_of_four_customers_proves_nothing() {
 }
 
 #[test]
+fn one_request_for_three_stores_is_decided_unless_their_labels_only_repeat() {
+    let stores: Vec<u64> = (0..600).map(|row| 1 + row % 3).collect();
+    let outcome = |variety: usize| {
+        let labels: Vec<f64> = (0..ROWS)
+            .map(|row| (row % 3 * 100 + row % variety) as f64)
+            .collect();
+        let sample = Sample {
+            entities: &stores,
+            times: &[0; ROWS],
+            ..Sample::new(Output::Number, &labels, &[0.0; ROWS])
+        };
+        criterion("mae", 1.0, 0).paired(&sample, &sample).unwrap().outcome
+    };
+    assert_eq!((outcome(7), outcome(1)), (Outcome::Pass, Outcome::Insufficient));
+}
+
+#[test]
 fn unequal_days_keep_the_error_rate_of_one_look() {
     let gate = Criterion {
         looks: Looks::Once,

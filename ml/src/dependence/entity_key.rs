@@ -16,13 +16,20 @@ pub(super) struct EntityKey {
 }
 
 impl EntityKey {
-    /// `None` if no row has an entity. `is_late` tells the halves of the sample apart, and may be empty.
-    pub(super) fn new(values: impl Iterator<Item = u64> + Clone, is_late: &[bool]) -> Option<Self> {
+    /// `None` if no row has an entity. `is_late` tells the halves of the sample apart, and may be empty. A sample without halves
+    /// passes its `labels`.
+    pub(super) fn new(
+        values: impl Iterator<Item = u64> + Clone,
+        is_late: &[bool],
+        labels: Option<&[f64]>,
+    ) -> Option<Self> {
         if values.clone().all(|value| value == NO_ENTITY) {
             return None;
         }
         let distinct = |(row, value): (usize, u64)| (value, if value == NO_ENTITY { row } else { 0 });
         let entities = Partition::by(values.enumerate().map(distinct));
+        let changed = labels.map(|labels| entities.differs_from_first(labels));
+        let is_late = changed.as_deref().unwrap_or(is_late);
         let rows_in =
             |half: bool| entities.sums(is_late.iter().map(|late| f64::from(u8::from(*late == half))));
         let halves = rows_in(false).into_iter().zip(rows_in(true));

@@ -55,6 +55,14 @@ impl Partition {
         self.count
     }
 
+    /// Whether each row's value differs from the first one in its cluster.
+    pub(super) fn differs_from_first(&self, values: &[f64]) -> Vec<bool> {
+        let mut firsts: Vec<Option<f64>> = vec![None; self.count];
+        let rows = self.clusters.iter().zip(values);
+        rows.map(|(cluster, value)| *firsts[*cluster as usize].get_or_insert(*value) != *value)
+            .collect()
+    }
+
     /// The sum of each cluster's values.
     pub(super) fn sums(&self, values: impl Iterator<Item = f64>) -> Vec<f64> {
         let mut sums = vec![0.0; self.count];
