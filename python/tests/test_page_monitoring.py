@@ -275,7 +275,7 @@ def test_a_rollout_shows_missing_labels_and_then_its_verdict(
         rollout = found["rollout"]
         return (rollout if "candidate" in rollout else rollout["history"][-1])["evidence"].get("comparisons")
 
-    rollout = covey.Rollout([(0, "0s")], quality={"auc": 0.02}, requests_min=1, labels_min=300)
+    rollout = covey.Rollout([(0, "0s")], quality={"auc": 0.02}, requests_min=1, labels_min=300, days_min=7)
     canary = covey.Deployment(name="canary", model="fraud", version=1, log_predictions=True, rollout=rollout)
     node.apply(canary)
     node.apply(replace(canary, version=3))
@@ -290,6 +290,7 @@ def test_a_rollout_shows_missing_labels_and_then_its_verdict(
     browser.open(f"{address}#/deployments/canary", "version 3, so far")
     row = browser.table("Quality limits")["auc"]
     assert (row["outcome"], row["labels"]) == ("insufficient evidence", "100\nabout 200 more needed")
+    assert row["coverage"] == "1 day\nabout 6 more days needed"
 
     serve(node, "canary", payments(300))
     wait_until(lambda: not node.rollout("canary")["candidate"])
