@@ -2,12 +2,16 @@
 //! share this vocabulary.
 //!
 //! Every metric is linearized: each row (each query, for NDCG) gets an influence value, which is its first-order contribution to
-//! the estimation error. Their sum of squares is the variance, and their differences give the variance of a paired comparison.
+//! the estimation error. They give its variance, clustered by entity and time, and their differences that of a paired comparison.
 //!
 //! Invariants: estimates equal scikit-learn's, including ties; errors quote no label, because labels may be PII.
 
+mod calibrator;
 mod classes;
+mod curve;
+mod expected;
 mod interval;
+mod labeled_scores;
 mod means;
 mod metric;
 mod ordering;
@@ -18,6 +22,8 @@ use crate::dependence::Dependence;
 use crate::error::{Error, Result};
 use crate::metrics;
 
+pub use calibrator::{CALIBRATION_EVENTS_MIN, CalibratedScores, Calibrator};
+pub use labeled_scores::LabeledScores;
 pub use metric::{Direction, Metric};
 pub use queries::query_numbers;
 
@@ -84,6 +90,20 @@ impl<'a> Sample<'a> {
         }
     }
 
+    /// The entities and periods that the rows share.
+    ///
+    /// # Errors
+    /// [`Error::Shape`] if the entities or times do not fit the number of rows.
+    pub fn dependence(&self) -> Result<Dependence> {
+        Dependence::of_requests(
+            self.labels.len(),
+            self.entities,
+            self.times,
+            self.queries,
+            self.labels,
+        )
+    }
+
     fn rows(&self) -> impl Iterator<Item = (f64, f64)> + use<'a> {
         self.labels.iter().copied().zip(self.predictions.iter().copied())
     }
@@ -93,11 +113,7 @@ impl<'a> Sample<'a> {
         let is_probability = |value: &f64| (0.0..=1.0).contains(value);
         let is_index = |value: &f64| *value >= 0.0 && value.fract() == 0.0;
         match self.output {
-            Output::Probability if !self.predictions.iter().all(is_probability) => Err(Error::Setting {
-                name: "a prediction",
-                value: "outside [0, 1]".to_owned(),
-                expected: "the metric needs probabilities",
-            }),
+            Output::Probability if !self.predictions.iter().all(is_probability) => Err(not_probability()),
             Output::Probability if !self.labels.iter().all(is_probability) => Err(not_binary()),
             Output::Class if !self.labels.iter().chain(self.predictions).all(is_index) => {
                 Err(Error::Setting {
@@ -118,11 +134,26 @@ impl Metric {
     /// [`Error::TooFew`] if more rows could define the metric, such as AUC with one class. Any other error means that the metric
     /// does not fit the model or the labels.
     pub fn estimate(&self, sample: &Sample<'_>) -> Result<Estimate> {
+        self.estimate_with(sample, &sample.dependence()?)
+    }
+
+    /// Like [`Metric::estimate`], for several metrics that share the `dependence` of the sample's rows.
+    ///
+    /// # Errors
+    /// Those of [`Metric::estimate`].
+    pub fn estimate_with(&self, sample: &Sample<'_>, dependence: &Dependence) -> Result<Estimate> {
         let influence = self.influence(sample)?;
-        let (lower, upper) = interval::bounds(self, &influence);
+        let of_queries = self
+            .needs_queries()
+            .then(|| self.dependence(sample))
+            .transpose()?;
+        let dependence = of_queries.as_ref().unwrap_or(dependence);
+        let spread = dependence.spread(&influence.terms);
+        let (lower, upper) =
+            interval::bounds(self, &influence, &spread, dependence.repetition(&influence.terms));
         Ok(Estimate {
             value: influence.value,
-            standard_error: influence.variance().sqrt(),
+            standard_error: spread.variance.sqrt(),
             lower,
             upper,
             events: influence.events,
@@ -142,13 +173,7 @@ impl Metric {
         if self.needs_queries() {
             Dependence::of_queries(sample.queries, sample.entities, sample.times)
         } else {
-            Dependence::of_requests(
-                sample.labels.len(),
-                sample.entities,
-                sample.times,
-                sample.queries,
-                sample.labels,
-            )
+            sample.dependence()
         }
     }
 
@@ -217,6 +242,14 @@ impl Influence {
 
     pub(crate) fn variance(&self) -> f64 {
         self.terms.iter().map(|term| term * term).sum()
+    }
+}
+
+fn not_probability() -> Error {
+    Error::Setting {
+        name: "a prediction",
+        value: "outside [0, 1]".to_owned(),
+        expected: "the metric needs probabilities",
     }
 }
 

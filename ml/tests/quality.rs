@@ -1,6 +1,8 @@
 //! Quality metrics and distributions against values from scikit-learn and SciPy (`golden/generate.py`).
 
+mod clustered;
 mod estimates;
+mod unlabeled;
 
 use covey_ml::Output;
 use covey_ml::drift::{kolmogorov, proportion, sample};

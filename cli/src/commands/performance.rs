@@ -19,8 +19,9 @@ const FIRST_METRICS: [&str; 2] = ["auc", "log_loss"];
 #[command(after_help = "Examples:\n  \
     covey drift performance flight-delay\n  \
     covey drift performance flight-delay --metric precision_at_0.8,recall_at_0.8 --intervals\n  \
+    covey drift performance flight-delay --metric auc --estimate\n  \
     covey drift performance flight-delay --segment origin --from 2013-04-01 --window 7d\n\n\
-    Lists the windows that have labels. JSON output always includes intervals and calibration bins.")]
+    Lists the windows that have labels, or all with --estimate. JSON output always includes intervals and calibration bins.")]
 pub struct Performance {
     /// Name of the deployment
     deployment: String,
@@ -48,6 +49,9 @@ pub struct Performance {
     /// Show the calibration bins of a binary classifier
     #[arg(long, conflicts_with_all = ["intervals", "metrics"])]
     calibration: bool,
+    /// Show a binary classifier's quality as estimated without labels, next to the measured quality
+    #[arg(long, conflicts_with_all = ["intervals", "calibration", "segment"])]
+    estimate: bool,
 }
 
 /// A window, or one of its segments.
@@ -66,14 +70,20 @@ impl Performance {
             print_json(&windows.iter().map(window_json).collect());
             return Ok(());
         }
-        let parts: Vec<Part<'_>> = windows.iter().flat_map(parts).collect();
+        let mut parts: Vec<Part<'_>> = windows.iter().flat_map(parts).collect();
+        parts.retain(|part| !self.estimate || part.segment.is_none());
         let listing = match (self.intervals, self.calibration) {
             (true, _) => per_metric(&parts),
             (_, true) => per_bin(&parts),
+            (false, false) if self.estimate => per_estimate(&parts),
             (false, false) => overview(&parts),
         };
         listing.print(output);
-        if !self.intervals {
+        if self.estimate {
+            for note in estimate_notes(&parts) {
+                warn(&note);
+            }
+        } else if !self.intervals {
             for reason in missing_reasons(&parts, self.calibration) {
                 warn(&reason);
             }
@@ -106,6 +116,7 @@ impl Performance {
             query: self.query.clone().unwrap_or_default(),
             window_micros: self.window.map_or(0, TimeSpan::micros),
             paginate: false,
+            estimate: self.estimate,
         };
         let has_options = query != v1::QualityQuery::default();
         query.paginate = true;
@@ -117,7 +128,11 @@ impl Performance {
                 ..v1::ListDriftRequest::default()
             };
             let reply = client.monitoring().get_performance(request).await?.into_inner();
-            if has_options && reply.windows.iter().any(|window| window.quality.is_none()) {
+            let is_ignored = |window: &v1::Performance| match &window.quality {
+                Some(quality) => self.estimate && quality.estimate_basis.is_none(),
+                None => has_options,
+            };
+            if reply.windows.iter().any(is_ignored) {
                 return Err(CliError::rejected(
                     "the node does not support these options",
                     "upgrade the cluster",
@@ -197,6 +212,32 @@ fn missing_reasons(parts: &[Part<'_>], is_calibration: bool) -> BTreeSet<String>
     reasons
 }
 
+/// What the estimates cannot detect, and why some are missing.
+fn estimate_notes(parts: &[Part<'_>]) -> BTreeSet<String> {
+    let mut notes = BTreeSet::new();
+    for part in parts {
+        notes.extend(
+            part.quality
+                .estimate_basis
+                .as_ref()
+                .map(|basis| basis.caveat.clone()),
+        );
+        let estimates = part
+            .quality
+            .metrics
+            .iter()
+            .filter_map(|metric| metric.estimate.as_ref());
+        for missing in estimates.filter(|estimate| estimate.value.is_none()) {
+            notes.insert(format!(
+                "version {} lacks estimates: {}",
+                part.window.version, missing.reason
+            ));
+        }
+    }
+    notes.remove("");
+    notes
+}
+
 /// The whole window, followed by its segments.
 fn parts(window: &v1::Performance) -> Vec<Part<'_>> {
     let mut named = vec![(None, &window.quality)];
@@ -274,7 +315,9 @@ fn overview(parts: &[Part<'_>]) -> Listing {
 fn per_metric(parts: &[Part<'_>]) -> Listing {
     table(
         parts,
-        &["mature", "metric", "value", "lower", "upper", "note"],
+        &[
+            "mature", "metric", "value", "lower", "upper", "note", "days", "entities",
+        ],
         |part| {
             let row = |metric: &v1::QualityMetric| {
                 vec![
@@ -284,11 +327,43 @@ fn per_metric(parts: &[Part<'_>]) -> Listing {
                     rounded(metric.lower),
                     rounded(metric.upper),
                     metric.reason.clone().into(),
+                    part.quality.days.into(),
+                    part.quality.entities.into(),
                 ]
             };
             part.quality.metrics.iter().map(row).collect()
         },
     )
+}
+
+fn per_estimate(parts: &[Part<'_>]) -> Listing {
+    let titles = [
+        "predictions",
+        "mature",
+        "metric",
+        "measured",
+        "estimate",
+        "lower",
+        "upper",
+        "calibrated on",
+    ];
+    table(parts, &titles, |part| {
+        let basis = part.quality.estimate_basis.as_ref();
+        let row = |metric: &v1::QualityMetric| {
+            let estimate = metric.estimate.clone().unwrap_or_default();
+            vec![
+                Json::from(part.quality.predictions),
+                part.window.mature.into(),
+                metric.name.clone().into(),
+                rounded(metric.value),
+                rounded(estimate.value),
+                rounded(estimate.lower),
+                rounded(estimate.upper),
+                basis.map(|basis| basis.source.clone()).into(),
+            ]
+        };
+        part.quality.metrics.iter().map(row).collect()
+    })
 }
 
 fn per_bin(parts: &[Part<'_>]) -> Listing {
@@ -340,13 +415,17 @@ fn window_json(window: &v1::Performance) -> Json {
 
 fn add_quality(object: &mut Json, quality: &v1::QualitySummary) {
     let metric = |metric: &v1::QualityMetric| {
-        let fields = json!({
+        let mut fields = json!({
             "value": metric.value,
             "lower": metric.lower,
             "upper": metric.upper,
             "events": metric.events,
             "reason": metric.reason,
         });
+        if let Some(it) = &metric.estimate {
+            fields["estimate"] =
+                json!({"value": it.value, "lower": it.lower, "upper": it.upper, "reason": it.reason});
+        }
         (metric.name.clone(), fields)
     };
     let bin = |bin: &v1::ReliabilityBin| json!({"rows": bin.rows, "predicted": bin.predicted, "observed": bin.observed});
@@ -354,6 +433,12 @@ fn add_quality(object: &mut Json, quality: &v1::QualitySummary) {
     object["predictions"] = quality.predictions.into();
     object["defaulted_labels"] = quality.defaulted_labels.into();
     object["invalid_labels"] = quality.invalid_labels.into();
+    object["days"] = quality.days.into();
+    object["entities"] = quality.entities.into();
+    if let Some(it) = &quality.estimate_basis {
+        object["estimate_basis"] =
+            json!({"source": it.source, "labels": it.labels, "reason": it.reason, "caveat": it.caveat});
+    }
     object["metrics"] = Json::Object(quality.metrics.iter().map(metric).collect());
     object["calibration"] = quality.calibration.iter().map(bin).collect();
 }

@@ -74,7 +74,7 @@ fn listed(
 ) -> Vec<v1::list_alert_rules_reply::Listed> {
     rules.retain_mut(|listed| {
         let watch = listed.rule.as_ref().map_or("", |rule| rule.watch.as_str());
-        let quotes_data = matches!(watch, "drift" | "quality" | "owner");
+        let quotes_data = matches!(watch, "drift" | "quality" | "estimated_quality" | "owner");
         listed.raised.retain(|alert| {
             references::of_subject(&alert.subject).is_none_or(|(kind, name)| {
                 if quotes_data {

@@ -97,6 +97,7 @@ fn mask_ranking_metrics(window: &mut v1::Performance, column: &str) {
         *metric = v1::QualityMetric {
             name: std::mem::take(&mut metric.name),
             reason: hidden_query(column),
+            estimate: metric.estimate.take(),
             ..v1::QualityMetric::default()
         };
     }

@@ -53,7 +53,8 @@ pub use listing::{alerts, listed_reports, reports};
 pub use model_task::{ModelTask, model_task};
 pub use prediction_buffer::LoggedColumns;
 pub use quality::{
-    check_quality_settings, ineffective_quality_settings, newest_performance, performance, query_column,
+    check_quality_settings, ineffective_quality_settings, newest_performance, not_estimable, performance,
+    query_column,
 };
 pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};

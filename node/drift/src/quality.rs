@@ -1,61 +1,54 @@
 //! Live quality: metrics per window, version and segment, computed from the prediction log and its labels.
 //!
 //! The log is read one span of about a day at a time, newest first. A span's results are cached until its predictions or labels
-//! change, a default label becomes due, or a prediction expires or is erased.
+//! change, a default label becomes due, or a prediction expires or is erased. Estimates also depend on the labels of earlier days.
 //!
 //! Invariant: a response omits windows only if the request allows that, and then says where to continue.
 
+mod estimate;
+mod labeled_days;
 mod measure;
+mod origins;
 mod rows;
 mod settings;
 mod spans;
+mod validity;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::{GroupId, Timestamp};
+use covey_state::Timestamp;
 use futures::future::BoxFuture;
 use prost::Message;
 use tokio::time::Instant;
 
+use self::estimate::CalibrationSources;
+use self::labeled_days::{LabeledDay, LabeledDays};
 use self::settings::Plan;
 use self::spans::{LogState, Span};
+use self::validity::{Freshness, Validity};
 
+pub use self::estimate::not_estimable;
 pub use self::settings::{check_quality_settings, ineffective_quality_settings, query_column};
 
 /// The maximum encoded size of a response.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The encoded size at which a page ends.
 const PAGE_BYTES: usize = 4 << 20;
-/// Periodic readers accept an outdated result for this many times as long as it took to compute, which limits their CPU use.
-const THROTTLE_FACTOR: u32 = 10;
 
 /// The results of one span, and the conditions under which they hold.
 struct CachedSpan {
     /// An encoded `GetPerformanceReply`, which takes far less memory than the message.
     windows: Vec<u8>,
-    /// For each group that numbers its changes, the last one that they include.
-    changes: BTreeMap<GroupId, u64>,
-    /// The erasures that they include; see [`LogState::erased`].
-    erased: u64,
-    /// When a default label becomes due or a prediction expires.
-    valid_until: Timestamp,
-    /// Until when periodic readers may use them regardless of changes.
-    throttled_until: Instant,
+    /// The fingerprints of the labeled days that calibrated the estimates.
+    calibration: Vec<u64>,
+    validity: Validity,
 }
 
-/// Whether a result must include every change.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Freshness {
-    Exact,
-    Throttled,
-}
-
-/// The quality of the windows that have labels, oldest first. PII is not masked.
+/// The quality of the windows that have labels, or of all windows with estimates, oldest first. PII is not masked.
 pub fn performance<'a>(
     context: &'a Context,
     caller: &'a Caller,
@@ -77,11 +70,13 @@ pub fn performance<'a>(
         // Leaves the other half of the time for the span that is being read then.
         let page_ends = Instant::now() + caller.remaining() / 2;
         let state = LogState::read(context, caller, deployment).await?;
+        let mut days = LabeledDays::list(context, caller, &plan, &state).await?;
         let mut spans = state.spans(context, caller, &plan).await?;
         spans.retain(|span| span.overlaps(from, until));
         let (mut reply, mut bytes) = (v1::GetPerformanceReply::default(), 0);
         while let Some(span) = spans.pop() {
-            let mut windows = span_windows(context, caller, &plan, &state, span, Freshness::Exact).await?;
+            let mut windows =
+                span_windows(context, caller, &plan, &state, &mut days, span, Freshness::Exact).await?;
             windows
                 .retain(|it| it.window_end_micros > from.micros() && it.window_start_micros < until.micros());
             bytes += windows.iter().map(Message::encoded_len).sum::<usize>();
@@ -104,31 +99,37 @@ pub fn performance<'a>(
 
 /// The quality of the two newest mature windows that have labels and start at `since` or later, oldest first. The newest may have
 /// only a few labels so far. It is meant for periodic readers, and may lag behind a busy log.
-/// `metrics` replaces the default metrics and the monitor's, unless it is empty.
+/// With estimates, windows need not be mature or have labels. The query's time range is ignored.
 pub fn newest_performance<'a>(
     context: &'a Context,
     caller: &'a Caller,
     deployment: &'a str,
     since: Timestamp,
-    metrics: &'a [String],
+    query: &'a v1::QualityQuery,
 ) -> BoxFuture<'a, Result<Vec<v1::Performance>, Failure>> {
     Box::pin(async move {
-        let query = v1::QualityQuery {
-            metrics: metrics.to_vec(),
-            ..v1::QualityQuery::default()
-        };
-        let plan = Arc::new(Plan::new(context, deployment, &query)?);
+        let plan = Arc::new(Plan::new(context, deployment, query)?);
         let state = LogState::read(context, caller, deployment).await?;
+        let mut days = LabeledDays::list(context, caller, &plan, &state).await?;
         let mut spans = state.spans(context, caller, &plan).await?;
-        spans.retain(|span| span.end > since && plan.is_mature(span.start));
+        spans.retain(|span| span.end > since && (plan.estimates || plan.is_mature(span.start)));
         let (mut newest, mut starts) = (Vec::new(), Vec::new());
         while starts.len() < 2
             && let Some(span) = spans.pop()
         {
-            let windows = span_windows(context, caller, &plan, &state, span, Freshness::Throttled).await?;
+            let windows = span_windows(
+                context,
+                caller,
+                &plan,
+                &state,
+                &mut days,
+                span,
+                Freshness::Throttled,
+            )
+            .await?;
             for window in windows.into_iter().rev() {
                 let start = window.window_start_micros;
-                let is_wanted = window.mature && start >= since.micros();
+                let is_wanted = (plan.estimates || window.mature) && start >= since.micros();
                 if is_wanted && starts.len() < 2 && !starts.contains(&start) {
                     starts.push(start);
                 }
@@ -148,14 +149,21 @@ async fn span_windows(
     caller: &Caller,
     plan: &Arc<Plan>,
     state: &LogState,
+    days: &mut LabeledDays,
     span: Span,
     freshness: Freshness,
 ) -> Result<Vec<v1::Performance>, Failure> {
     let key = format!("quality/{}/{}", span.start.micros(), plan.cache_key());
+    let days = days.before(context, caller, state, span, freshness).await?;
     let cached = match context.results.get::<CachedSpan>(&key) {
-        Some(cached) if cached.is_usable(plan, state, span, freshness) => cached,
+        Some(cached)
+            if cached.calibration == fingerprints(&days)
+                && cached.validity.holds(plan, state, span, freshness) =>
+        {
+            cached
+        }
         Some(_) | None => {
-            let computed = Arc::new(compute(context, caller, plan, state, span).await?);
+            let computed = Arc::new(compute(context, caller, plan, state, span, days).await?);
             // A stale replica may lack changes that `state` includes.
             if !caller.has_fallen_back() {
                 context
@@ -181,12 +189,18 @@ async fn compute(
     plan: &Arc<Plan>,
     state: &LogState,
     span: Span,
+    days: Vec<Arc<LabeledDay>>,
 ) -> Result<CachedSpan, Failure> {
-    let started = Instant::now();
-    let rows = rows::read(context, caller, plan, state, span).await?;
+    let (started, calibration) = (Instant::now(), fingerprints(&days));
+    let mut rows = rows::read(context, caller, plan, state, span).await?;
+    let sources = if plan.estimates {
+        Some(CalibrationSources::load(context, caller, &mut rows, days).await)
+    } else {
+        None
+    };
     let (valid_until, plan) = (rows.valid_until, Arc::clone(plan));
     let measure = move || {
-        let windows = measure::windows(&plan, &rows);
+        let windows = measure::windows(&plan, &rows, sources.as_ref());
         v1::GetPerformanceReply {
             windows,
             next_until_micros: None,
@@ -194,37 +208,13 @@ async fn compute(
         .encode_to_vec()
     };
     let windows = context.compute.run(measure).await;
-    let (cost, mut changes) = (started.elapsed(), BTreeMap::new());
-    for (group, stored) in &state.groups {
-        changes.extend(stored.as_ref().map(|stored| (*group, stored.newest.any)));
-    }
     Ok(CachedSpan {
+        validity: Validity::new(state, started, valid_until, windows.is_empty()),
         windows,
-        changes,
-        erased: state.erased,
-        valid_until,
-        throttled_until: Instant::now() + cost * THROTTLE_FACTOR,
+        calibration,
     })
 }
 
-impl CachedSpan {
-    fn is_usable(&self, plan: &Plan, state: &LogState, span: Span, freshness: Freshness) -> bool {
-        if self.erased != state.erased {
-            return false;
-        }
-        if freshness == Freshness::Throttled && Instant::now() < self.throttled_until {
-            return true;
-        }
-        let has_defaults = plan.rule.default_label().is_some() && plan.rule.is_mature(span.start);
-        // New predictions do not affect a span without labels, which is the usual state of the current day.
-        let needs_labels = self.windows.is_empty() && !has_defaults;
-        let is_included = state.groups.iter().all(|(group, changes)| {
-            let (Some(included), Some(changes)) = (self.changes.get(group), changes) else {
-                return false;
-            };
-            let last = changes.between(span.start, span.end);
-            *included >= if needs_labels { last.labels } else { last.any }
-        });
-        is_included && plan.now < self.valid_until
-    }
+fn fingerprints(days: &[Arc<LabeledDay>]) -> Vec<u64> {
+    days.iter().map(|day| day.fingerprint).collect()
 }

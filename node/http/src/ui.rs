@@ -54,7 +54,7 @@ static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
         "profile.js" "histogram.js" "users.js"
         "jobs.js" "runs.js" "history.js" "artifacts.js" "models.js" "pipelines.js"
         "deployments.js" "rules.js" "traffic.js" "rollout.js" "comparison.js"
-        "drift.js" "windows.js" "heat.js" "verdict.js" "distribution.js" "quality.js"
+        "drift.js" "windows.js" "heat.js" "verdict.js" "distribution.js" "quality.js" "estimates.js"
     ];
     let hashed = files.into_iter().map(|(name, text)| Asset {
         name,

@@ -46,7 +46,8 @@ pub(crate) struct Observation {
 pub(crate) struct Scope<'a>(pub(crate) Option<&'a AlertRule>);
 
 /// Measures a signal. Latency, errors and findings yield nothing here, because every node has its own metrics for them. Quality
-/// yields only samples, because a rule needs its own metric and confidence interval. Owners have no gauge, and their rules check them.
+/// yields only samples, because a rule needs its own metric and confidence interval. Owners and estimated quality have no gauge,
+/// and their rules check them.
 pub(crate) async fn measure(
     context: &Context,
     signal: AlertSignal,
@@ -73,6 +74,7 @@ pub(crate) async fn measure(
         AlertSignal::Latency
         | AlertSignal::Errors
         | AlertSignal::Owner
+        | AlertSignal::EstimatedQuality
         | AlertSignal::Node
         | AlertSignal::Disk
         | AlertSignal::Clock

@@ -277,11 +277,11 @@ impl ClaimedJob {
         let classes = columns::classes(context, &self.dataset, &trained.artifact).await?;
         let search = self.search.as_ref();
         let model = (&self.trainer, trained);
-        let report = tokio::select! {
+        let mut report = tokio::select! {
             report = reporting::report(&self.claim, &self.dataset, model, search, &classes) => report?,
             () = self.claim.revoked() => return Ok(()),
         };
-        let holdout = tokio::select! {
+        let (holdout, holdout_scores) = tokio::select! {
             holdout = evaluate::holdout_metrics(context, &self.dataset, model) => holdout?,
             () = self.claim.revoked() => return Ok(()),
         };
@@ -290,6 +290,9 @@ impl ClaimedJob {
             profile = reference::complete(context, &self.dataset, spec, trained.profile.clone()) => profile?,
             () = self.claim.revoked() => return Ok(()),
         };
+        if let Some(report) = &mut report {
+            report.holdout_scores = holdout_scores;
+        }
         let metadata = TrainingMetadata {
             holdout,
             search,

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_features::push::EVENT_TIME;
+use covey_ml::quality::LabeledScores;
 use covey_ml::training::holdout::TestSplit;
-use covey_ml::{Frame, Model, TrainedModel, Trainer};
+use covey_ml::{Frame, Model, Output, TrainedModel, Trainer};
 use covey_registry::registry;
 use covey_registry::scorer::Scorer;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner};
+use covey_state::ClusterFeature;
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::registry::{ModelVersion, SignatureField, component};
 use tokio::time::Instant;
@@ -70,14 +72,14 @@ pub(super) async fn load(
     Ok(registry::load(context, version).await?.scorer)
 }
 
-/// The metrics of a newly trained model on its test rows; empty without a holdout.
+/// The metrics of a newly trained model on its test rows, and a binary classifier's scores of them; empty without a holdout.
 pub(super) async fn holdout_metrics(
     context: &Context,
     dataset: &DatasetManifest,
     (trainer, trained): (&Trainer, &TrainedModel),
-) -> Result<BTreeMap<String, f64>, Failure> {
+) -> Result<(BTreeMap<String, f64>, Option<LabeledScores>), Failure> {
     let Some(split) = trainer.spec().algorithm.test_split() else {
-        return Ok(BTreeMap::new());
+        return Ok((BTreeMap::new(), None));
     };
     let (signature, artifact) = (
         registry::signature(&trained.artifact.features),
@@ -85,25 +87,41 @@ pub(super) async fn holdout_metrics(
     );
     let model = context.compute.run(move || Model::new(artifact)).await;
     let scorer = Scorer::Native(Box::new(model.map_err(invalid)?));
-    let metrics = measure(context, scorer, &signature, dataset, 0..dataset.rows, Some(split)).await?;
-    relevant(metrics, "the holdout set")
+    let calibrates = scorer.output() == Output::Probability
+        && context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::EstimatedQuality);
+    let origins = if calibrates {
+        RowOrigins::of(&context.control.current(), dataset)
+    } else {
+        RowOrigins::default()
+    };
+    let (rows, split) = (0..dataset.rows, Some(split));
+    let (measurements, _memory) = score(context, scorer, &signature, dataset, rows, split, origins).await?;
+    let summarize = move || {
+        let scores = if calibrates { measurements.labeled_scores() } else { None };
+        (measurements.into_metrics(), scores)
+    };
+    let (metrics, scores) = context.compute.run(summarize).await;
+    Ok((relevant(metrics?, "the holdout set")?, scores))
 }
 
-/// The metrics of a model on a range of rows. With a split, only its test rows count.
+/// The metrics of a model on a range of rows.
 pub(super) async fn measure(
     context: &Context,
     scorer: Scorer,
     signature: &[SignatureField],
     dataset: &DatasetManifest,
     rows: Range<u64>,
-    split: Option<&TestSplit>,
 ) -> Result<BTreeMap<String, f64>, Failure> {
     let origins = RowOrigins::default();
-    let (measurements, _memory) = score(context, scorer, signature, dataset, rows, split, origins).await?;
+    let (measurements, _memory) = score(context, scorer, signature, dataset, rows, None, origins).await?;
     context.compute.run(move || measurements.into_metrics()).await
 }
 
-/// Scores a range of rows. The lease holds the memory of the scores.
+/// Scores a range of rows, or only the test rows of a split. The lease holds the memory of the scores.
 async fn score(
     context: &Context,
     scorer: Scorer,

@@ -57,7 +57,7 @@ pub fn evaluate_dataset<'a>(
             );
             return Err(Failure::invalid("dataset.label", reason));
         }
-        let metrics = measure(context, scorer, signature, dataset, 0..dataset.rows, None).await?;
+        let metrics = measure(context, scorer, signature, dataset, 0..dataset.rows).await?;
         Ok(v1::Evaluation {
             model: version.model,
             version: version.number,

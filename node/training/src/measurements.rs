@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use covey_ml::evaluation::EvaluationSums;
 use covey_ml::model::ModelOutputs;
-use covey_ml::quality::query_numbers;
+use covey_ml::quality::{LabeledScores, Sample, query_numbers};
 use covey_ml::sampling::{Sampling, WeightedRanking};
 use covey_ml::{Artifact, Column, ColumnValues, Frame, Output, classes, metrics};
 use covey_registry::scorer::{ModelScores, Scorer};
@@ -140,6 +140,24 @@ impl Measurements {
             origins: self.origins,
         };
         Ok(rows.allow_unseen_classes())
+    }
+
+    /// A summary for calibration; `None` unless the model is a binary classifier and all labels are its classes.
+    pub(super) fn labeled_scores(&self) -> Option<LabeledScores> {
+        let sample = Sample {
+            entities: &self.origins.entities,
+            times: &self.origins.times,
+            ..Sample::new(self.output, &self.labels, &self.scores.predictions)
+        };
+        let scores = LabeledScores::of(&sample).ok()?;
+        let Some(sampling) = self.sampling else {
+            return Some(scores);
+        };
+        let weight = |class: f64| {
+            let row = self.labels.iter().position(|label| *label == class);
+            row.map(|row| sampling.weight(self.stored_labels[row]))
+        };
+        Some(scores.oversampled(weight(0.0)? / weight(1.0)?))
     }
 
     /// The metrics by name. Undefined ones are omitted.

@@ -53,6 +53,7 @@ pub(super) async fn report(
         trained_on: trained_on(job, dataset, trainer.spec(), search),
         report: Report::new(model, &sums, names, trainer.curve()),
         warnings,
+        holdout_scores: None,
     }))
 }
 

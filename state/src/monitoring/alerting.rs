@@ -113,11 +113,14 @@ pub enum AlertSignal {
     /// An object whose owner has lost the access that it needs. Since cluster version 4.
     #[n(21)]
     Owner,
+    /// A quality metric of a deployment's latest window, estimated without labels. Since cluster version 4.
+    #[n(22)]
+    EstimatedQuality,
 }
 
 impl AlertSignal {
     /// All signals.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Drift,
         Self::Quality,
         Self::Latency,
@@ -140,6 +143,7 @@ impl AlertSignal {
         Self::Backup,
         Self::Mirror,
         Self::Owner,
+        Self::EstimatedQuality,
     ];
 
     /// Its name in declarations. Names from `node` to `settings` are also finding topics.
@@ -167,6 +171,7 @@ impl AlertSignal {
             Self::Backup => "backup",
             Self::Mirror => "mirror",
             Self::Owner => "owner",
+            Self::EstimatedQuality => "estimated_quality",
         }
     }
 
@@ -175,6 +180,7 @@ impl AlertSignal {
         matches!(
             self,
             Self::Quality
+                | Self::EstimatedQuality
                 | Self::Latency
                 | Self::Errors
                 | Self::Freshness
@@ -183,6 +189,11 @@ impl AlertSignal {
                 | Self::Backup
                 | Self::Mirror
         )
+    }
+
+    /// Whether the signal is a quality metric, measured or estimated.
+    pub const fn is_quality(self) -> bool {
+        matches!(self, Self::Quality | Self::EstimatedQuality)
     }
 
     /// Whether the signal concerns the cluster instead of the objects of a project.

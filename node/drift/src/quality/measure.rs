@@ -1,7 +1,9 @@
 //! Computes the metrics of a span's windows and their segments.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
+use covey_ml::dependence::Dependence;
 use covey_ml::quality::{Metric, Sample};
 use covey_ml::{Output, metrics};
 use covey_proto::v1;
@@ -9,6 +11,8 @@ use covey_state::Timestamp;
 use covey_state::registry::VersionId;
 use covey_state::serving::labels::ClassIndex;
 
+use super::estimate::CalibrationSources;
+use super::origins::Origin;
 use super::rows::{LabeledRow, MISSING, OTHER, SegmentColumn, SpanRows, WindowRows};
 use super::settings::{Plan, unavailable};
 use crate::model_task::ModelTask;
@@ -25,13 +29,25 @@ struct Evaluator<'a> {
     classes: Option<ClassIndex>,
 }
 
-/// The results of a span, by window and then by version.
-pub(super) fn windows(plan: &Plan, span: &SpanRows) -> Vec<v1::Performance> {
-    let measure = |((start, version), rows): (&(Timestamp, VersionId), &WindowRows)| {
+/// The results of a span, by window and then by version. With `sources`, they include estimates.
+pub(super) fn windows(
+    plan: &Plan,
+    span: &SpanRows,
+    sources: Option<&CalibrationSources>,
+) -> Vec<v1::Performance> {
+    let (mut results, mut estimators) = (Vec::new(), BTreeMap::new());
+    for ((start, version), rows) in &span.windows {
         let task = span.tasks.get(version).and_then(Option::as_deref);
-        window(plan, *start, version, rows, task)
-    };
-    span.windows.iter().map(measure).collect()
+        let mut result = window(plan, *start, version, rows, task);
+        if let (Some(sources), Some(summary)) = (sources, &mut result.quality) {
+            let estimator = estimators
+                .entry(version)
+                .or_insert_with(|| sources.estimator(version, task));
+            estimator.annotate(summary, rows);
+        }
+        results.push(result);
+    }
+    results
 }
 
 fn window(
@@ -45,7 +61,7 @@ fn window(
         rows.labeled.iter().map(|row| (row.label, row.score)).unzip();
     let task = task
         .cloned()
-        .unwrap_or_else(|| ModelTask::infer(&labels, &scores));
+        .unwrap_or_else(|| ModelTask::infer(&labels, if scores.is_empty() { &rows.scores } else { &scores }));
     let evaluator = Evaluator::new(plan, &task);
     // A binary classifier with an invalid label gets no metrics.
     let encoded: Vec<f64> = match evaluator
@@ -94,24 +110,33 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// A row's label as the metrics read it; `None` if it is not a class of the model.
+    fn label(&self, row: &LabeledRow) -> Option<f64> {
+        match &self.classes {
+            Some(classes) => classes.get(row.label).map(|index| index as f64),
+            None => Some(row.label),
+        }
+    }
+
     fn summary(&self, rows: &[LabeledRow], predictions: u64) -> v1::QualitySummary {
         let (mut labels, mut scores, mut queries) = (Vec::new(), Vec::new(), Vec::new());
         for row in rows {
-            let label = match &self.classes {
-                Some(classes) => classes.get(row.label).map(|index| index as f64),
-                None => Some(row.label),
-            };
-            if let Some(label) = label {
+            if let Some(label) = self.label(row) {
                 labels.push(label);
                 scores.push(row.score);
                 queries.extend(row.query);
             }
         }
+        let valid = rows.iter().filter(|row| self.label(row).is_some());
+        let (entities, times) = Origin::columns(valid.map(|row| row.origin));
         let sample = Sample {
             queries: &queries,
+            entities: &entities,
+            times: &times,
             classes: &self.task.classes,
             ..Sample::new(self.task.output, &labels, &scores)
         };
+        let dependence = sample.dependence().expect("all rows have an origin, or none has");
         let invalid = rows.len() - labels.len();
         let mut summary = v1::QualitySummary {
             predictions,
@@ -121,9 +146,12 @@ impl<'a> Evaluator<'a> {
             metrics: self
                 .metrics
                 .iter()
-                .map(|metric| self.metric(metric, &sample))
+                .map(|metric| self.metric(metric, &sample, &dependence))
                 .collect(),
             calibration: self.calibration(&sample),
+            days: dependence.coverage().days,
+            entities: dependence.coverage().entities,
+            estimate_basis: None,
         };
         // Leaving them out would remove a class, if they use another encoding such as 1 and 2.
         if invalid > 0 && self.task.output == Output::Probability {
@@ -139,7 +167,7 @@ impl<'a> Evaluator<'a> {
         summary
     }
 
-    fn metric(&self, metric: &Metric, sample: &Sample<'_>) -> v1::QualityMetric {
+    fn metric(&self, metric: &Metric, sample: &Sample<'_>, dependence: &Dependence) -> v1::QualityMetric {
         let query = self.plan.query.as_ref();
         let lacks_queries = metric.needs_queries() && sample.queries.len() < sample.labels.len();
         let estimate = match (unavailable(metric, self.task, query), query) {
@@ -147,7 +175,10 @@ impl<'a> Evaluator<'a> {
             (None, Some(query)) if lacks_queries => {
                 Err(format!("the query column `{query}` is not in the prediction log"))
             }
-            (None, _) => metric.estimate(sample).map_err(|error| error.to_string()),
+            (None, _) if sample.labels.is_empty() => Err("no prediction has a valid label".to_owned()),
+            (None, _) => metric
+                .estimate_with(sample, dependence)
+                .map_err(|error| error.to_string()),
         };
         let name = metric.to_string();
         match estimate {
@@ -158,6 +189,7 @@ impl<'a> Evaluator<'a> {
                 upper: Some(estimate.upper).filter(|bound| bound.is_finite()),
                 events: estimate.events,
                 reason: String::new(),
+                estimate: None,
             },
             Err(reason) => v1::QualityMetric {
                 name,
@@ -235,11 +267,13 @@ mod tests {
             score: *score,
             is_default: false,
             query: None,
+            origin: None,
         };
         WindowRows {
             predictions: outcomes.len() as u64,
             log_sample: None,
             labeled: outcomes.iter().map(row).collect(),
+            scores: Vec::new(),
             segments: Vec::new(),
         }
     }

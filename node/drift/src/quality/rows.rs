@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_features::prediction_log::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader, records_in};
+use covey_ml::dependence::NO_ENTITY;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -23,6 +24,7 @@ use covey_state::registry::VersionId;
 use covey_state::serving::labels::LabelSource;
 use covey_state::{GroupId, Key, Record, Timestamp, Value};
 
+use super::origins::{EntityColumns, Origin};
 use super::settings::Plan;
 use super::spans::{LogState, Span};
 use crate::model_task::{ModelTask, model_task};
@@ -33,7 +35,9 @@ const MEASURING: Purpose = Purpose {
     hint: "choose a shorter window or fewer segments",
 };
 /// The memory per labeled prediction, including the copies that the metrics make, apart from its ID's text.
-const ROW_BYTES: usize = 144;
+const ROW_BYTES: usize = 320;
+/// The memory per prediction whose quality is estimated.
+const SCORE_BYTES: usize = 64;
 /// The memory per distinct segment value, apart from its text.
 const VALUE_BYTES: usize = 64;
 /// The maximum number of distinct values that are tracked per segment column and window.
@@ -48,7 +52,7 @@ pub(super) const MISSING: usize = 1;
 pub(super) struct SpanRows {
     /// By window start and version.
     pub(super) windows: BTreeMap<(Timestamp, VersionId), WindowRows>,
-    /// The task of each version with labels, unless it is unknown.
+    /// The task of each version in `windows`, unless it is unknown.
     pub(super) tasks: BTreeMap<VersionId, Option<Arc<ModelTask>>>,
     /// When the rows change without a write: a default label becomes due, or a prediction expires.
     pub(super) valid_until: Timestamp,
@@ -66,6 +70,8 @@ pub(super) struct WindowRows {
     /// The lowest share at which one of them was sampled; `None` if none was.
     pub(super) log_sample: Option<f64>,
     pub(super) labeled: Vec<LabeledRow>,
+    /// The scores of all logged predictions, in any order. Empty unless quality is estimated.
+    pub(super) scores: Vec<f64>,
     /// One per segment column.
     pub(super) segments: Vec<SegmentColumn>,
 }
@@ -78,6 +84,8 @@ pub(super) struct LabeledRow {
     pub(super) is_default: bool,
     /// A hash of the query; `None` if the log lacks the column.
     pub(super) query: Option<u64>,
+    /// `None` if the prediction is no longer in the log.
+    pub(super) origin: Option<Origin>,
 }
 
 /// The values of a segment column within a window, numbered.
@@ -117,13 +125,19 @@ pub(super) async fn read(
         through: state.groups.keys().map(|group| (*group, u64::MAX)).collect(),
         rule: plan.rule.clone(),
     });
+    let mut entity_columns = EntityColumns::default();
     while let Some(batch) = reader.next_labelled(context, caller).await? {
-        rows.add_logged(plan, &batch)?;
+        let keys = entity_columns.of(context, caller, &batch.rows).await;
+        rows.add_logged(plan, &batch, &keys)?;
+    }
+    if entity_columns.is_incomplete {
+        rows.valid_until = Timestamp::MIN;
     }
     for group in state.groups.keys() {
         rows.add_outcomes(context, caller, plan, *group, span).await?;
     }
-    rows.windows.retain(|_, window| !window.labeled.is_empty());
+    rows.windows
+        .retain(|_, window| !window.labeled.is_empty() || !window.scores.is_empty());
     for (key, ids) in std::mem::take(&mut rows.ids) {
         if let Some(window) = rows.windows.get_mut(&key) {
             window.sort_by_id(&ids);
@@ -148,11 +162,12 @@ pub(super) async fn read(
 }
 
 impl SpanRows {
-    fn add_logged(&mut self, plan: &Plan, batch: &LabelledRows) -> Result<(), Failure> {
+    fn add_logged(&mut self, plan: &Plan, batch: &LabelledRows, keys: &[String]) -> Result<(), Failure> {
         let rows = &batch.rows;
         let find = |name: &String| column(rows, name).or_else(|| column(rows, plan.other_names.get(name)?));
         let queries = plan.query.as_ref().and_then(find);
         let segments: Vec<Option<&[Value]>> = plan.segments.iter().map(find).collect();
+        let keys: Vec<Option<&[Value]>> = keys.iter().map(find).collect();
         let policy = plan
             .rule
             .policy
@@ -175,6 +190,10 @@ impl SpanRows {
                 let segment = segments.segment_of(values.map(|values| &values[row]), &mut bytes);
                 segments.add(segment, label.is_some());
             }
+            if plan.estimates && !rows.scores[row].is_nan() {
+                window.scores.push(rows.scores[row]);
+                bytes += SCORE_BYTES;
+            }
             // A model with typed columns may return no score.
             let Some(label) = label.as_ref().filter(|_| !rows.scores[row].is_nan()) else {
                 continue;
@@ -189,6 +208,11 @@ impl SpanRows {
                 score: rows.scores[row],
                 is_default: label.source == LabelSource::Default,
                 query: queries.map(|values| query_hash(&values[row], &rows.ids[row])),
+                origin: Some(Origin::new(
+                    *at,
+                    keys.iter()
+                        .map(|key| key.map_or(NO_ENTITY, |values| entity_hash(&values[row]))),
+                )),
             });
         }
         self.memory.grow(MEASURING, bytes as u64)
@@ -252,6 +276,7 @@ impl SpanRows {
             score: outcome.score,
             is_default: false,
             query: None,
+            origin: None,
         });
         for segments in &mut window.segments {
             segments.add(OTHER, true);
@@ -263,6 +288,11 @@ impl SpanRows {
 }
 
 impl WindowRows {
+    /// Whether a labeled prediction is no longer in the log.
+    pub(super) fn has_expired(&self) -> bool {
+        self.labeled.iter().any(|row| row.origin.is_none())
+    }
+
     /// Orders the labeled predictions by ID, so that sums do not depend on the order in which nodes flushed them.
     fn sort_by_id(&mut self, ids: &[String]) {
         let mut order: Vec<usize> = (0..ids.len()).collect();
@@ -319,6 +349,7 @@ fn window<'a>(
         predictions: 0,
         log_sample: None,
         labeled: Vec::new(),
+        scores: Vec::new(),
         segments: vec![SegmentColumn::new(); plan.segments.len()],
     })
 }
@@ -338,6 +369,14 @@ fn text(value: &Value) -> Option<Cow<'_, str>> {
         Value::Bytes(bytes) => Some(Cow::Owned(bytes.escape_ascii().to_string())),
         other => Some(Cow::Owned(other.to_string())),
     }
+}
+
+fn entity_hash(value: &Value) -> u64 {
+    text(value).map_or(NO_ENTITY, |key| {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        hasher.finish()
+    })
 }
 
 /// Identifies a query. As in training, a row without a value is its own query.

@@ -15,7 +15,7 @@ use covey_state::monitoring::quality::{QUALITY_METRICS_MAX, QualitySettings};
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::labels::{ClassIndex, DefaultLabel, LabelRule, class_label};
 use covey_state::serving::retrieval::REQUEST_ID_COLUMN;
-use covey_state::time_span::format_time_span;
+use covey_state::time_span::{DAY, format_time_span};
 
 use crate::model_task::ModelTask;
 use crate::{monitor_of, window_micros_of};
@@ -43,6 +43,8 @@ pub(super) struct Plan {
     pub(super) query: Option<String>,
     /// The other names of those columns that were renamed.
     pub(super) other_names: BTreeMap<String, String>,
+    /// Whether metrics are also estimated without labels.
+    pub(super) estimates: bool,
     metrics: Vec<Metric>,
     /// Whether the task's default metrics precede `metrics`.
     has_defaults: bool,
@@ -90,6 +92,7 @@ impl Plan {
                 .collect(),
             segments,
             query,
+            estimates: request.estimate,
             metrics: if has_defaults {
                 // An invalid stored name must not hide the other metrics; `ineffective_quality_settings` reports it.
                 settings
@@ -104,10 +107,26 @@ impl Plan {
         })
     }
 
+    /// A plan that only reads the labels of whole days, from the same log and at the same time.
+    pub(super) fn daily(&self) -> Self {
+        Self {
+            deployment: self.deployment.clone(),
+            window_micros: DAY,
+            now: self.now,
+            rule: self.rule.clone(),
+            segments: Vec::new(),
+            query: None,
+            other_names: BTreeMap::new(),
+            estimates: false,
+            metrics: Vec::new(),
+            has_defaults: false,
+        }
+    }
+
     /// Everything that results depend on, apart from the log and the time.
     pub(super) fn cache_key(&self) -> String {
         let columns = (&self.segments, &self.query, &self.other_names);
-        let metrics = (&self.metrics, self.has_defaults);
+        let metrics = (&self.metrics, self.has_defaults, self.estimates);
         let (deployment, window, policy) = (&self.deployment, self.window_micros, &self.rule.policy);
         format!("{:?}", (deployment, window, policy, columns, metrics))
     }
@@ -277,7 +296,6 @@ fn parse(names: &[String]) -> Result<Vec<Metric>, InvalidField> {
 pub(super) mod tests {
     use covey_state::serving::deployment::Target;
     use covey_state::serving::labels::LabelPolicy;
-    use covey_state::time_span::DAY;
 
     use super::*;
 
@@ -291,6 +309,7 @@ pub(super) mod tests {
             rule: LabelRule::NONE,
             segments: Vec::new(),
             query: None,
+            estimates: false,
             metrics: Vec::new(),
             has_defaults: true,
         }

@@ -109,6 +109,14 @@ impl LogState {
         Ok(state)
     }
 
+    /// Whether a label may have been recorded for a prediction in a span.
+    pub(super) fn may_have_labels(&self, span: Span) -> bool {
+        let has_labels = |changes: &LogChanges| changes.between(span.start, span.end).labels > 0;
+        self.groups
+            .values()
+            .any(|changes| changes.as_ref().is_none_or(has_labels))
+    }
+
     /// The spans that may have predictions, oldest first.
     pub(super) async fn spans(
         &self,

@@ -100,7 +100,7 @@ function ofRule({ rule, subject, what, sinceMicros, silentUntilMicros, details =
   const links = (/** @type {string} */ names, /** @type {string | undefined} */ segment) =>
     featureLinks(deployment, window, names.split(','), segment);
   const isSilenced = number(silentUntilMicros) > Date.now() * 1e3;
-  const href = ['drift', 'quality'].includes(rule.watch)
+  const href = ['drift', 'quality', 'estimated_quality'].includes(rule.watch)
     ? withQuery(at('drift', deployment ?? subject.replace('deployment/', '')), {
         ...(windowStartMicros && windowQuery(window)),
         metric,

@@ -4,6 +4,7 @@ import { ApiError, call, list, token } from './api.js';
 import { lines } from './chart.js';
 import { choice } from './controls.js';
 import { h, show } from './dom.js';
+import { estimateCard } from './estimates.js';
 import { badge, card, empty, errorNote, prose, quiet, table, versionLink, wrapped } from './parts.js';
 import { update } from './route.js';
 import { count, measure, minute, number } from './words.js';
@@ -11,36 +12,56 @@ import { count, measure, minute, number } from './words.js';
 /** The maximum number of versions drawn, which is the number of colors. */
 const VERSIONS_MAX = 8;
 
-/** The last request with its user, its newest result, and whether it is in flight. */
-let latest = {
-  key: '',
-  reply: /** @type {any} */ (null),
-  isLoading: false,
-  render: () => /** @type {import('./dom.js').Child} */ (null),
-};
+/** Estimates reread the current day after every prediction, so they pause for this many times as long as they took. */
+const ESTIMATE_PAUSE = 10;
+
+/** @typedef {import('./dom.js').Child} Child */
 
 /**
- * The quality of the newest windows in a time range. The server may have to read the prediction log, so the page does not wait:
- * the card shows the previous result until the next one arrives.
+ * For each card: the last request with its user, its newest result, and when to repeat it.
+ * @type {Map<string, {key: string, reply: any, due: number, render: () => Child}>}
+ */
+const latest = new Map();
+
+/**
+ * The measured and estimated quality of the newest windows in a time range.
  * @param {any} spec The deployment.
  * @param {{fromMicros?: string, untilMicros?: string}} range
  * @param {URLSearchParams} query
  */
 export function quality(spec, range, query) {
-  const request = { deployment: spec.name, quality: { ...range, paginate: true } };
-  const key = JSON.stringify([request, token.get()]);
-  if (key !== latest.key) latest = { ...latest, key, reply: null, isLoading: false };
-  const state = latest;
-  state.render = () =>
-    state.reply ? qualityCard(spec, state.reply, query) : card('Quality', h('p.quiet', { 'aria-busy': 'true' }, 'Loading…'));
-  const id = `quality-${spec.name}`;
+  const loading = () => card('Quality', h('p.quiet', { 'aria-busy': 'true' }, 'Loading…'));
+  return [
+    deferred('quality', spec.name, range, 0, (reply) => (reply ? qualityCard(spec, reply, query) : loading())),
+    spec.logPredictions &&
+      deferred('estimates', spec.name, { ...range, estimate: true }, ESTIMATE_PAUSE, (reply) => reply && estimateCard(reply, query)),
+  ];
+}
+
+/**
+ * The server may have to read the prediction log, so the page does not wait: a card shows the previous result until the next one arrives.
+ * @param {string} name
+ * @param {string} deployment
+ * @param {object} selection The fields of the quality query.
+ * @param {number} pause The minimum time between requests, as a multiple of their duration.
+ * @param {(reply: any) => Child} render Takes the response, its error, or null before the first.
+ */
+function deferred(name, deployment, selection, pause, render) {
+  const request = { deployment, quality: { ...selection, paginate: true } };
+  const [key, known] = [JSON.stringify([request, token.get()]), latest.get(name)];
+  const state = known?.key === key ? known : { key, reply: null, due: 0, render: () => render(null) };
+  latest.set(name, state);
+  state.render = () => render(state.reply);
+  const [id, started] = [`${name}-${deployment}`, performance.now()];
   const finish = (/** @type {any} */ reply) => {
-    Object.assign(state, { reply, isLoading: false });
-    const element = state === latest && document.getElementById(id);
+    Object.assign(state, { reply, due: performance.now() + pause * (performance.now() - started) });
+    const element = state === latest.get(name) && document.getElementById(id);
     if (element) show(element, state.render());
   };
-  if (!state.isLoading) call('Monitoring/GetPerformance', request).then(finish, finish);
-  state.isLoading = true;
+  if (started >= state.due) {
+    state.due = Infinity;
+    call('Monitoring/GetPerformance', request).then(finish, finish);
+  }
   return h('div', { id }, state.render());
 }
 
@@ -148,4 +169,6 @@ const newest = (metric, versions) =>
       invalidLabels && quiet(`, ${count(invalidLabels)} invalid`),
     ],
     '#predictions': ({ predictions }) => count(predictions),
+    '#days': ({ days }) => (days ? count(days) : '–'),
+    '#entities': ({ entities }) => (entities ? count(entities) : '–'),
   });

@@ -61,9 +61,11 @@ pub async fn ineffective_settings(
     }
     found.extend(limit_out_of_range(rule));
     let unmatched = match rule.watch {
-        AlertSignal::Drift | AlertSignal::Quality | AlertSignal::Latency | AlertSignal::Rollback => {
-            deployments.is_empty().then_some("deployment")
-        }
+        AlertSignal::Drift
+        | AlertSignal::Quality
+        | AlertSignal::EstimatedQuality
+        | AlertSignal::Latency
+        | AlertSignal::Rollback => deployments.is_empty().then_some("deployment"),
         AlertSignal::Freshness | AlertSignal::DeadLetters => {
             scope.names(&catalog.views).is_empty().then_some("view")
         }
@@ -82,7 +84,7 @@ pub async fn ineffective_settings(
     if let Some(kind) = unmatched.filter(|_| !rule.of.is_empty()) {
         found.push(("of", format!("`{}` matches no {kind}", rule.of)));
     }
-    if rule.watch == AlertSignal::Quality {
+    if rule.watch.is_quality() {
         for name in &deployments {
             let reason = quality::ineffective(context, caller, rule, name).await?;
             found.extend(reason.map(|reason| ("metric", format!("for deployment `{name}`, {reason}"))));
@@ -95,8 +97,8 @@ pub async fn ineffective_settings(
 fn limit_out_of_range(rule: &AlertRule) -> Option<(&'static str, String)> {
     let (name, (lowest, highest), is_above) = match (rule.watch, &rule.quality) {
         (AlertSignal::Errors, _) => ("the error rate", (0.0, 1.0), true),
-        (AlertSignal::Quality, None) => ("auc", Metric::Auc.range(), false),
-        (AlertSignal::Quality, Some(it)) => (
+        (watch, None) if watch.is_quality() => ("auc", Metric::Auc.range(), false),
+        (watch, Some(it)) if watch.is_quality() => (
             it.metric.as_str(),
             it.metric.parse::<Metric>().ok()?.range(),
             it.is_above,
@@ -121,6 +123,11 @@ pub(super) fn check_metric(rule: &AlertRule) -> Result<(), Failure> {
     };
     let metric = condition.metric.parse::<Metric>();
     let metric = metric.map_err(|error| Failure::invalid("metric", error.to_string()))?;
+    if rule.watch == AlertSignal::EstimatedQuality {
+        metric
+            .check_estimable()
+            .map_err(|error| Failure::invalid("metric", error.to_string()))?;
+    }
     let ((lowest, highest), limit) = (metric.range(), rule.limit);
     let (field, is_reachable) = if condition.is_above {
         ("above", limit < highest)

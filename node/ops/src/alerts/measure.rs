@@ -172,7 +172,7 @@ async fn signal_violations(
     rule_state: &AlertRuleState,
 ) -> Result<Vec<RuleViolation>, Failure> {
     let rule = &rule_state.rule;
-    let observations = if rule.watch == AlertSignal::Quality {
+    let observations = if rule.watch.is_quality() {
         quality::violations(context, rule_state).await?
     } else {
         let mut all = signals::measure(context, rule.watch, Scope(Some(rule)))

@@ -105,7 +105,10 @@ async fn refresh(context: &Context) {
         !signal.is_finding()
             && !matches!(
                 signal,
-                AlertSignal::Latency | AlertSignal::Errors | AlertSignal::Owner
+                AlertSignal::Latency
+                    | AlertSignal::Errors
+                    | AlertSignal::Owner
+                    | AlertSignal::EstimatedQuality
             )
     };
     let signals = AlertSignal::ALL.into_iter().filter(is_exported);

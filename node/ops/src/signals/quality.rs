@@ -1,4 +1,4 @@
-//! The live quality signal: each deployment's latest mature window with enough labels.
+//! The live quality signals: each deployment's latest mature window with enough labels, and the estimate for its latest window.
 
 use covey_ml::Output;
 use covey_ml::quality::Metric;
@@ -9,20 +9,20 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::SignalGauge;
 use covey_state::Timestamp;
-use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, QualityCondition};
+use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal, QualityCondition};
 use covey_state::monitoring::quality::QualitySettings;
 use covey_state::registry::VersionId;
 use covey_state::serving::deployment::Target;
 
 use super::{Observation, Readings, Scope, caller, served};
 
-/// The minimum number of labels for a meaningful estimate.
-const LABELS_MIN: u64 = 100;
+/// The minimum number of rows for a meaningful metric.
+const ROWS_MIN: u64 = 100;
 
 pub(super) async fn measure(context: &Context) -> Result<Readings, Failure> {
     let (catalog, mut readings) = (context.control.current(), Readings::default());
     for name in Scope(None).names(&catalog.deployments) {
-        let windows = newest_windows(context, &name, &[]).await?;
+        let windows = newest_windows(context, &name, &v1::QualityQuery::default()).await?;
         for window in latest(&windows, |_| true) {
             add_samples(&mut readings, &name, window);
         }
@@ -36,22 +36,29 @@ pub(crate) async fn violations(
     rule_state: &AlertRuleState,
 ) -> Result<Vec<Observation>, Failure> {
     let (catalog, rule) = (context.control.current(), &rule_state.rule);
-    let metrics: Vec<String> = rule
-        .quality
-        .iter()
-        .map(|condition| condition.metric.clone())
-        .collect();
+    let estimate = rule.watch == AlertSignal::EstimatedQuality;
+    let auc = estimate.then(|| QualityCondition {
+        metric: metric_name(rule).to_owned(),
+        is_above: false,
+    });
+    let condition = rule.quality.clone().or(auc);
+    let query = v1::QualityQuery {
+        metrics: condition.iter().map(|it| it.metric.clone()).collect(),
+        estimate,
+        ..v1::QualityQuery::default()
+    };
     let names = Scope(Some(rule)).names(&catalog.deployments);
     let (mut found, mut unfit) = (Vec::new(), Vec::new());
     for name in &names {
-        let windows = newest_windows(context, name, &metrics).await?;
+        let windows = newest_windows(context, name, &query).await?;
         let subject = format!("deployment/{name}");
         let is_firing = rule_state
             .raised
             .get(&subject)
             .is_some_and(|alert| alert.ended.is_none());
-        let checked = match &rule.quality {
-            Some(condition) => check_metric(&windows, condition, rule.limit, is_firing),
+        let checked = match &condition {
+            Some(condition) => check_range(&windows)
+                .unwrap_or_else(|| check_metric(&windows, condition, rule.limit, is_firing)),
             None => check_auc(&windows, rule.limit),
         };
         match checked {
@@ -63,8 +70,13 @@ pub(crate) async fn violations(
                     .with("window_start_micros", window.window_start_micros)
                     .with("metric", metric_name(rule)),
             ),
-            Check::Undefined if windows.iter().any(|window| window.labels >= LABELS_MIN) => {
-                if let Some(reason) = ineffective(context, &caller(), rule, name).await? {
+            Check::Undefined if windows.iter().any(|window| rows(window) >= ROWS_MIN) => {
+                let uncalibrated = windows.iter().filter_map(basis).rfind(|it| it.source.is_empty());
+                let uncalibrated = uncalibrated.map(|it| it.reason.clone());
+                if let Some(reason) = ineffective(context, &caller(), rule, name)
+                    .await?
+                    .or(uncalibrated)
+                {
                     let description = format!("the rule cannot be evaluated: {reason}");
                     unfit.push(Observation::new(subject, 1.0, description).with("deployment", name));
                 }
@@ -95,6 +107,11 @@ pub(crate) async fn ineffective(
         Some(number) => covey_drift::model_task(context, caller, &VersionId { model, number }).await?,
         None => None,
     };
+    if rule.watch == AlertSignal::EstimatedQuality
+        && let Some(reason) = task.as_deref().and_then(covey_drift::not_estimable)
+    {
+        return Ok(Some(reason.to_owned()));
+    }
     let monitor = catalog
         .monitors
         .values()
@@ -139,13 +156,13 @@ fn metric_name(rule: &AlertRule) -> &str {
         .map_or("auc", |condition| condition.metric.as_str())
 }
 
-/// The newest mature windows of the served versions, with these metrics or else the monitor's.
+/// The newest windows of the served versions.
 async fn newest_windows(
     context: &Context,
     name: &str,
-    metrics: &[String],
+    query: &v1::QualityQuery,
 ) -> Result<Vec<v1::Performance>, Failure> {
-    let newest = covey_drift::newest_performance(context, &caller(), name, Timestamp::MIN, metrics).await?;
+    let newest = covey_drift::newest_performance(context, &caller(), name, Timestamp::MIN, query).await?;
     let mut windows = Vec::new();
     for window in newest {
         if served::version(context, name, &window.model, window.version)
@@ -158,14 +175,14 @@ async fn newest_windows(
     Ok(windows)
 }
 
-/// The versions in the latest window in which any has enough labels and is usable.
+/// The versions in the latest window in which any has enough rows and is usable.
 fn latest(
     windows: &[v1::Performance],
     is_usable: impl Fn(&v1::Performance) -> bool,
 ) -> Vec<&v1::Performance> {
     let mut usable: Vec<&v1::Performance> = windows
         .iter()
-        .filter(|it| it.labels >= LABELS_MIN && is_usable(it))
+        .filter(|it| rows(it) >= ROWS_MIN && is_usable(it))
         .collect();
     let start = usable.iter().map(|window| window.window_start_micros).max();
     usable.retain(|window| Some(window.window_start_micros) == start);
@@ -211,6 +228,16 @@ fn check_auc(windows: &[v1::Performance], auc_min: f64) -> Check<'_> {
     }
 }
 
+/// Reports a calibrated version whose latest scores have no estimate. Otherwise the most severe faults would raise no alert.
+fn check_range(windows: &[v1::Performance]) -> Option<Check<'_>> {
+    latest(windows, |_| true).into_iter().find_map(|window| {
+        let basis = basis(window).filter(|it| !it.source.is_empty() && !it.reason.is_empty())?;
+        let (version, model, reason) = (window.version, &window.model, &basis.reason);
+        let description = format!("version {version} of model `{model}` has no estimate: {reason}");
+        Some(Check::Violated(window, description))
+    })
+}
+
 /// Compares the first metric of each window. An alert fires once the whole confidence interval is beyond the limit, and resolves once
 /// the estimate is within it, so that noise neither raises it nor makes it flap.
 fn check_metric<'a>(
@@ -219,25 +246,22 @@ fn check_metric<'a>(
     limit: f64,
     is_firing: bool,
 ) -> Check<'a> {
-    let judged = latest(windows, |window| estimate(window).is_some());
+    let judged = latest(windows, |window| interval(window).is_some());
     let mut check = if judged.is_empty() { Check::Undefined } else { Check::Passed };
     for window in judged {
-        let Some((value, metric)) = estimate(window) else {
+        let Some((value, lower, upper)) = interval(window) else {
             continue;
         };
-        let (side, bound) = if condition.is_above {
-            ("above", metric.lower)
-        } else {
-            ("below", metric.upper)
-        };
+        let (side, bound) = if condition.is_above { ("above", lower) } else { ("below", upper) };
         let is_beyond = |number: f64| {
             if condition.is_above { number > limit } else { number < limit }
         };
         if bound.is_some_and(is_beyond) || (is_firing && is_beyond(value)) {
-            let (name, version, labels) = (&condition.metric, window.version, window.labels);
+            let (name, version, rows) = (&condition.metric, window.version, rows(window));
+            let (verb, unit) = basis(window).map_or(("is", "labels"), |_| ("is estimated at", "predictions"));
             let model = &window.model;
             let description = format!(
-                "{name} of version {version} of model `{model}` is {value:.4} on {labels} labels, {side} {limit}"
+                "{name} of version {version} of model `{model}` {verb} {value:.4} on {rows} {unit}, {side} {limit}"
             );
             check = Check::Violated(window, description);
         }
@@ -245,9 +269,23 @@ fn check_metric<'a>(
     check
 }
 
-fn estimate(window: &v1::Performance) -> Option<(f64, &v1::QualityMetric)> {
+/// The value and bounds of the first metric: the estimated ones if they were requested, and otherwise the measured ones.
+fn interval(window: &v1::Performance) -> Option<(f64, Option<f64>, Option<f64>)> {
     let metric = window.quality.as_ref()?.metrics.first()?;
-    Some((metric.value?, metric))
+    Some(match &metric.estimate {
+        Some(estimate) => (estimate.value?, estimate.lower, estimate.upper),
+        None => (metric.value?, metric.lower, metric.upper),
+    })
+}
+
+/// The rows behind [`interval`].
+fn rows(window: &v1::Performance) -> u64 {
+    let estimated = window.quality.as_ref().filter(|it| it.estimate_basis.is_some());
+    estimated.map_or(window.labels, |summary| summary.predictions)
+}
+
+fn basis(window: &v1::Performance) -> Option<&v1::EstimateBasis> {
+    window.quality.as_ref()?.estimate_basis.as_ref()
 }
 
 #[cfg(test)]

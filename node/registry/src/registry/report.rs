@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use covey_ml::quality::LabeledScores;
 use covey_ml::report::{Calibration, ClassQuality, Importance, Report, Slice};
 use covey_proto::v1;
 use covey_proto::v1::model_report as wire;
@@ -26,6 +27,9 @@ pub struct ModelReport {
     /// Problems that make the results misleading.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The scores and labels of a binary classifier's test rows, which calibrate its estimated quality.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holdout_scores: Option<LabeledScores>,
 }
 
 /// The data and settings of a training run.
@@ -59,24 +63,41 @@ pub fn load<'a>(
     version: &'a ModelVersion,
 ) -> BoxFuture<'a, Result<v1::ModelReport, Failure>> {
     Box::pin(async move {
-        let file = version
-            .spec
-            .artifacts
-            .iter()
-            .skip(1)
-            .find(|file| file.name == FILE);
-        let Some(file) = file else {
-            return Err(missing_report_error(version));
-        };
-        let bytes = context.artifacts.load(file).await?;
-        let report: ModelReport = serde_json::from_slice(&bytes)
-            .map_err(|error| Failure::internal("reading the report of a version", error))?;
+        let report = read(context, version).await?;
+        let report = report.ok_or_else(|| missing_report_error(version))?;
         Ok(v1::ModelReport {
             model: version.model.clone(),
             version: version.number,
             ..report.into_wire()
         })
     })
+}
+
+/// The scores and labels of a version's test rows, if Covey trained it and stored them.
+pub fn holdout_scores<'a>(
+    context: &'a Context,
+    version: &'a ModelVersion,
+) -> BoxFuture<'a, Result<Option<LabeledScores>, Failure>> {
+    Box::pin(async move {
+        Ok(read(context, version)
+            .await?
+            .and_then(|report| report.holdout_scores))
+    })
+}
+
+async fn read(context: &Context, version: &ModelVersion) -> Result<Option<ModelReport>, Failure> {
+    let file = version
+        .spec
+        .artifacts
+        .iter()
+        .skip(1)
+        .find(|file| file.name == FILE);
+    let Some(file) = file else { return Ok(None) };
+    let bytes = context.artifacts.load(file).await?;
+    let report = serde_json::from_slice::<ModelReport>(&bytes);
+    report
+        .map(Some)
+        .map_err(|error| Failure::internal("reading the report of a version", error))
 }
 
 /// The error for a version without a report.

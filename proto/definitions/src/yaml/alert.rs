@@ -70,6 +70,12 @@ impl AlertDefinition {
             .into_iter()
             .find(|watch| watch.name() == self.watch);
         if let Some(metric) = &self.metric {
+            if !watch.is_some_and(AlertSignal::is_quality) {
+                return Err(format!(
+                    "`metric` needs `watch: quality` or `watch: estimated_quality`, not `{}`",
+                    self.watch
+                ));
+            }
             return self.metric_limit(metric);
         }
         let is_duration = |watch| {
@@ -77,11 +83,11 @@ impl AlertDefinition {
             matches!(watch, Latency | Freshness | SourceLag | Backup | Mirror)
         };
         match (watch, self.above, self.below) {
-            (Some(AlertSignal::Quality), None, Some(min)) => Ok(min),
-            (Some(AlertSignal::Quality), ..) => Err(
-                "`quality` needs the field `below`, an AUC such as 0.8, and no `above`; or a `metric`"
-                    .to_owned(),
-            ),
+            (Some(watch), None, Some(min)) if watch.is_quality() => Ok(min),
+            (Some(watch), ..) if watch.is_quality() => Err(format!(
+                "`{}` needs the field `below`, an AUC such as 0.8, and no `above`; or a `metric`",
+                self.watch
+            )),
             (Some(AlertSignal::Errors), Some(Limit::Number(rate)), None) => Ok(rate),
             (Some(AlertSignal::Errors), ..) => {
                 Err("`errors` needs the field `above`, a fraction such as 0.01, and no `below`".to_owned())
@@ -105,9 +111,6 @@ impl AlertDefinition {
 
     /// Returns the threshold of a rule with a metric.
     fn metric_limit(&self, metric: &str) -> Result<f64, String> {
-        if self.watch != AlertSignal::Quality.name() {
-            return Err(format!("`metric` needs `watch: quality`, not `{}`", self.watch));
-        }
         metric.parse::<Metric>().map_err(|error| error.to_string())?;
         match (self.above, self.below) {
             (Some(Limit::Number(limit)), None) | (None, Some(limit)) => Ok(limit),

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import pyarrow as pa
+from google.protobuf.message import Message
 
 from ..calls.references import DeploymentName
 from ..errors import InvalidError
@@ -27,14 +28,26 @@ _PART = [
     ("mature", pa.bool_()),
 ]
 _COUNTS = ("predictions", "labels", "defaulted_labels", "invalid_labels")
-_ESTIMATE = ("value", "lower", "upper")
+_COVERAGE = ("days", "entities")
+_INTERVAL = ("value", "lower", "upper")
 _METRICS = pa.schema(
     [
         *_PART,
         ("metric", pa.string()),
-        *((name, pa.float64()) for name in _ESTIMATE),
+        *((name, pa.float64()) for name in _INTERVAL),
         *((name, pa.int64()) for name in ("events", *_COUNTS)),
         ("reason", pa.string()),
+        *((name, pa.int64()) for name in _COVERAGE),
+    ]
+)
+_ESTIMATED = {"value": "estimate", "lower": "estimate_lower", "upper": "estimate_upper"}
+_METRICS_WITH_ESTIMATES = pa.schema(
+    [
+        *_METRICS,
+        *((name, pa.float64()) for name in _ESTIMATED.values()),
+        ("calibrated_on", pa.string()),
+        ("calibration_labels", pa.int64()),
+        ("estimate_note", pa.string()),
     ]
 )
 _BINS = pa.schema(
@@ -57,12 +70,14 @@ def performance(
     segment: str | None = None,
     query: str | None = None,
     window: Duration | None = None,
+    estimate: bool = False,
     flush: bool = False,
 ) -> Plan[Frame]:
     """Returns a deployment's live quality: one row per window, version, segment and metric, oldest first.
 
     `lower` and `upper` bound the 95% confidence interval, and `reason` explains a missing value. `segment` is
-    `COLUMN=VALUE`, or null for the whole window. Windows without labels are left out.
+    `COLUMN=VALUE`, or null for the whole window. `days` and `entities` count what the labels cover.
+    Windows without labels are left out, unless `estimate` is set.
 
     Args:
         deployment: A deployment with `log_predictions` enabled.
@@ -72,23 +87,27 @@ def performance(
         segment: A logged join key or feature to segment by. Defaults to the monitor's segments.
         query: A logged column whose equal values form a query, for NDCG. Defaults to the monitor's.
         window: The window length. Defaults to the monitor's, or one day.
+        estimate: Whether to also estimate a binary classifier's quality from its calibrated scores. This
+            adds `estimate`, its 95% interval `estimate_lower` to `estimate_upper`, `calibrated_on`,
+            `calibration_labels`, and `estimate_note`: what the estimate cannot detect, or why there is none.
         flush: Whether to commit buffered predictions first.
     """
     request = _request(since, until, segment, window)
     request.metrics.extend(names("metrics", metrics))
     request.query = query or ""
+    request.estimate = estimate
     windows = yield from _windows(deployment, request, flush=flush)
     rows = []
     for part, quality in _parts(windows):
         if quality is None:
             rows.append({**part, "reason": "the segments contain PII that you may not read"})
             continue
-        counts = {name: getattr(quality, name) for name in _COUNTS}
+        counts = {name: getattr(quality, name) for name in _COUNTS} | _present(quality, _COVERAGE)
         for metric in quality.metrics:
-            estimate = {name: getattr(metric, name) for name in _ESTIMATE if metric.HasField(name)}
             details = {"metric": metric.name, "events": metric.events, "reason": metric.reason or None}
-            rows.append({**part, **counts, **estimate, **details})
-    return Frame(pa.Table.from_pylist(rows, schema=_METRICS))
+            estimated = _estimated(metric, quality.estimate_basis) if estimate else {}
+            rows.append({**part, **counts, **_present(metric, _INTERVAL), **details, **estimated})
+    return Frame(pa.Table.from_pylist(rows, schema=_METRICS_WITH_ESTIMATES if estimate else _METRICS))
 
 
 def calibration(
@@ -123,6 +142,21 @@ def calibration(
     return Frame(pa.Table.from_pylist(rows, schema=_BINS))
 
 
+def _present(message: Message, fields: Iterable[str]) -> dict[str, Any]:
+    return {name: getattr(message, name) for name in fields if message.HasField(name)}
+
+
+def _estimated(metric: labels.QualityMetric, basis: labels.EstimateBasis) -> dict[str, Any]:
+    if not metric.HasField("estimate"):
+        return {"estimate_note": "only whole windows have estimates"}
+    return {
+        **{_ESTIMATED[name]: value for name, value in _present(metric.estimate, _INTERVAL).items()},
+        "calibrated_on": basis.source or None,
+        "calibration_labels": basis.labels or None,
+        "estimate_note": metric.estimate.reason or basis.caveat,
+    }
+
+
 def _request(
     since: Timestamp | None, until: Timestamp | None, segment: str | None, window: Duration | None
 ) -> labels.QualityQuery:
@@ -154,6 +188,8 @@ def _windows(
         query.until_micros = reply.next_until_micros
     if not all(each.HasField("quality") for each in windows):
         raise InvalidError("the node does not report live quality metrics", "upgrade the cluster")
+    if query.estimate and not all(each.quality.HasField("estimate_basis") for each in windows):
+        raise InvalidError("the node does not estimate quality", "upgrade the cluster")
     if query.segment and windows and all(it.absent for each in windows for it in each.breakdowns):
         raise InvalidError(
             f"the prediction log has no column `{query.segment}`", "pass a join key or a feature"

@@ -84,6 +84,7 @@ def read_logs(a: Actor) -> None:
     for route in ("ListDrift", "ListAlerts", "GetPerformance"):
         a.call(f"Monitoring/{route}", VIEWERS, deployment=live)
     a.call("Monitoring/GetPerformance", SCIENTISTS, deployment=live, quality={"segment": "cards__city"})
+    a.call("Monitoring/GetPerformance", VIEWERS, deployment=live, quality={"estimate": True})
     for feature in ("pages", "prediction", "cards__salary", "cards__email"):
         window = {"feature": feature, "window_start_micros": SERVED}
         a.call("Monitoring/GetDriftDistribution", SCIENTISTS, deployment=live, **window)

@@ -114,7 +114,7 @@ fn check(rule: &AlertRule, version: ClusterVersion) -> Result<(), Rejection> {
     check_labels(rule)?;
     if let Some(condition) = &rule.quality {
         check_label("metric", &condition.metric)?;
-        ensure(rule.watch == AlertSignal::Quality, "metric", || {
+        ensure(rule.watch.is_quality(), "metric", || {
             format!("it needs `watch: quality`, not `{}`", rule.watch.name())
         })?;
     }

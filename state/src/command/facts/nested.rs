@@ -316,6 +316,7 @@ pub(super) fn alert(command: &AlertCommand) -> Facts<'_> {
                 (Alerts, true),
                 (AlertDetails, *watch > AlertSignal::Settings || quality.is_some() || !labels.is_empty()),
                 (Owners, *watch == AlertSignal::Owner),
+                (EstimatedQuality, *watch == AlertSignal::EstimatedQuality),
             ]);
             facts(version, on("apply alert rule", name), Definitions(vec![Definition::named("name", name)]))
         }

@@ -148,6 +148,8 @@ features! {
         ColumnNames,
         /// Explicit created times, reads with two cutoffs, recorded events that count once, and join keys in event keys.
         EventIdentity,
+        /// Held-out scores in model reports, and alert rules on estimated quality.
+        EstimatedQuality,
         /// Fingerprints in the prediction log, and training sets that tell missing values from others.
         Fingerprints,
         /// Recovery of single groups, and source checkpoints that name their history.

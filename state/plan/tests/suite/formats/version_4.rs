@@ -168,6 +168,7 @@ fn commands() -> Vec<(String, Command)> {
         ("Access.PutProjectBinding", Command::Access(AccessCommand::PutProjectBinding(members()))),
         ("Access.RemoveProjectBinding", Command::Access(unbind)),
         ("Alert.Put.Owner", Command::Alert(AlertCommand::Put(AlertRule { watch: AlertSignal::Owner, ..alerts::rule() }))),
+        ("Alert.Put.EstimatedQuality", Command::Alert(AlertCommand::Put(AlertRule { watch: AlertSignal::EstimatedQuality, ..alerts::rule() }))),
         ("PutPipeline.owner", Command::PutPipeline(owned.clone())),
         ("PutPipeline.secret", Command::PutPipeline(Pipeline { predict, ..samples::pipeline() })),
         ("StartPipeline.owner", Command::StartPipeline { pipeline: owned, trigger: "by hand".to_owned(), as_of: START }),

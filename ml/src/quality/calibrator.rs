@@ -1,0 +1,170 @@
+//! Estimates a binary classifier's quality before its labels arrive.
+//!
+//! Earlier labels give the probability of label 1 at each score, and so the metrics to expect of new scores. For example, if the
+//! scores move towards the middle, the expected AUC falls. A change in the probability at a given score is invisible.
+//!
+//! The interval predicts the measured value. It covers the noise of the missing labels and of the calibration, and widens by as much
+//! as the calibration's own periods deviate beyond their noise.
+
+use super::curve::Curve;
+use super::interval::Z;
+use super::labeled_scores::{LabeledScores, Period, ScoreGroup};
+use super::{Estimate, Metric, Sample, not_probability};
+use crate::error::{Error, Result};
+
+/// The minimum number of labels of each class for a calibration.
+pub const CALIBRATION_EVENTS_MIN: u64 = 30;
+/// The maximum percentage of scores outside the range of the labeled ones.
+const UNCOVERED_PERCENT_MAX: usize = 20;
+/// The minimum number of periods from which their deviations are measured.
+const PERIODS_MIN: f64 = 3.0;
+
+/// The probability of label 1 at each score of one model.
+#[derive(Debug, Clone)]
+pub struct Calibrator {
+    curve: Curve,
+    /// What sampling has added to the curve's log odds.
+    offset: f64,
+    /// Each labeled period, with its groups as the curve expects them.
+    periods: Vec<(Period, Vec<ScoreGroup>)>,
+    /// The mean factor by which repeated entities multiply a variance.
+    design_effect: f64,
+    events: u64,
+}
+
+/// Scores with their probabilities of label 1.
+#[derive(Debug, Clone)]
+pub struct CalibratedScores<'a> {
+    calibrator: &'a Calibrator,
+    groups: Vec<ScoreGroup>,
+}
+
+impl Calibrator {
+    /// Fits the calibration curve.
+    ///
+    /// # Errors
+    /// [`Error::TooFew`] if a class has fewer than [`CALIBRATION_EVENTS_MIN`] rows.
+    pub fn fit(labeled: &LabeledScores) -> Result<Self> {
+        let events = labeled.events();
+        if events < CALIBRATION_EVENTS_MIN {
+            return Err(Error::TooFew {
+                what: "labels of the rarer class",
+                actual: events,
+                needed: CALIBRATION_EVENTS_MIN,
+            });
+        }
+        let mut groups: Vec<ScoreGroup> = labeled.groups().copied().collect();
+        groups.sort_by(|one, other| one.score.total_cmp(&other.score));
+        let offset = libm::log(labeled.oversampling);
+        let curve = Curve::fit(&groups, offset)?;
+        let (mut periods, mut design_effect) = (Vec::new(), 0.0);
+        for period in &labeled.periods {
+            let mut expected = period.groups.clone();
+            for group in &mut expected {
+                group.positives = group.rows * curve.probability(group.score, 0.0);
+            }
+            design_effect += period.design_effect * period.rows() / labeled.rows() as f64;
+            periods.push((period.clone(), expected));
+        }
+        Ok(Self {
+            curve,
+            offset,
+            periods,
+            design_effect,
+            events,
+        })
+    }
+
+    /// Fits rows that the model was not trained on.
+    ///
+    /// # Errors
+    /// Those of [`LabeledScores::of`] and [`Calibrator::fit`].
+    pub fn of(sample: &Sample<'_>) -> Result<Self> {
+        Self::fit(&LabeledScores::of(sample)?)
+    }
+
+    /// Calibrates scores, in any order.
+    ///
+    /// # Errors
+    /// [`Error::Setting`] if one is not a probability, or too many are outside the range of the labeled scores.
+    pub fn calibrate(&self, scores: &[f64]) -> Result<CalibratedScores<'_>> {
+        if !scores.iter().all(|score| (0.0..=1.0).contains(score)) {
+            return Err(not_probability());
+        }
+        let uncovered = scores.iter().filter(|score| !self.curve.covers(**score)).count();
+        if 100 * uncovered > UNCOVERED_PERCENT_MAX * scores.len() {
+            return Err(Error::Setting {
+                name: "the share of scores outside the calibrated range",
+                value: format!("{}%", (100 * uncovered).div_ceil(scores.len())),
+                expected: "no label shows what such scores mean; check the inputs for drift",
+            });
+        }
+        let mut sorted = scores.to_vec();
+        sorted.sort_unstable_by(f64::total_cmp);
+        let group = |tie: &[f64]| ScoreGroup {
+            score: tie[0],
+            rows: tie.len() as f64,
+            positives: tie.len() as f64 * self.curve.probability(tie[0], self.offset),
+        };
+        Ok(CalibratedScores {
+            calibrator: self,
+            groups: sorted.chunk_by(|one, other| one == other).map(group).collect(),
+        })
+    }
+
+    /// Estimates a single metric.
+    ///
+    /// # Errors
+    /// Those of [`Calibrator::calibrate`] and [`CalibratedScores::estimate`].
+    pub fn estimate(&self, metric: &Metric, scores: &[f64]) -> Result<Estimate> {
+        self.calibrate(scores)?.estimate(metric)
+    }
+
+    /// The factor by which a metric's variance exceeds that of independent labels.
+    fn dispersion(&self, metric: &Metric) -> f64 {
+        let (mut count, mut squared_errors, mut variances) = (0.0_f64, 0.0_f64, 0.0_f64);
+        for (period, groups) in &self.periods {
+            let Ok(expected) = metric.expected(groups) else {
+                continue;
+            };
+            let terms = period.groups.iter().zip(groups).zip(&expected.slopes);
+            let error: f64 = terms
+                .map(|((seen, group), slope)| slope * (seen.positives - group.positives))
+                .sum();
+            count += 1.0;
+            squared_errors += period.rows() * error * error;
+            variances += period.rows() * expected.variance(groups);
+        }
+        if count < PERIODS_MIN || variances <= 0.0 {
+            return self.design_effect;
+        }
+        let excess = squared_errors / variances * count / (count - 1.0) - self.design_effect;
+        // Approximates Student's t quantile for the part that only the periods show.
+        self.design_effect + excess.max(0.0) * (1.0 + 3.0 / (count - 1.0))
+    }
+}
+
+impl CalibratedScores<'_> {
+    /// The expected value of a metric, with a 95% prediction interval for its measured value. Its events are the calibration's.
+    ///
+    /// # Errors
+    /// [`Error::TooFew`] if the metric is undefined for these scores, and those of [`Metric::check_estimable`].
+    pub fn estimate(&self, metric: &Metric) -> Result<Estimate> {
+        let (calibrator, groups) = (self.calibrator, self.groups.as_slice());
+        let expected = metric.expected(groups)?;
+        let variance =
+            expected.variance(groups) + calibrator.curve.squared_error(groups, &expected.slopes)?;
+        let standard_error = (variance.max(0.0) * calibrator.dispersion(metric)).sqrt();
+        // The Cornish-Fisher correction extends the interval towards rare events.
+        let skew = (Z * Z - 1.0) / 6.0 * expected.third_moment(groups) / variance.max(f64::MIN_POSITIVE);
+        let (lowest, highest) = metric.range();
+        let value = expected.value.clamp(lowest, highest);
+        Ok(Estimate {
+            value,
+            standard_error,
+            lower: (value - Z * standard_error + skew.min(0.0)).max(lowest),
+            upper: (value + Z * standard_error + skew.max(0.0)).min(highest),
+            events: calibrator.events,
+        })
+    }
+}

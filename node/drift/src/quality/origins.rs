@@ -1,0 +1,74 @@
+//! The entities and event times of logged predictions, by which confidence intervals are clustered.
+
+use std::collections::BTreeMap;
+
+use covey_ml::dependence::NO_ENTITY;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::Timestamp;
+use covey_state::monitoring::prediction_log::ServedRows;
+use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::serving::comparison::{ENTITY_COLUMNS_MAX, entity_columns};
+
+/// When and for which entities a prediction was made.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Origin {
+    at: Timestamp,
+    /// A hash of each join key.
+    entities: [u64; ENTITY_COLUMNS_MAX],
+}
+
+/// Finds the join keys in the log, which stores a key among the features if it is also one.
+#[derive(Default)]
+pub(super) struct EntityColumns {
+    /// The join keys of each version's feature service.
+    declared: BTreeMap<VersionId, Vec<String>>,
+    /// Whether a version could not be read.
+    pub(super) is_incomplete: bool,
+}
+
+impl Origin {
+    pub(super) fn new(at: Timestamp, keys: impl Iterator<Item = u64>) -> Self {
+        let mut entities = [NO_ENTITY; ENTITY_COLUMNS_MAX];
+        for (entity, key) in entities.iter_mut().zip(keys) {
+            *entity = key;
+        }
+        Self { at, entities }
+    }
+
+    /// The entities in row-major order, and the times. Both are empty if an origin is unknown.
+    pub(super) fn columns(origins: impl Iterator<Item = Option<Self>>) -> (Vec<u64>, Vec<i64>) {
+        let (mut entities, mut times) = (Vec::new(), Vec::new());
+        for origin in origins {
+            let Some(origin) = origin else {
+                return (Vec::new(), Vec::new());
+            };
+            entities.extend(origin.entities);
+            times.push(origin.at.micros());
+        }
+        (entities, times)
+    }
+}
+
+impl EntityColumns {
+    /// The names of the columns that identify the entities of these predictions.
+    pub(super) async fn of(&mut self, context: &Context, caller: &Caller, rows: &ServedRows) -> Vec<String> {
+        let version = &rows.version;
+        if !self.declared.contains_key(version) {
+            let stored = registry::version(context, caller, &version.model, version.number).await;
+            self.is_incomplete |= !matches!(stored, Ok(_) | Err(Failure::NotFound { .. }));
+            let keys = stored.ok().and_then(|stored| join_keys(context, &stored));
+            self.declared.insert(version.clone(), keys.unwrap_or_default());
+        }
+        let logged = rows.keys.iter().map(|column| &column.name);
+        entity_columns(self.declared[version].iter().chain(logged).cloned())
+    }
+}
+
+fn join_keys(context: &Context, version: &ModelVersion) -> Option<Vec<String>> {
+    let plan = ServicePlan::from_catalog(&context.control.current(), version.spec.pinned_service()?).ok()?;
+    Some(plan.request_keys().map(|key| key.name.clone()).collect())
+}
