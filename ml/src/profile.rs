@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::drift::history::History;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::frame::Frame;
@@ -49,6 +50,17 @@ impl NumericShape {
             min: sums.min,
             max: sums.max,
         }
+    }
+
+    /// Whether a value outside the edges is too far from them for a trend or a season.
+    fn is_far(&self, value: f64) -> bool {
+        /// The distance from the mean, in standard deviations.
+        const DEVIATIONS: f64 = 10.0;
+        /// For a feature without negative values, the factor below its minimum.
+        const FACTOR: f64 = 5.0;
+        self.min < self.max
+            && ((value - self.mean).abs() > DEVIATIONS * self.standard_deviation
+                || (self.min >= 0.0 && FACTOR * value < self.min))
     }
 
     fn check(&self, name: &str) -> Result<()> {
@@ -134,6 +146,9 @@ pub struct ReferenceProfile {
     /// The vectors whose components, the features named `vector[index]`, are monitored together.
     #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
     pub vectors: BTreeSet<String>,
+    /// How the windows of the training period differ. Empty without timestamps, and before release 0.4.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub history: Box<History>,
 }
 
 impl ReferenceProfile {
@@ -148,6 +163,7 @@ impl ReferenceProfile {
             training: None,
             segments: BTreeMap::new(),
             vectors: BTreeSet::new(),
+            history: Box::default(),
         };
         profile.reference = ProfileCounts::zero(&profile);
         profile

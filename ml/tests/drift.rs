@@ -3,6 +3,7 @@
 //! G1 to G4 are numeric samples given by formula, C1 and C2 categorical ones given by counts.
 
 mod rates;
+mod traffic;
 mod vectors;
 
 use covey_ml::drift::{binning, distance, proportion, sample};

@@ -1,5 +1,7 @@
 //! `covey drift`: shows drift between serving and training data, and live model performance.
 
+mod replay;
+
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, metric_json, number, print_notice, timestamp_json};
 use covey_client::Client;
@@ -14,7 +16,7 @@ use crate::access::Access;
 use crate::cell;
 
 /// The columns that explain the decision on a feature.
-const EVIDENCE: [&str; 4] = ["reason", "p value", "excess psi", "effect"];
+const EVIDENCE: [&str; 6] = ["reason", "p value", "excess psi", "effect", "fault", "usual"];
 
 /// Subcommands of `covey drift`.
 #[derive(Debug, clap::Subcommand)]
@@ -40,6 +42,12 @@ pub enum Drift {
     /// List drift alerts
     #[command(after_help = "Examples:\n  covey drift alerts flight-delay")]
     Alerts(Filter),
+    /// Show which past windows a monitor would have alerted on, without changing anything
+    #[command(
+        after_help = "Examples:\n  covey drift replay flight-delay -f monitor.yaml --from 2013-06-01\n  \
+        covey drift replay flight-delay --dataset flight_delay"
+    )]
+    Replay(replay::Replay),
     /// List live model quality by window, version and segment, from logged predictions and their labels
     Performance(super::performance::Performance),
     /// List drift monitors
@@ -190,6 +198,7 @@ impl Drift {
                 listing.print(access.output);
             }
             Self::Show(show) => show.run(&client, access.output).await?,
+            Self::Replay(replay) => replay.run(&client, access.output).await?,
             Self::Alerts(filter) => {
                 let request = v1::ListDriftRequest::from(filter);
                 let reply = client.monitoring().list_alerts(request).await?.into_inner();
@@ -209,7 +218,7 @@ impl Drift {
 
 fn alerts(alerts: Vec<v1::Alert>) -> Listing {
     let mut listing = Listing::new(&[
-        "at", "monitor", "model", "version", "window", "features", "segments",
+        "at", "monitor", "model", "version", "window", "features", "segments", "faults",
     ]);
     for alert in alerts {
         listing.row([
@@ -220,6 +229,7 @@ fn alerts(alerts: Vec<v1::Alert>) -> Listing {
             timestamp_json(alert.window_start_micros),
             alert.features.into(),
             drifted_segments(&alert.segments),
+            alert.faults.into(),
         ]);
     }
     listing
@@ -236,7 +246,7 @@ fn text(value: &str) -> Json {
 }
 
 /// The values of the columns in [`EVIDENCE`].
-fn evidence(score: &v1::FeatureScore, output: Output) -> [Json; 4] {
+fn evidence(score: &v1::FeatureScore, output: Output) -> [Json; 6] {
     let small = |value: f64| match output {
         Output::Table => format!("{value:.1e}").into(),
         Output::Json => number(value),
@@ -250,6 +260,8 @@ fn evidence(score: &v1::FeatureScore, output: Output) -> [Json; 4] {
         score
             .effect
             .map_or(Json::Null, |effect| metric_json(effect, output)),
+        text(&score.fault),
+        score.usual.into(),
     ]
 }
 
@@ -297,6 +309,9 @@ fn per_window(reports: &[v1::DriftReport], output: Output) -> Listing {
         "preliminary",
         "status",
         "segments drifted",
+        "faults",
+        "noise",
+        "effective rows",
     ]);
     for report in reports {
         let change = |score: &v1::FeatureScore| score.excess_psi.unwrap_or(score.psi);
@@ -317,6 +332,9 @@ fn per_window(reports: &[v1::DriftReport], output: Output) -> Listing {
             report.preliminary.into(),
             text(&report.status),
             drifted_segments(&report.segments),
+            report.faults.clone().into(),
+            text(&report.noise),
+            report.effective_rows.into(),
         ]);
     }
     listing

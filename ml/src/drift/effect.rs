@@ -13,6 +13,8 @@ use crate::profile::{FeatureProfile, FeatureShape, NumericShape, ReferenceProfil
 
 /// The number of synthetic rows.
 const ROWS: usize = 512;
+/// About one in this many arbitrary values is missing.
+const MISSING_RARITY: u64 = 30;
 /// Stands for all categories that a profile does not name.
 const UNNAMED: &str = "\u{0}unnamed";
 
@@ -26,56 +28,117 @@ pub fn effects(
     output: Output,
     predict: impl Fn(&Frame) -> Option<Vec<f64>>,
 ) -> Vec<Option<f64>> {
-    let column = |counts: &ProfileCounts, position: usize| {
-        draw(
-            profile.features.get(position)?,
-            counts.features.get(position)?,
-            position,
-        )
+    let changed = |input: usize| {
+        Some(draw(
+            profile.features.get(input)?,
+            &cells(current.features.get(input)?),
+            input,
+        ))
     };
-    let columns: Option<Vec<Column>> = (0..profile.features.len())
-        .map(|it| column(reference, it))
+    let mean = |_: &[f64], changes: &[f64]| changes.iter().sum::<f64>() / ROWS as f64;
+    perturb(profile, reference, positions, output, &predict, changed, mean)
+}
+
+/// How much the model relies on each feature in `positions`: the root mean square change of the predictions when the feature
+/// takes arbitrary values, in standard deviations of the predictions. For classes and clusters, the square root of the fraction
+/// that change. `None` where `predict` fails or is constant.
+pub fn reliance(
+    profile: &ReferenceProfile,
+    positions: &[usize],
+    output: Output,
+    predict: impl Fn(&Frame) -> Option<Vec<f64>>,
+) -> Vec<Option<f64>> {
+    let arbitrary = |input: usize| {
+        let mut cells = cells(profile.reference.features.get(input)?);
+        cells.fill(1);
+        // Missing values are drawn however many categories there are.
+        let missing = (cells.len() as u64).div_ceil(MISSING_RARITY);
+        *cells.last_mut()? = missing;
+        Some(draw(
+            profile.features.get(input)?,
+            &cells,
+            profile.features.len() + input,
+        ))
+    };
+    let relative = |before: &[f64], changes: &[f64]| {
+        if before.windows(2).all(|pair| pair[0] == pair[1]) {
+            return f64::NAN;
+        }
+        let mean = before.iter().sum::<f64>() / ROWS as f64;
+        let spread: f64 = match output {
+            Output::Probability | Output::Number => before.iter().map(|it| (it - mean) * (it - mean)).sum(),
+            Output::Class | Output::Cluster => ROWS as f64,
+        };
+        (changes.iter().map(|it| it * it).sum::<f64>() / spread).sqrt()
+    };
+    perturb(
+        profile,
+        &profile.reference,
+        positions,
+        output,
+        &predict,
+        arbitrary,
+        relative,
+    )
+}
+
+/// Replaces the inputs of one feature at a time, and summarizes the original predictions and their changes.
+fn perturb(
+    profile: &ReferenceProfile,
+    reference: &ProfileCounts,
+    positions: &[usize],
+    output: Output,
+    predict: &dyn Fn(&Frame) -> Option<Vec<f64>>,
+    replacement: impl Fn(usize) -> Option<Column>,
+    summarize: impl Fn(&[f64], &[f64]) -> f64,
+) -> Vec<Option<f64>> {
+    let inputs = profile.features.iter().zip(&reference.features).enumerate();
+    let columns: Vec<Column> = inputs
+        .map(|(input, (feature, counts))| draw(feature, &cells(counts), input))
         .collect();
-    let baseline = columns.and_then(|columns| Some((predict(&Frame::new(columns.clone()).ok()?)?, columns)));
+    let baseline = Frame::new(columns.clone()).ok().and_then(|frame| predict(&frame));
     let monitored = profile.monitored();
     let effect = |position: &usize| {
-        let (before, columns) = baseline.as_ref()?;
+        let before = baseline.as_ref()?;
         let mut columns = columns.clone();
         for input in &monitored.get(*position)?.positions {
-            *columns.get_mut(*input)? = column(current, *input)?;
+            *columns.get_mut(*input)? = replacement(*input)?;
         }
         let after = predict(&Frame::new(columns).ok()?)?;
         let changes = before.iter().zip(&after).map(|(before, after)| match output {
             Output::Probability | Output::Number => after - before,
             Output::Class | Output::Cluster => f64::from(u8::from(after != before)),
         });
-        Some(changes.sum::<f64>() / ROWS as f64).filter(|effect| effect.is_finite())
+        Some(summarize(before, &changes.collect::<Vec<f64>>())).filter(|effect| effect.is_finite())
     };
     positions.iter().map(effect).collect()
 }
 
-/// A column whose values follow the counts, in an order that depends on the feature's position.
-fn draw(feature: &FeatureProfile, counts: &FeatureCounts, position: usize) -> Option<Column> {
-    let name = feature.name.as_str();
-    match (&feature.shape, counts) {
-        (FeatureShape::Numeric(shape), FeatureCounts::Numeric(counts)) => {
-            let cells = [&counts.present()[..], &[counts.missing]].concat();
-            let values = draw_cells(&cells, position).map(|cell| representative(shape, cell));
-            Some(Column::float(name, values.collect()))
+/// The counts of a feature's values, followed by that of the missing ones.
+fn cells(counts: &FeatureCounts) -> Vec<u64> {
+    match counts {
+        FeatureCounts::Numeric(counts) => [&counts.present()[..], &[counts.missing]].concat(),
+        FeatureCounts::Categorical(counts) => [
+            &counts.categories[..],
+            &[counts.other + counts.new, counts.missing],
+        ]
+        .concat(),
+    }
+}
+
+/// A column whose values follow the counts, in an order that depends on the seed.
+fn draw(feature: &FeatureProfile, cells: &[u64], seed: usize) -> Column {
+    let (name, drawn) = (feature.name.as_str(), draw_cells(cells, seed));
+    match &feature.shape {
+        FeatureShape::Numeric(shape) => {
+            Column::float(name, drawn.map(|cell| representative(shape, cell)).collect())
         }
-        (FeatureShape::Categorical(shape), FeatureCounts::Categorical(counts)) => {
-            let cells = [
-                &counts.categories[..],
-                &[counts.other + counts.new, counts.missing],
-            ]
-            .concat();
+        FeatureShape::Categorical(shape) => {
             let names = shape.categories.iter().map(String::as_str);
             let names: Vec<&str> = names.chain([UNNAMED]).collect();
-            let values =
-                draw_cells(&cells, position).map(|cell| names.get(cell).map(|name| (*name).to_owned()));
-            Some(Column::text(name, values.collect()))
+            let values = drawn.map(|cell| names.get(cell).map(|name| (*name).to_owned()));
+            Column::text(name, values.collect())
         }
-        _ => None,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: each row of either sample is in exactly one bin.
 
+use super::feature::Rule;
 use super::reference::{Counts, Reference};
 use super::score::{PREDICTION, Thresholds, most_changed};
 use super::table::{Categories, Cell, zip_cells};
@@ -55,7 +56,7 @@ pub fn histogram(
     let (inputs, outputs) = reference.pair(profile, counts)?;
     let position = profile.position(feature).or_else(|| {
         let vector = profile.monitored().into_iter().find(|it| it.name == feature)?;
-        most_changed(&vector, &inputs, &Thresholds::default(), 1.0).map(|(position, _)| position)
+        most_changed(&vector, &inputs, Rule::new(&Thresholds::default()), None).map(|(position, _)| position)
     });
     let pair = match position {
         Some(position) => inputs[position],

@@ -8,15 +8,16 @@
 //!
 //! Invariants: counts must use the profile's bins. Below `rows_min` rows, statistics are reported without a verdict.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::evidence::{Excess, Reason, Test, run_tests};
+use super::evidence::Reason;
+use super::fault::Fault;
+use super::feature::Rule;
 use super::mean;
-use super::raw::Distances;
+use super::noise::Noise;
 use super::reference::{Counts, Reference};
-use super::table::{Cell, Table};
 use crate::error::Result;
 use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
@@ -28,11 +29,12 @@ pub const PREDICTION: &str = "prediction";
 pub const SIGNIFICANCE_LEVEL: f64 = 0.004;
 /// The smallest part of the significance level that is spent on the prediction. The features share the rest.
 const PREDICTION_WEIGHT_MIN: f64 = 0.1;
-/// The expected square of the Kolmogorov-Smirnov statistic without drift, per unit of 1/n + 1/m.
-const KOLMOGOROV_SQUARE: f64 = std::f64::consts::PI * std::f64::consts::PI / 12.0;
-/// The smallest material share of rows that move from known to unseen categories. Where unseen categories are already common, that
-/// does not double their odds.
-const MOVED_SHARE_MIN: f64 = 0.05;
+/// Repeated entities never reduce a sample below this many rows.
+const EFFECTIVE_ROWS_MIN: f64 = 20.0;
+/// The model uses an input if its [reliance](super::effect::reliance) is at least this.
+const USED_RELIANCE: f64 = 0.02;
+/// From this reliance on, a large shift of an input marks the window.
+const IMPORTANT_RELIANCE: f64 = 0.15;
 
 /// What makes a significant change material, and a window drifted. Unset thresholds are not applied. The default is that of a
 /// monitor without settings.
@@ -47,11 +49,11 @@ pub struct Thresholds {
     /// Minimum fraction of rows with a category not seen in training, above its expectation without drift.
     pub new_category_share: Option<f64>,
     /// Whether a twofold change in the share of a tail, a value, missing values or unseen categories is material. Unseen categories
-    /// then follow only `new_category_share`, if that is set.
+    /// then follow only `new_category_share`, if that is set. This default rule also allows for the [`Conditions`].
     pub twofold_shares: bool,
     /// Minimum fraction of drifted features for dataset drift.
     pub drift_share: f64,
-    /// Whether a drifted prediction, or a rise in missing values or unseen categories, makes the dataset drifted. If the reference
+    /// Whether a drifted prediction, a broken input, a large shift or unseen categories make the dataset drifted. If the reference
     /// predictions may be in-sample, the prediction counts only with a clearly higher mean or a drifted feature.
     pub critical_changes: bool,
     /// Features (or `prediction`) whose drift alone makes the dataset drifted.
@@ -76,6 +78,33 @@ impl Default for Thresholds {
             rows_min: 200,
             weight: 1.0,
         }
+    }
+}
+
+/// What is known about the traffic and the model. The default is independent rows, and a model that relies on every input.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Conditions<'a> {
+    /// How much ordinary windows differ.
+    pub noise: Option<&'a Noise>,
+    /// The number of rows that [count as one](super::entities::EntityCounts::repetition). Less than 1 means 1.
+    pub repetition: f64,
+    /// The model's [reliance](super::effect::reliance) on features, where it is known.
+    pub reliance: Option<&'a BTreeMap<String, f64>>,
+}
+
+impl Conditions<'_> {
+    /// The repetition that applies to a sample of this size.
+    pub fn repetition_in(&self, rows: u64) -> f64 {
+        self.repetition.min(rows as f64 / EFFECTIVE_ROWS_MIN).max(1.0)
+    }
+
+    /// Clears the findings that do not matter to the model.
+    fn weigh(&self, mut drift: FeatureDrift) -> FeatureDrift {
+        if let Some(reliance) = self.reliance.and_then(|known| known.get(&drift.feature)) {
+            drift.fault = drift.fault.filter(|_| *reliance >= USED_RELIANCE);
+            drift.is_large_shift &= *reliance >= IMPORTANT_RELIANCE;
+        }
+        drift
     }
 }
 
@@ -110,11 +139,20 @@ pub struct FeatureDrift {
     pub reason: Option<Reason>,
     /// Whether the change is significant and material.
     pub drifted: bool,
+    /// How it is broken, if it is a drifted input that the model uses.
+    pub fault: Option<Fault>,
+    /// Whether the change would be drift in independent rows, but is ordinary for this traffic.
+    pub is_usual: bool,
+    /// Whether it is far outside its measured range, and important to the model.
+    pub is_large_shift: bool,
 }
 
 impl FeatureDrift {
     /// Whether the change points to broken or outdated input data.
-    fn is_critical(&self) -> bool {
+    fn is_critical(&self, thresholds: &Thresholds) -> bool {
+        if thresholds.twofold_shares {
+            return self.fault.is_some() || self.is_large_shift || self.reason == Some(Reason::NewCategories);
+        }
         match self.reason {
             Some(Reason::NewCategories) => true,
             Some(Reason::Missing) => self.missing_share > self.missing_share_reference,
@@ -175,28 +213,48 @@ pub fn compare(
     counts: &ProfileCounts,
     thresholds: &Thresholds,
 ) -> Result<DriftReport> {
+    assess(profile, reference, counts, thresholds, &Conditions::default())
+}
+
+/// Compares a window of real traffic with any reference.
+///
+/// # Errors
+/// As [`score`].
+pub fn assess(
+    profile: &ReferenceProfile,
+    reference: Reference<'_>,
+    counts: &ProfileCounts,
+    thresholds: &Thresholds,
+    conditions: &Conditions<'_>,
+) -> Result<DriftReport> {
     let (inputs, outputs) = reference.pair(profile, counts)?;
     let monitored = profile.monitored();
     let prediction_weight = PREDICTION_WEIGHT_MIN.max(1.0 / (monitored.len() + 1) as f64);
-    let feature_weight = (1.0 - prediction_weight) / monitored.len().max(1) as f64;
+    let mut rule = Rule::new(thresholds);
+    rule.weight = (1.0 - prediction_weight) / monitored.len().max(1) as f64;
+    rule.repetition.1 = conditions.repetition_in(counts.rows);
+    if let Reference::Served(served) = reference {
+        rule.repetition.0 = conditions.repetition_in(served.rows);
+    }
     let scored = monitored
         .iter()
-        .filter_map(|feature| most_changed(feature, &inputs, thresholds, feature_weight));
-    let features: Vec<FeatureDrift> = scored.map(|(_, drift)| drift).collect();
-    let prediction = feature_drift(PREDICTION, &outputs, thresholds, prediction_weight);
+        .filter_map(|feature| most_changed(feature, &inputs, rule, conditions.noise));
+    let features: Vec<FeatureDrift> = scored.map(|(_, drift)| conditions.weigh(drift)).collect();
+    rule.weight = prediction_weight;
+    rule.range = conditions.noise.and_then(|noise| noise.range(inputs.len()));
+    let (prediction, is_held_out) = score_prediction(profile, reference, counts, &outputs, rule);
     let drifted = features.iter().filter(|drift| drift.drifted).count();
     let drifted_share = drifted as f64 / features.len().max(1) as f64;
     let alarming = |drift: &&FeatureDrift| drift.drifted && thresholds.watched.contains(&drift.feature);
     let named = features.iter().chain([&prediction]).filter(alarming);
     let watched_drifted: Vec<String> = named.map(|drift| drift.feature.clone()).collect();
-    let is_held_out = profile.held_out || matches!(reference, Reference::Served(_));
     let has_risen = mean::has_risen(
         &profile.prediction,
         &reference.counts().prediction,
         &counts.prediction,
     );
     let is_critical = (prediction.drifted && (is_held_out || has_risen || drifted > 0))
-        || features.iter().any(FeatureDrift::is_critical);
+        || features.iter().any(|drift| drift.is_critical(thresholds));
     let is_drifted = drifted_share >= thresholds.drift_share
         || !watched_drifted.is_empty()
         || (thresholds.critical_changes && is_critical);
@@ -217,114 +275,72 @@ pub fn compare(
     })
 }
 
-/// The position and the statistics of a feature's most changed input, with the smallest p-value of all. The inputs share `weight`.
+/// The drift of the predictions, and whether their reference is representative of new rows.
+///
+/// Held-out rows are the newest, so they may be from one season. Predictions that are like those of the whole training period have
+/// not drifted.
+fn score_prediction(
+    profile: &ReferenceProfile,
+    reference: Reference<'_>,
+    counts: &ProfileCounts,
+    outputs: &Counts<'_>,
+    rule: Rule<'_>,
+) -> (FeatureDrift, bool) {
+    let mut drift = FeatureDrift {
+        fault: None,
+        ..rule.score(PREDICTION, outputs)
+    };
+    let Reference::Training(training) = reference else {
+        return (drift, true);
+    };
+    let applies = drift.drifted && rule.thresholds.twofold_shares;
+    let period = profile.history.predictions.as_ref();
+    let Some(period) = period.filter(|it| applies && it.bins.len() == counts.prediction.bins.len()) else {
+        return (drift, profile.held_out);
+    };
+    let differs = |rule: Rule<'_>, rows: &ProfileCounts| {
+        let pair = Counts::Numeric(&profile.prediction, period, &rows.prediction);
+        rule.score(PREDICTION, &pair).drifted
+    };
+    if training.rows != profile.reference.rows {
+        // The predictions of the period are not recorded by segment.
+        return (drift, !differs(Rule::new(rule.thresholds), &profile.reference));
+    }
+    if !differs(rule, counts) {
+        (drift.drifted, drift.reason, drift.is_usual) = (false, None, true);
+    }
+    (drift, profile.held_out)
+}
+
+/// The position and the statistics of a feature's most changed input, with the smallest p-value of all. The inputs share the weight.
 pub(super) fn most_changed(
     feature: &Monitored<'_>,
     inputs: &[Counts<'_>],
-    thresholds: &Thresholds,
-    weight: f64,
+    rule: Rule<'_>,
+    noise: Option<&Noise>,
 ) -> Option<(usize, FeatureDrift)> {
-    let weight = weight / feature.positions.len() as f64;
+    let weight = rule.weight / feature.positions.len() as f64;
     let score = |position: &usize| {
-        (
-            *position,
-            feature_drift(feature.name, &inputs[*position], thresholds, weight),
-        )
+        let range = noise.and_then(|noise| noise.range(*position));
+        let rule = Rule {
+            weight,
+            range,
+            ..rule
+        };
+        (*position, rule.score(feature.name, &inputs[*position]))
     };
     let scored: Vec<(usize, FeatureDrift)> = feature.positions.iter().map(score).collect();
     let p_value = scored.iter().map(|(_, drift)| drift.p_value).fold(1.0, f64::min);
-    let severity = |drift: &FeatureDrift| (drift.is_critical(), drift.drifted);
+    let severity = |drift: &FeatureDrift| {
+        (
+            drift.fault.is_some(),
+            drift.is_critical(rule.thresholds),
+            drift.drifted,
+        )
+    };
     let (position, drift) = scored.into_iter().max_by(|(_, one), (_, other)| {
         let by_distance = one.psi_surplus.total_cmp(&other.psi_surplus);
         severity(one).cmp(&severity(other)).then(by_distance)
     })?;
     Some((position, FeatureDrift { p_value, ..drift }))
-}
-
-/// Scores one feature, which may spend `weight` of the comparison's significance level.
-fn feature_drift(name: &str, counts: &Counts<'_>, thresholds: &Thresholds, weight: f64) -> FeatureDrift {
-    let (table, raw, new_categories) = match counts {
-        Counts::Numeric(shape, reference, current) => (
-            Table::numeric(shape, reference, current),
-            Distances::numeric(shape, reference, current),
-            Vec::new(),
-        ),
-        Counts::Categorical(counts) => (
-            Table::categorical(counts),
-            Distances::categorical(counts.reference, counts.current),
-            counts.current.new_examples.iter().cloned().collect(),
-        ),
-    };
-    let pooled = table.pooled();
-    let mut tests = run_tests(&table, &pooled);
-    for test in &mut tests {
-        test.p_value = (test.p_value / (weight * thresholds.weight)).min(1.0);
-    }
-    let p_value = tests.iter().map(|test| test.p_value).fold(1.0, f64::min);
-    tests.retain(|test| test.p_value <= SIGNIFICANCE_LEVEL);
-    let mut excess = Excess::of(&pooled);
-    if !(thresholds.twofold_shares && thresholds.new_category_share.is_some()) {
-        let unseen = Excess::of_unseen(&table);
-        excess.psi += unseen.psi;
-        excess.divergence += unseen.divergence;
-    }
-    let is_distant = reaches(excess.psi, thresholds.psi)
-        || reaches(excess.divergence.sqrt(), thresholds.jensen_shannon)
-        || reaches(excess_gap(&table, &raw), thresholds.kolmogorov_smirnov);
-    let reason = reason(&table, &tests, is_distant, thresholds);
-    FeatureDrift {
-        feature: name.to_owned(),
-        psi: raw.psi,
-        psi_surplus: excess.psi,
-        jensen_shannon: raw.jensen_shannon,
-        hellinger: raw.hellinger,
-        kolmogorov_smirnov: raw.kolmogorov_smirnov,
-        wasserstein: raw.wasserstein,
-        new_category_share: table
-            .unseen
-            .map_or(0.0, |share| (share.current() * table.unseen_scale).min(1.0)),
-        new_categories,
-        missing_share_reference: table.missing.reference(),
-        missing_share: table.missing.current(),
-        p_value,
-        reason,
-        drifted: reason.is_some(),
-    }
-}
-
-/// Why a feature has drifted, if it has, given its significant tests and whether a distance reaches its threshold.
-fn reason(table: &Table, significant: &[Test], is_distant: bool, thresholds: &Thresholds) -> Option<Reason> {
-    let new_share = table
-        .unseen
-        .map_or(0.0, |share| share.change() * table.unseen_scale);
-    let seen_share = table.unseen.map_or(1.0, |share| {
-        1.0 - (share.reference() * table.unseen_scale).min(1.0)
-    });
-    let has_moved = thresholds.twofold_shares && new_share >= MOVED_SHARE_MIN * seen_share;
-    // With explicit thresholds, a twofold change only explains a distance.
-    let shares_count = thresholds.twofold_shares || is_distant;
-    let is_material = |test: &&Test| match (test.reason, thresholds.new_category_share) {
-        (Reason::NewCategories, Some(min)) => new_share >= min,
-        (Reason::NewCategories, None) if has_moved => true,
-        _ => test.is_material && shares_count,
-    };
-    let is_about_values = |test: &Test| !matches!(test.reason, Reason::Missing | Reason::NewCategories);
-    let best = significant.iter().filter(is_material).min_by(|one, other| {
-        let by_kind = is_about_values(one).cmp(&is_about_values(other));
-        by_kind.then(one.p_value.total_cmp(&other.p_value))
-    });
-    let by_distance = (is_distant && !significant.is_empty()).then_some(Reason::Distribution);
-    best.map(|test| test.reason).or(by_distance)
-}
-
-/// The Kolmogorov-Smirnov statistic without the part that chance explains; 0 if there is none.
-fn excess_gap(table: &Table, raw: &Distances) -> f64 {
-    let rows = Cell::sum(&table.cells);
-    let expected = KOLMOGOROV_SQUARE * (1.0 / rows.reference as f64 + 1.0 / rows.current as f64);
-    raw.kolmogorov_smirnov
-        .map_or(0.0, |gap| (gap * gap - expected).max(0.0).sqrt())
-}
-
-fn reaches(value: f64, threshold: Option<f64>) -> bool {
-    threshold.is_some_and(|min| value >= min)
 }

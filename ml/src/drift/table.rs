@@ -205,6 +205,38 @@ impl Table {
         }
     }
 
+    /// The table of smaller samples with the same shares: the rows of each side are divided by its factor.
+    pub(super) fn thinned(&self, reference: f64, current: f64) -> Table {
+        let thin = |cell: Cell| {
+            Cell::new(
+                (cell.reference as f64 / reference).round() as u64,
+                (cell.current as f64 / current).round() as u64,
+            )
+        };
+        let thin_share = |share: Share| Share::new(thin(share.hits), thin(share.rows));
+        let (mut cells, mut is_point, mut below) = (Vec::new(), Vec::new(), Cell::default());
+        // Running totals are rounded, so that sparse cells are not all lost.
+        for (cell, point) in self.cells.iter().zip(&self.is_point) {
+            let before = thin(below);
+            below += *cell;
+            let after = thin(below);
+            if after != before {
+                cells.push(Cell::new(
+                    after.reference - before.reference,
+                    after.current - before.current,
+                ));
+                is_point.push(*point);
+            }
+        }
+        Table {
+            cells,
+            is_point,
+            missing: thin_share(self.missing),
+            unseen: self.unseen.map(thin_share),
+            ..*self
+        }
+    }
+
     /// The cells with sparse ones pooled, followed by the missing values if there are any. Ordered cells are pooled only with their
     /// neighbors.
     pub(super) fn pooled(&self) -> Vec<Cell> {

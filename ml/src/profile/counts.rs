@@ -21,7 +21,7 @@ pub const NEW_HASHES_MAX: usize = 64;
 
 /// The origin of the rows being counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rows {
+pub(crate) enum Rows {
     Served,
     /// The profile was built from them.
     Reference,
@@ -38,6 +38,9 @@ pub struct NumericCounts {
     pub over: u64,
     /// NaN or infinite.
     pub missing: u64,
+    /// Those of `under` and `over` that are far from the training values.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub far: u64,
 }
 
 impl NumericCounts {
@@ -53,7 +56,8 @@ impl NumericCounts {
         [&[self.under], &self.bins[..], &[self.over]].concat()
     }
 
-    fn observe(&mut self, edges: &[f64], value: f64) {
+    fn observe(&mut self, shape: &NumericShape, value: f64) {
+        let edges = &shape.edges;
         if !value.is_finite() {
             self.missing += 1;
             return;
@@ -61,18 +65,21 @@ impl NumericCounts {
         let at_or_below = edges.partition_point(|edge| *edge <= value);
         if at_or_below == 0 && !edges.is_empty() {
             self.under += 1;
+            self.far += u64::from(shape.is_far(value));
         } else if at_or_below < edges.len() {
             self.bins[at_or_below - 1] += 1;
         } else if edges.last() == Some(&value) {
             self.bins[at_or_below - 2] += 1;
         } else {
             self.over += 1;
+            self.far += u64::from(shape.is_far(value));
         }
     }
 
     fn merge(&mut self, other: &NumericCounts) {
         self.under += other.under;
         self.over += other.over;
+        self.far += other.far;
         self.missing += other.missing;
         add_counts(&mut self.bins, &other.bins);
     }
@@ -262,7 +269,7 @@ impl ProfileCounts {
     /// Counts predictions. The counters must be those of the profile.
     pub(crate) fn observe_predictions(&mut self, profile: &ReferenceProfile, predictions: &[f64]) {
         for prediction in predictions {
-            self.prediction.observe(&profile.prediction.edges, *prediction);
+            self.prediction.observe(&profile.prediction, *prediction);
         }
     }
 
@@ -312,7 +319,7 @@ impl ProfileCounts {
 }
 
 /// Checks that there is one prediction per row.
-pub(super) fn check_predictions(frame: &Frame, predictions: &[f64]) -> Result<()> {
+pub(crate) fn check_predictions(frame: &Frame, predictions: &[f64]) -> Result<()> {
     check_len("prediction vector", frame.rows(), predictions.len())
 }
 
@@ -329,7 +336,7 @@ pub(super) fn check_frame(profile: &ReferenceProfile, frame: &Frame) -> Result<(
 }
 
 /// Counts the inputs of each row in `targets[target_of(row)]`, which must have the counters of the profile.
-pub(super) fn count_inputs(
+pub(crate) fn count_inputs(
     profile: &ReferenceProfile,
     frame: &Frame,
     rows: Rows,
@@ -344,7 +351,7 @@ pub(super) fn count_inputs(
             FeatureShape::Numeric(shape) => {
                 for (row, value) in column.floats()?.iter().enumerate() {
                     if let FeatureCounts::Numeric(counts) = &mut targets[target_of(row)].features[position] {
-                        counts.observe(&shape.edges, *value);
+                        counts.observe(shape, *value);
                     }
                 }
                 continue;

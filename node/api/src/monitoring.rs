@@ -9,6 +9,7 @@ use covey_auth::Visibility;
 use covey_auth::work::ChangeAccess;
 use covey_batch::export;
 use covey_cluster::Consistency;
+use covey_datasets::dataset;
 use covey_http::admission::Guard;
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
@@ -16,6 +17,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::monitoring::monitor::Monitor;
 use covey_state::{ClusterFeature, GroupId, Key, Record, Timestamp};
@@ -80,6 +82,29 @@ impl MonitoringApi {
             },
             other => other,
         })
+    }
+
+    /// The dataset of a replay, if it has one and the caller may read all its columns.
+    async fn replayed_dataset(
+        &self,
+        caller: &Caller,
+        request: &Request<v1::ReplayDriftRequest>,
+    ) -> Result<Option<DatasetManifest>, Failure> {
+        let (name, version) = (&request.get_ref().dataset, request.get_ref().dataset_version);
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let manifest =
+            dataset::manifest(&self.context, caller, name, (version > 0).then_some(version)).await?;
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let hidden = pii_policy
+            .hidden_in_dataset(&self.context, caller, &manifest)
+            .await?;
+        if !hidden.is_empty() {
+            Guard::files(request.extensions())?.audit_denied_dataset(name);
+            return Err(crate::training::hidden_dataset_error(name));
+        }
+        Ok(Some(manifest))
     }
 
     /// The deployments to flush for a request. An empty name stands for all that the caller may write.
@@ -181,6 +206,20 @@ impl Monitoring for MonitoringApi {
         let mut distribution = covey_drift::distribution(&self.context, &caller, &request).await?;
         mask.distribution(&request.deployment, &mut distribution).await?;
         Ok(Response::new(distribution))
+    }
+
+    async fn replay_drift(
+        &self,
+        request: Request<v1::ReplayDriftRequest>,
+    ) -> Result<Response<v1::ReplayDriftReply>, Status> {
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let dataset = self.replayed_dataset(&caller, &request).await?;
+        let request = request.into_inner();
+        let mut reports = covey_drift::replay(&self.context, &caller, &request, dataset.as_ref()).await?;
+        let deployment = request.monitor.unwrap_or_default().deployment;
+        let mut mask = DriftMask::new(&self.context, &caller, &pii_policy);
+        mask.replay(&deployment, &mut reports).await?;
+        Ok(Response::new(v1::ReplayDriftReply { reports }))
     }
 
     async fn flush_drift(

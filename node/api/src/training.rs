@@ -369,7 +369,7 @@ fn job_id(request: &Request<v1::SubmitJobRequest>) -> Result<String, Failure> {
     Ok(id.clone())
 }
 
-fn hidden_dataset_error(dataset: &str) -> Failure {
+pub(crate) fn hidden_dataset_error(dataset: &str) -> Failure {
     let reason =
         format!("training set `{dataset}` has personal data that you may not see; build one yourself");
     Failure::Denied { reason }

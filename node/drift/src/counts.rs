@@ -117,6 +117,7 @@ fn number_to_log(counts: &NumericCounts) -> LoggedCounts {
     LoggedCounts {
         bins: counts.present(),
         missing: counts.missing,
+        other: counts.far,
         ..LoggedCounts::default()
     }
 }
@@ -125,6 +126,7 @@ fn read_number(counts: &mut NumericCounts, logged: &LoggedCounts) -> Result<(), 
     match logged.bins.as_slice() {
         [under, bins @ .., over] if bins.len() == counts.bins.len() => {
             (counts.under, counts.over, counts.missing) = (*under, *over, logged.missing);
+            counts.far = logged.other;
             counts.bins.copy_from_slice(bins);
             Ok(())
         }

@@ -2,6 +2,7 @@
 
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
+use covey_ml::drift::noise::WINDOWS_MIN;
 use covey_ml::profile::FeatureShape;
 use covey_ml::profile::segments::Segmenter;
 use covey_registry::registry::reference::training_set;
@@ -13,7 +14,9 @@ use covey_state::monitoring::monitor::{DriftReference, DriftReport, Monitor, seg
 use covey_state::registry::VersionId;
 
 use super::cached_references;
+use super::first_windows::reference_rows_min;
 use super::references::{BaselineQuery, merge_period};
+use super::windows::Windows;
 
 /// The maximum number of features, and of segments, that a description names.
 const NAMED_MAX: usize = 10;
@@ -65,7 +68,7 @@ pub async fn ineffective_drift_settings(
                 window_micros: monitor.window_micros,
                 period: Some((from, until)),
                 columns: &[],
-                consistency: Consistency::Linearizable,
+                windows: Windows::Stored(Consistency::Linearizable),
             };
             let window = merge_period(context, caller, version, (from, until), query).await?;
             let (rows, needed) = (window.counts.rows, monitor.rows_min.max(1));
@@ -100,11 +103,29 @@ pub fn describe_drift(report: &DriftReport, is_hidden: impl Fn(&str) -> bool) ->
     let described = parts
         .into_iter()
         .map(|(place, features)| format!("{}{place}", abbreviate(features, ", ")));
-    abbreviate(described.collect(), "; ")
+    let described = abbreviate(described.collect(), "; ");
+    match report.faults() {
+        [] => described,
+        faults => format!(
+            "{described} (broken inputs: {})",
+            abbreviate(faults.to_vec(), ", ")
+        ),
+    }
 }
 
 fn profile_warnings(monitor: &Monitor, version: &VersionId, profile: &ReferenceProfile) -> Vec<Ineffective> {
     let mut found = Vec::new();
+    let (rows, needed) = (profile.reference.rows, reference_rows_min(monitor.rows_min));
+    if monitor.reference.is_none() && rows < needed {
+        let problem = format!(
+            "the reference of {version} has {rows} rows, fewer than {needed}, so its first {WINDOWS_MIN} windows are not evaluated and become its baseline"
+        );
+        found.push((
+            "reference",
+            problem,
+            "register a version with more reference rows",
+        ));
+    }
     for column in &monitor.segments {
         if profile.position(column).is_some() && Segmenter::new(profile, column).is_none() {
             let problem = format!("`{column}` has no frequent values in the profile of {version}");

@@ -1,5 +1,7 @@
 //! The reference and current distribution of one feature in a scored window.
 
+use std::sync::Arc;
+
 use covey_cluster::Consistency;
 use covey_ml::ProfileCounts;
 use covey_ml::drift::histogram::{Histogram, histogram};
@@ -9,14 +11,16 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::monitoring::monitor::{DriftReport, segment_column};
+use covey_state::monitoring::monitor::{DriftReport, ROWS_MIN_DEFAULT, segment_column};
 use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 
 use super::counts::SegmentedCounts;
+use super::first_windows::FirstWindows;
 use super::listing::stored_reports;
-use super::references::BaselineQuery;
-use super::{cached_references, window_micros_of};
+use super::references::{Baseline, BaselineQuery, ProfiledVersion, References};
+use super::windows::Windows;
+use super::{cached_references, monitor_of, window_micros_of};
 
 /// Handles `Monitoring.GetDriftDistribution`, without masking.
 pub async fn distribution(
@@ -48,9 +52,9 @@ pub async fn distribution(
         window_micros: window.window_micros().unwrap_or(window_micros),
         period: report.details.as_ref().and_then(|details| details.period),
         columns: &columns,
-        consistency,
+        windows: Windows::Stored(consistency),
     };
-    let baseline = references.baseline(context, caller, &profiled, query).await?;
+    let baseline = baseline_of(context, caller, &references, &profiled, query, &report).await?;
     let (counts, empty) = (
         SegmentedCounts::from_log(profile, &window)?,
         ProfileCounts::zero(profile),
@@ -73,6 +77,26 @@ pub async fn distribution(
         score: report.scores.into_iter().next(),
         ..to_wire(found)
     })
+}
+
+/// The rows that a report has compared its window with. A learned baseline leaves out the incidents in its period.
+async fn baseline_of(
+    context: &Context,
+    caller: &Caller,
+    references: &References,
+    profiled: &ProfiledVersion,
+    query: BaselineQuery<'_>,
+    report: &DriftReport,
+) -> Result<Baseline, Failure> {
+    let baseline = references.baseline(context, caller, profiled, query).await?;
+    let noise = report.details.as_ref().and_then(|details| details.noise);
+    if query.period.is_none() || noise.is_none_or(|noise| !noise.is_learned) {
+        return Ok(baseline);
+    }
+    let rows_min =
+        monitor_of(&context.control.current(), query.deployment).map_or(ROWS_MIN_DEFAULT, |it| it.rows_min);
+    let first = FirstWindows::read(context, caller, profiled, query, rows_min).await?;
+    Arc::new(first).complete(context, baseline, query.start).await
 }
 
 /// The newest report that matches the request.

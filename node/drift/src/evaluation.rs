@@ -1,30 +1,42 @@
 //! Evaluates the windows of one deployment: reads each window, its reference and, for the effects of drifted features, its model.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
+use covey_ml::drift::entities::EntityCounts;
 use covey_registry::registry::reference::in_process_model;
 use covey_registry::scorer::Scorer;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::monitoring::monitor::{DriftReport, Monitor};
+use covey_state::monitoring::monitor::{DriftReport, DriftWindow, Monitor, ROWS_MIN_DEFAULT};
 use covey_state::registry::VersionId;
 use covey_state::registry::component;
 use covey_state::{Key, Record, Timestamp};
 
 use super::WINDOW_MICROS_DEFAULT;
 use super::counts::SegmentedCounts;
-use super::references::{Baseline, BaselineQuery, ProfiledVersion, References};
+use super::first_windows::{FirstWindows, reference_rows_min};
+use super::references::{Baseline, BaselineQuery, Period, ProfiledVersion, References, merge_period};
 use super::verdict::{Comparison, has_drifted_inputs};
+use super::windows::Windows;
 
-/// One pass over the open windows of a deployment. It keeps the last reference and model for the next window.
+/// The maximum number of versions whose first windows a pass keeps.
+const VERSIONS_MAX: usize = 4;
+
+/// What determines a baseline: the version, the window length, the period, and the number of windows that it has learned from.
+type BaselineKey = (VersionId, i64, Option<Period>, usize);
+
+/// One pass over the windows of a deployment. It keeps the last reference and model for the next window.
 pub(super) struct Evaluation<'a> {
     context: &'a Context,
     references: &'a References,
     deployment: &'a str,
     monitor: Option<&'a Monitor>,
-    baseline: Option<(VersionId, Arc<Baseline>)>,
+    windows: Windows<'a>,
+    first: BTreeMap<(VersionId, i64), Arc<FirstWindows>>,
+    baseline: Option<(BaselineKey, Arc<Baseline>)>,
     model: Option<(VersionId, Option<Arc<Scorer>>)>,
 }
 
@@ -35,6 +47,7 @@ struct Inputs {
     baseline: Arc<Baseline>,
     counts: SegmentedCounts,
     window_micros: i64,
+    repetition: f64,
 }
 
 impl<'a> Evaluation<'a> {
@@ -43,12 +56,15 @@ impl<'a> Evaluation<'a> {
         references: &'a References,
         deployment: &'a str,
         monitor: Option<&'a Monitor>,
+        windows: Windows<'a>,
     ) -> Self {
         Self {
             context,
             references,
             deployment,
             monitor,
+            windows,
+            first: BTreeMap::new(),
             baseline: None,
             model: None,
         }
@@ -73,75 +89,114 @@ impl<'a> Evaluation<'a> {
         let Some(Record::DriftWindow(window)) = found else {
             return Ok(None);
         };
+        self.evaluate(profiled, start, &window).await.map(Some)
+    }
+
+    /// The report of a window with these counters.
+    pub(super) async fn evaluate(
+        &mut self,
+        profiled: Arc<ProfiledVersion>,
+        start: Timestamp,
+        window: &DriftWindow,
+    ) -> Result<DriftReport, Failure> {
+        let (context, caller) = (self.context, Caller::internal("drift"));
         let configured = self
             .monitor
             .map_or(WINDOW_MICROS_DEFAULT, |monitor| monitor.window_micros);
         let window_micros = window.window_micros().unwrap_or(configured);
-        let features = &profiled.profile.features;
-        let is_input = |name: &str| features.iter().any(|it| component::feature(&it.name) == name);
-        let monitor = self
-            .monitor
-            .map(|it| context.control.current().monitor_for_model(it, is_input));
-        let baseline = self
-            .baseline(&profiled, monitor.as_ref(), start, window_micros)
-            .await?;
-        let inputs = Arc::new(Inputs {
-            counts: SegmentedCounts::from_log(&profiled.profile, &window)?,
-            profiled: Arc::clone(&profiled),
-            monitor,
-            baseline,
-            window_micros,
-        });
-        let shared = Arc::clone(&inputs);
-        let report = context.compute.run(move || shared.comparison().report()).await;
-        let mut report = report.map_err(|error| Failure::internal("scoring a drift window", error))?;
-        if !has_drifted_inputs(&report) {
-            return Ok(Some(report));
-        }
-        let Some(model) = self.model(&profiled).await else {
-            return Ok(Some(report));
-        };
-        let add_effects = move || {
-            inputs.comparison().add_effects(&mut report, &model);
-            report
-        };
-        Ok(Some(context.compute.run(add_effects).await))
-    }
-
-    async fn baseline(
-        &mut self,
-        profiled: &ProfiledVersion,
-        monitor: Option<&Monitor>,
-        start: Timestamp,
-        window_micros: i64,
-    ) -> Result<Arc<Baseline>, Failure> {
-        let reference = monitor.and_then(|monitor| monitor.reference);
-        let period = reference.map(|reference| reference.period(start, window_micros));
-        // A window within the period is left out of it, so its reference is unlike any other.
-        let is_shared = period.is_none_or(|(from, until)| !(from..until).contains(&start));
-        if let Some((version, baseline)) = &self.baseline
-            && is_shared
-            && *version == profiled.id
-            && baseline.period == period
-        {
-            return Ok(Arc::clone(baseline));
-        }
+        let monitor = self.monitor.map(|it| monitor_for_version(context, it, &profiled));
+        let reference = self.monitor.and_then(|monitor| monitor.reference);
         let query = BaselineQuery {
             deployment: self.deployment,
             start,
             window_micros,
-            period,
-            columns: monitor.map_or(&[][..], |monitor| &monitor.segments[..]),
-            consistency: Consistency::Local,
+            period: reference.map(|reference| reference.period(start, window_micros)),
+            columns: monitor.as_ref().map_or(&[][..], |monitor| &monitor.segments[..]),
+            windows: self.windows,
         };
-        let caller = Caller::internal("drift");
-        let baseline = Arc::new(
-            self.references
-                .baseline(self.context, &caller, profiled, query)
-                .await?,
+        let baseline = self.baseline(&caller, &profiled, query).await?;
+        let repetition = repetition(context, &caller, &profiled.id, query, window).await?;
+        let inputs = Arc::new(Inputs {
+            counts: SegmentedCounts::from_log(&profiled.profile, window)?,
+            profiled: Arc::clone(&profiled),
+            monitor,
+            baseline,
+            window_micros,
+            repetition,
+        });
+        let shared = Arc::clone(&inputs);
+        let report = context
+            .compute
+            .run(move || shared.comparison().report())
+            .await
+            .map_err(score_error)?;
+        if !has_drifted_inputs(&report) {
+            return Ok(report);
+        }
+        let Some(model) = self.model(&profiled).await else {
+            return Ok(report);
+        };
+        let refine = move || inputs.comparison().refine(&report, &model);
+        context.compute.run(refine).await.map_err(score_error)
+    }
+
+    async fn baseline(
+        &mut self,
+        caller: &Caller,
+        profiled: &ProfiledVersion,
+        query: BaselineQuery<'_>,
+    ) -> Result<Arc<Baseline>, Failure> {
+        let (context, start) = (self.context, query.start);
+        let first = self.first_windows(caller, profiled, query).await?;
+        let learned_from = first.as_ref().map_or(0, |first| first.before(start));
+        let key = (
+            profiled.id.clone(),
+            query.window_micros,
+            query.period,
+            learned_from,
         );
-        self.baseline = is_shared.then(|| (profiled.id.clone(), Arc::clone(&baseline)));
+        // A window within the period is left out of it, so its reference is unlike any other.
+        let is_shared = query
+            .period
+            .is_none_or(|(from, until)| !(from..until).contains(&start));
+        if let Some((known, baseline)) = &self.baseline
+            && is_shared
+            && *known == key
+        {
+            return Ok(Arc::clone(baseline));
+        }
+        let mut baseline = self.references.baseline(context, caller, profiled, query).await?;
+        if let Some(first) = first.filter(|_| learned_from > 0) {
+            baseline = first.complete(context, baseline, start).await?;
+        }
+        let baseline = Arc::new(baseline);
+        self.baseline = is_shared.then(|| (key, Arc::clone(&baseline)));
         Ok(baseline)
+    }
+
+    /// The version's first windows, if its training reference needs them.
+    async fn first_windows(
+        &mut self,
+        caller: &Caller,
+        profiled: &ProfiledVersion,
+        query: BaselineQuery<'_>,
+    ) -> Result<Option<Arc<FirstWindows>>, Failure> {
+        let rows_min = self.monitor.map_or(ROWS_MIN_DEFAULT, |monitor| monitor.rows_min);
+        let is_complete = profiled.profile.reference.rows >= reference_rows_min(rows_min)
+            && profiled.profile.noise(query.window_micros).is_some();
+        if is_complete || query.period.is_some() {
+            return Ok(None);
+        }
+        let key = (profiled.id.clone(), query.window_micros);
+        if let Some(first) = self.first.get(&key) {
+            return Ok(Some(Arc::clone(first)));
+        }
+        let first = Arc::new(FirstWindows::read(self.context, caller, profiled, query, rows_min).await?);
+        if self.first.len() >= VERSIONS_MAX {
+            self.first.pop_first();
+        }
+        self.first.insert(key, Arc::clone(&first));
+        Ok(Some(first))
     }
 
     /// The version's model, if it can run in this process. A verdict never waits for a model that cannot be read.
@@ -172,6 +227,51 @@ impl Inputs {
             baseline: &self.baseline,
             counts: &self.counts,
             window_micros: self.window_micros,
+            repetition: self.repetition,
+            reliance: None,
         }
     }
+}
+
+/// A monitor that names renamed features as a version does.
+pub(super) fn monitor_for_version(
+    context: &Context,
+    monitor: &Monitor,
+    profiled: &ProfiledVersion,
+) -> Monitor {
+    let features = &profiled.profile.features;
+    let is_input = |name: &str| features.iter().any(|it| component::feature(&it.name) == name);
+    context.control.current().monitor_for_model(monitor, is_input)
+}
+
+/// The number of a window's rows that count as one. The previous window is read only if entities repeat.
+async fn repetition(
+    context: &Context,
+    caller: &Caller,
+    version: &VersionId,
+    query: BaselineQuery<'_>,
+    window: &DriftWindow,
+) -> Result<f64, Failure> {
+    let own = entities(window);
+    if own.repetition(&EntityCounts::default()) <= 1.0 {
+        return Ok(1.0);
+    }
+    let start = query.start.floor_to(query.window_micros);
+    let period = (start.plus_micros(-query.window_micros), start);
+    let previous = merge_period(context, caller, version, period, query).await?;
+    Ok(own.repetition(&entities(&previous)))
+}
+
+fn entities(window: &DriftWindow) -> EntityCounts {
+    EntityCounts(
+        window
+            .details
+            .as_ref()
+            .map(|details| details.entities.clone())
+            .unwrap_or_default(),
+    )
+}
+
+fn score_error(error: covey_ml::Error) -> Failure {
+    Failure::internal("scoring a drift window", error)
 }

@@ -12,6 +12,7 @@ mod counts;
 mod diagnosis;
 mod distribution;
 mod evaluation;
+mod first_windows;
 mod flush_queue;
 mod flusher;
 mod labels;
@@ -21,11 +22,14 @@ mod model_task;
 mod prediction_buffer;
 mod quality;
 mod references;
+mod replay;
+mod row_keys;
 mod scorer;
 mod tallies;
 mod tally;
 mod verdict;
 mod window_close;
+mod windows;
 
 use std::time::Duration;
 
@@ -56,6 +60,8 @@ pub use quality::{
     check_quality_settings, ineffective_quality_settings, newest_performance, not_estimable, performance,
     query_column,
 };
+pub use replay::replay;
+pub use row_keys::row_keys;
 pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};
 

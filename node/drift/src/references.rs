@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use covey_cluster::Consistency;
+use covey_ml::drift::noise::Noise;
 use covey_ml::drift::reference::Reference;
 use covey_ml::{ProfileCounts, ReferenceProfile};
 use covey_registry::registry::{self, reference};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_state::Timestamp;
 use covey_state::monitoring::monitor::{DriftWindow, segment_column};
 use covey_state::registry::{ModelVersion, VersionId};
-use covey_state::{Key, Record, Timestamp};
 
 use super::counts::SegmentedCounts;
-use super::listing::visit;
+use super::windows::{Windows, merge};
 
 /// The maximum number of cached profiles.
 const PROFILES_MAX: usize = 32;
@@ -40,6 +40,8 @@ pub(super) struct Baseline {
     /// `None` for the training data.
     pub(super) period: Option<Period>,
     pub(super) counts: SegmentedCounts,
+    /// The noise of the first windows, if it replaces that of the training period.
+    pub(super) learned: Option<Noise>,
 }
 
 impl Baseline {
@@ -65,7 +67,7 @@ pub(super) struct BaselineQuery<'a> {
     pub(super) period: Option<Period>,
     /// The segment columns.
     pub(super) columns: &'a [String],
-    pub(super) consistency: Consistency,
+    pub(super) windows: Windows<'a>,
 }
 
 /// A node's cache of profiles and training segments. Clones share it.
@@ -124,6 +126,7 @@ impl References {
             return Ok(Baseline {
                 period: Some(period),
                 counts,
+                learned: None,
             });
         }
         let mut counts = SegmentedCounts {
@@ -134,7 +137,11 @@ impl References {
             let segments = self.training_segments(context, caller, profiled, column).await?;
             counts.segments.extend(segments);
         }
-        Ok(Baseline { period, counts })
+        Ok(Baseline {
+            period,
+            counts,
+            learned: None,
+        })
     }
 
     /// The segments of a column in the training data; empty if they cannot be counted.
@@ -195,21 +202,20 @@ pub(super) async fn merge_period(
     query: BaselineQuery<'_>,
 ) -> Result<DriftWindow, Failure> {
     let mut sum = DriftWindow::default();
-    let add = |key: Key, record: Record| match (key, record) {
-        (Key::DriftWindow(_, start, served), Record::DriftWindow(window)) if start < until => {
-            let length = window.window_micros().unwrap_or(query.window_micros);
-            let is_within = start.floor_to(length).plus_micros(length) <= until;
-            if is_within && served == *version && start != query.start {
-                sum.counts.merge(&window.counts);
-                if let Some(details) = &window.details {
-                    sum.details.get_or_insert_default().merge(details);
-                }
-            }
-            ControlFlow::Continue(())
+    let add = |start: Timestamp, served: VersionId, window: DriftWindow| {
+        if start >= until {
+            return ControlFlow::Break(());
         }
-        _ => ControlFlow::Break(()),
+        let length = window.window_micros().unwrap_or(query.window_micros);
+        let is_within = start.floor_to(length).plus_micros(length) <= until;
+        if is_within && served == *version && start != query.start {
+            merge(&mut sum, &window);
+        }
+        ControlFlow::Continue(())
     };
-    let first = Key::DriftWindow(query.deployment.to_owned(), from, VersionId::default());
-    visit(context, caller, first, query.consistency, add).await?;
+    query
+        .windows
+        .visit(context, caller, query.deployment, from, add)
+        .await?;
     Ok(sum)
 }

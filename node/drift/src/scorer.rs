@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::evaluation::Evaluation;
 use super::references::References;
 use super::window_close::{Due, FlushTracker, is_over};
+use super::windows::Windows;
 use super::{monitor_of, verdict, window_micros_of};
 
 /// How often the actor checks whether anything has been flushed.
@@ -191,7 +192,13 @@ impl ScorerState {
         let window_micros = window_micros_of(&catalog, name);
         // Cluster version 1 has no preliminary verdicts, so a request gets a final one.
         let supports_preliminary = catalog.version().supports(ClusterFeature::PreliminaryReports);
-        let mut evaluation = Evaluation::new(&self.context, &self.references, name, monitor);
+        let mut evaluation = Evaluation::new(
+            &self.context,
+            &self.references,
+            name,
+            monitor,
+            Windows::Stored(Consistency::Local),
+        );
         let (mut scored, mut last) = (ScoreSummary::default(), None);
         loop {
             let (windows, next) = self.open_windows(name, last).await?;
@@ -241,6 +248,10 @@ impl ScorerState {
         (version, start): WindowId,
         mut report: DriftReport,
     ) -> Result<(), Failure> {
+        let cluster = self.context.control.current().version();
+        if cluster.lacks(ClusterFeature::DriftNoise) {
+            report.remove_v4_results();
+        }
         let alert = monitor.filter(|_| !report.is_preliminary());
         let alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &report));
         if let (Some(monitor), Some(alert)) = (monitor, &alert) {
@@ -250,13 +261,7 @@ impl ScorerState {
                 .map_or(monitor.window_micros, |it| it.window_micros);
             self.raise(name, monitor, alert, length).await?;
         }
-        if self
-            .context
-            .control
-            .current()
-            .version()
-            .lacks(ClusterFeature::DriftDetails)
-        {
+        if cluster.lacks(ClusterFeature::DriftDetails) {
             verdict::remove_v3_results(&mut report);
         }
         let command = Command::ReportDrift {
@@ -286,6 +291,11 @@ impl ScorerState {
         let Some(pipeline) = &monitor.pipeline else {
             return Ok(());
         };
+        let catalog = self.context.control.current();
+        if !alert.faults.is_empty() && catalog.pipelines.get(pipeline).is_some_and(|it| it.skip_faults) {
+            tracing::warn!(pipeline, faults = ?alert.faults, "pipeline not started, because inputs are broken");
+            return Ok(());
+        }
         let as_of = alert.window.plus_micros(window_micros);
         let identity = format!(
             "alert {}/{}/{}",

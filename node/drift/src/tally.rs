@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use covey_ml::drift::entities::{EntityCounts, RowKeys};
 use covey_ml::frame::Frame;
 use covey_ml::profile::segments::SegmentCounts;
 use covey_ml::{ProfileCounts, ReferenceProfile};
@@ -51,6 +52,8 @@ pub struct ScoredBatch<'a> {
     pub has_result: &'a [bool],
     /// The event time of each row, or of all of them.
     pub at: &'a [Timestamp],
+    /// The join keys of each row, or none at all.
+    pub keys: &'a [RowKeys],
     /// The caller's id of each row, or none at all; an empty id is not logged.
     pub ids: &'a [String],
     /// The keys and features of the request, for the predictions with an id.
@@ -115,6 +118,7 @@ struct TallyState {
 #[derive(Debug)]
 struct BufferedWindow {
     counts: ProfileCounts,
+    entities: EntityCounts,
     /// The number of counters in `counts`, and in each segment.
     counters: usize,
     /// The segments of each column; `None` if the version has none for it.
@@ -228,17 +232,24 @@ impl Tally {
         let mut state = self.lock();
         let (mut delta, mut counters) = (Delta::default(), 0);
         while delta.windows.len() < WINDOWS_PER_FLUSH_MAX && counters < SEGMENT_COUNTERS_PER_FLUSH_MAX {
-            let Some(((version, start, length), window)) = state.windows.pop_first() else {
+            let Some(((version, start, length), mut window)) = state.windows.pop_first() else {
                 break;
             };
             counters += window.segment_counters();
+            let EntityCounts(mut entities) = std::mem::take(&mut window.entities);
+            if cluster.lacks(ClusterFeature::DriftNoise) {
+                entities.clear();
+            }
             let window = window.into_counts();
             delta.rows += window.whole.rows;
             delta
                 .windows
                 .push((version, start, counts::to_log(&window.whole, cluster)));
             if cluster.supports(ClusterFeature::DriftDetails) {
-                delta.details.push(window.details(length));
+                delta.details.push(WindowDetails {
+                    entities,
+                    ..window.details(length)
+                });
             }
         }
         state.segment_counters -= counters;
@@ -283,6 +294,7 @@ impl TallyState {
                     layout,
                     served.inputs,
                     served.predictions,
+                    served.keys,
                 );
                 continue;
             }
@@ -293,12 +305,15 @@ impl TallyState {
             }
             let predictions = served.predictions.iter().zip(&mask).filter(|(_, mask)| **mask);
             let predictions: Vec<f64> = predictions.map(|(prediction, _)| *prediction).collect();
+            let keys = served.keys.iter().zip(&mask).filter(|(_, mask)| **mask);
+            let keys: Vec<RowKeys> = keys.map(|(keys, _)| *keys).collect();
             match served.inputs.filter(&mask) {
                 Ok(inputs) => self.add(
                     (served.version.clone(), *window, served.window_micros),
                     layout,
                     inputs.as_ref(),
                     &predictions,
+                    &keys,
                 ),
                 Err(error) => tracing::error!(%error, "served rows not counted"),
             }
@@ -311,6 +326,7 @@ impl TallyState {
         (profile, columns): (&ReferenceProfile, &[String]),
         inputs: &Frame,
         predictions: &[f64],
+        keys: &[RowKeys],
     ) {
         if self.windows.len() >= BUFFERED_WINDOWS_MAX && !self.windows.contains_key(&window) {
             self.lost += inputs.rows() as u64;
@@ -318,9 +334,11 @@ impl TallyState {
         }
         let window = self.windows.entry(window).or_insert_with(|| BufferedWindow {
             counts: ProfileCounts::zero(profile),
+            entities: EntityCounts::default(),
             counters: profile.reference.counters(),
             columns: BTreeMap::new(),
         });
+        window.entities.observe(keys);
         let mut result = window.counts.observe(profile, inputs, predictions);
         if result.is_ok() && !columns.is_empty() {
             if self.segment_counters >= BUFFERED_SEGMENT_COUNTERS_MAX {

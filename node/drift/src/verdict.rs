@@ -1,20 +1,24 @@
 //! Turns a window and its reference into a report and an alert. Pure.
 
-use covey_ml::drift::effect::effects;
+use std::collections::BTreeMap;
+
+use covey_ml::drift::effect::{effects, reliance};
 use covey_ml::drift::evidence::Reason;
+use covey_ml::drift::fault::Fault;
 use covey_ml::drift::reference::Reference;
-use covey_ml::drift::score::{PREDICTION, compare};
+use covey_ml::drift::score::{Conditions, PREDICTION, assess};
 use covey_ml::profile::segments::Segmenter;
 use covey_ml::{FeatureDrift, Frame, ReferenceProfile, Thresholds, Verdict};
 use covey_registry::scorer::Scorer;
 use covey_state::Timestamp;
 use covey_state::monitoring::monitor::{
-    Alert, DriftReason, DriftReport, DriftStatus, FeatureScore, Monitor, ReportDetails, ScoreEvidence,
-    segment_column,
+    Alert, DriftReason, DriftReport, DriftStatus, FeatureScore, InputFault, MeasuredNoise, Monitor,
+    ReportDetails, ScoreEvidence, segment_column,
 };
 use covey_state::registry::VersionId;
 
 use super::counts::SegmentedCounts;
+use super::first_windows::reference_rows_min;
 use super::references::Baseline;
 
 /// The maximum number of drifted features whose effect is estimated, in a window and its segments together.
@@ -30,6 +34,10 @@ pub(super) struct Comparison<'a> {
     pub(super) baseline: &'a Baseline,
     pub(super) counts: &'a SegmentedCounts,
     pub(super) window_micros: i64,
+    /// The number of rows that count as one.
+    pub(super) repetition: f64,
+    /// How much the model relies on the drifted inputs, once that is known.
+    pub(super) reliance: Option<&'a BTreeMap<String, f64>>,
 }
 
 impl Comparison<'_> {
@@ -54,14 +62,48 @@ impl Comparison<'_> {
             let part = self.part(Some(&segment), &thresholds)?;
             report.drifted |= part.drifted;
             if let Some(details) = &mut report.details {
+                for fault in part.faults() {
+                    if !details.faults.contains(fault) {
+                        details.faults.push(fault.clone());
+                    }
+                }
                 details.segments.push((segment, part));
             }
         }
         Ok(report)
     }
 
+    /// Repeats a report with the model, which shows whether the drifted inputs matter.
+    pub(super) fn refine(&self, first: &DriftReport, model: &Scorer) -> covey_ml::Result<DriftReport> {
+        let monitored = self.profile.monitored();
+        let has_drifted = |position: &usize| {
+            let mut parts = first.segments().iter().map(|(_, part)| part).chain([first]);
+            parts.any(|part| part.scores.get(*position).is_some_and(|score| score.drifted))
+        };
+        let positions: Vec<usize> = (0..monitored.len())
+            .filter(has_drifted)
+            .take(EFFECTS_MAX)
+            .collect();
+        let predict = |rows: &Frame| model.predict(rows).ok().map(|scores| scores.predictions);
+        let found = positions
+            .iter()
+            .zip(reliance(self.profile, &positions, model.output(), predict));
+        let known: BTreeMap<String, f64> = found
+            .filter_map(|(position, found)| Some((monitored[*position].name.to_owned(), found?)))
+            .collect();
+        // The prediction is only the first of several targets.
+        let is_complete = model.has_class_outputs() || model.outputs().len() <= 1;
+        let informed = Comparison {
+            reliance: is_complete.then_some(&known),
+            ..*self
+        };
+        let mut report = informed.report()?;
+        self.add_effects(&mut report, model);
+        Ok(report)
+    }
+
     /// Estimates the effects of the drifted features in a report, and ranks them by it.
-    pub(super) fn add_effects(&self, report: &mut DriftReport, model: &Scorer) {
+    fn add_effects(&self, report: &mut DriftReport, model: &Scorer) {
         let mut budget = EFFECTS_MAX;
         self.add_part_effects(None, &mut *report, model, &mut budget);
         for (segment, part) in report
@@ -117,8 +159,9 @@ impl Comparison<'_> {
 
     fn status(&self, segment: Option<&str>, rows_min: u64) -> DriftStatus {
         let has_reference = match self.baseline.of(segment) {
-            // A model was fitted to these rows, however few they are.
-            Some(Reference::Training(_)) if segment.is_none() => true,
+            Some(Reference::Training(counts)) if segment.is_none() => {
+                counts.rows >= reference_rows_min(rows_min)
+            }
             Some(reference) => reference.counts().rows >= rows_min,
             None => false,
         };
@@ -147,9 +190,16 @@ impl Comparison<'_> {
             DriftStatus::TooFewRows => segment.is_none(),
             DriftStatus::NoReference => false,
         };
-        let (mut scores, mut drifted) = (Vec::new(), false);
+        let learned = self.baseline.learned.as_ref();
+        let conditions = Conditions {
+            noise: learned.or_else(|| self.profile.noise(self.window_micros)),
+            repetition: self.repetition,
+            reliance: self.reliance,
+        };
+        let mut scores: Vec<FeatureScore> = Vec::new();
+        let mut drifted = false;
         if let (true, Some(reference), Some(counts)) = (is_scored, reference, self.counts.of(segment)) {
-            let scored = compare(self.profile, reference, counts, thresholds)?;
+            let scored = assess(self.profile, reference, counts, thresholds, &conditions)?;
             scores.extend(
                 scored
                     .features
@@ -159,6 +209,11 @@ impl Comparison<'_> {
             );
             drifted = scored.verdict == Verdict::Drifted;
         }
+        let rows = self.rows(segment);
+        let repetition = conditions.repetition_in(rows);
+        let broken = scores
+            .iter()
+            .filter(|score| score.evidence.is_some_and(|it| it.fault.is_some()));
         let details = ReportDetails {
             window_micros: self.window_micros,
             status,
@@ -166,9 +221,16 @@ impl Comparison<'_> {
             period: self.baseline.period,
             features: ranking(&scores),
             segments: Vec::new(),
+            noise: conditions.noise.map(|noise| MeasuredNoise {
+                windows: noise.windows,
+                is_learned: learned.is_some(),
+            }),
+            effective_rows: (thresholds.twofold_shares && repetition > 1.0)
+                .then(|| (rows as f64 / repetition).round() as u64),
+            faults: broken.map(|score| score.feature.clone()).collect(),
         };
         Ok(DriftReport {
-            rows: self.rows(segment),
+            rows,
             scores,
             drifted,
             // The state machine sets the time.
@@ -212,6 +274,7 @@ pub(super) fn alert(
         features,
         at: Timestamp::default(),
         segments,
+        faults: report.faults().to_vec(),
     })
 }
 
@@ -266,6 +329,12 @@ fn feature_score(drift: &FeatureDrift) -> FeatureScore {
             excess_psi: drift.psi_surplus,
             reason,
             effect: None,
+            fault: drift.fault.map(|fault| match fault {
+                Fault::UnitChange => InputFault::UnitChange,
+                Fault::StuckValue => InputFault::StuckValue,
+                Fault::NullJump => InputFault::NullJump,
+            }),
+            is_usual: drift.is_usual,
         }),
     }
 }
@@ -286,8 +355,6 @@ fn ranking(scores: &[FeatureScore]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use covey_ml::ProfileCounts;
     use covey_state::monitoring::monitor::{MonitorDefaults, ROWS_MIN_DEFAULT};
 
@@ -325,6 +392,8 @@ mod tests {
             baseline,
             counts,
             window_micros: monitor.window_micros,
+            repetition: 1.0,
+            reliance: None,
         };
         comparison.report().unwrap()
     }
@@ -332,6 +401,7 @@ mod tests {
     fn scored(monitor: &Monitor, count: u32, origin: &str) -> DriftReport {
         let training = Baseline {
             period: None,
+            learned: None,
             counts: SegmentedCounts {
                 whole: profile().reference,
                 segments: BTreeMap::new(),
@@ -430,6 +500,7 @@ mod tests {
             let earlier = Baseline {
                 period: Some((Timestamp::MIN, Timestamp::MAX)),
                 counts: counts(rows, "ORD"),
+                learned: None,
             };
             let report = compared(&monitor, &earlier, &counts(100, "ORD"));
             assert_eq!((report.drifted, status(&report)), (false, expected));

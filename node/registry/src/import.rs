@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use covey_datasets::frames::DatasetFile;
+use covey_files::{EVENT_TIME, written_type};
 use covey_ml::{FeatureSpec, Frame, ReferenceProfile};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -20,8 +21,9 @@ use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
     Artifact, Lineage, ModelVersion, SignatureField, TrainingLineage, VersionSpec, component, embedding,
 };
+use covey_state::time_span::DAY;
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterFeature, Digest};
+use covey_state::{ClusterFeature, DataType, Digest};
 use futures::future::BoxFuture;
 
 use crate::python;
@@ -411,7 +413,18 @@ async fn profile(
     let vectors = component::vectors_of(signature).into_keys();
     let mut vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
     let build = move || {
-        let frame = scorer.as_read(select(&file.read_all()?, &specs)?);
+        let field = file.schema().field_with_name(EVENT_TIME).ok();
+        let unit_micros = match field.and_then(|field| written_type(field.data_type())) {
+            Some(DataType::Timestamp) => Some(1.0),
+            Some(DataType::Date) => Some(DAY as f64),
+            _ => None,
+        };
+        let rows = file.read_all()?;
+        let times = rows.floats(EVENT_TIME).ok().zip(unit_micros);
+        let times: Option<Vec<f64>> =
+            times.map(|(times, unit)| times.iter().map(|time| time * unit).collect());
+        let frame = scorer.as_read(select(&rows, &specs)?);
+        drop(rows);
         let scores = scorer.predict(&frame)?;
         let (specs, frame) = match scorer.text_embeddings(&scores.outputs) {
             Some(components) => {
@@ -427,6 +440,9 @@ async fn profile(
             profile.store_segments(&frame, &predictions)?;
             profile.held_out = false;
             profile.vectors = vectors;
+            if let Some(times) = &times {
+                profile.record_history(&frame, &predictions, times)?;
+            }
             profile.to_bytes()
         });
         bytes

@@ -125,6 +125,7 @@ pub(super) fn write(context: &Context, deployment: &str, tally: &Tally, mut rows
         inputs: &Frame::default(),
         predictions: &rows.scores,
         at: &rows.at,
+        keys: &[],
         ids: &rows.ids,
         columns: &columns,
         window_micros: covey_drift::window_micros_of(&context.control.current(), deployment),

@@ -213,11 +213,12 @@ async fn score(
         ));
     }
     let at = query.event_times(now);
+    let keys = covey_drift::row_keys(plan.as_deref(), &query.rows);
     let input = ScoreInput {
         inputs: Arc::new(inputs),
         row_by_row: query.row_by_row,
         input_time: started.elapsed(),
-        metadata: (!query.is_counted()).then_some(ServingMetadata { at }),
+        metadata: (!query.is_counted()).then_some(ServingMetadata { at, keys }),
     };
     let scored = slot.score(&attempt, input, query.parameters()).await?;
     let mut prediction = Prediction {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_ml::Frame;
+use covey_ml::drift::entities::RowKeys;
 use covey_registry::scorer::ModelScores;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -39,6 +40,8 @@ pub(super) struct ScoreInput {
 pub(super) struct ServingMetadata {
     /// The event time of each row, or a single one for all rows.
     pub(super) at: Vec<Timestamp>,
+    /// The join keys of each row, if the request has any.
+    pub(super) keys: Vec<RowKeys>,
 }
 
 /// An input with the version that should score it.
@@ -141,7 +144,7 @@ impl ReplicaContext<'_> {
             lookup_time: scored.lookup_time,
             compute_time: scored.compute_time,
         });
-        let Some(ServingMetadata { at }) = &request.input.metadata else {
+        let Some(ServingMetadata { at, keys }) = &request.input.metadata else {
             return;
         };
         let rows = failed_rows::count_succeeded(predictions.len(), &scored.reasons);
@@ -160,6 +163,7 @@ impl ReplicaContext<'_> {
                 scored.reasons.get(row).is_none_or(String::is_empty)
             }),
             at,
+            keys,
             ids: &[],
             columns: &LoggedColumns::default(),
             window_micros: covey_drift::window_micros_of(&catalog, name),

@@ -293,6 +293,33 @@ async fn segments_expose_pii(caller: &Client) -> bool {
     !breakdown.masked
 }
 
+/// Whether a replay scores the income.
+async fn replay_exposes_pii(caller: &Client) -> bool {
+    let monitor = v1::Monitor {
+        name: "trial".to_owned(),
+        deployment: "live".to_owned(),
+        window_micros: covey_state::time_span::DAY,
+        psi_threshold: 0.25,
+        js_threshold: 0.2,
+        drift_share: 0.5,
+        ..v1::Monitor::default()
+    };
+    let request = v1::ReplayDriftRequest {
+        monitor: Some(monitor),
+        ..v1::ReplayDriftRequest::default()
+    };
+    match caller.monitoring().replay_drift(request).await {
+        Ok(reply) => reply.get_ref().reports[0]
+            .scores
+            .iter()
+            .any(|score| score.feature == INCOME),
+        Err(error) => {
+            assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+            false
+        }
+    }
+}
+
 /// Checks predictions and the data stored about them.
 async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
     let drift_request = v1::ListDriftRequest {
@@ -320,6 +347,7 @@ async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
             let score = scores.iter().find(|score| score.feature == INCOME).unwrap();
             !score.masked
         }
+        "covey.v1.Monitoring/ReplayDrift" => replay_exposes_pii(caller).await,
         "covey.v1.Monitoring/GetPerformance" => segments_expose_pii(caller).await,
         "covey.v1.Monitoring/ExportPredictions" => {
             let request = v1::ExportPredictionsRequest {

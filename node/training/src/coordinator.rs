@@ -287,7 +287,7 @@ impl ClaimedJob {
         };
         let spec = self.trainer.spec();
         let profile = tokio::select! {
-            profile = reference::complete(context, &self.dataset, spec, trained.profile.clone()) => profile?,
+            profile = reference::complete(context, &self.dataset, spec, &trained.artifact, trained.profile.clone()) => profile?,
             () = self.claim.revoked() => return Ok(()),
         };
         if let Some(report) = &mut report {

@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_features::push::EVENT_TIME;
 use covey_ml::quality::LabeledScores;
 use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Frame, Model, Output, TrainedModel, Trainer};
@@ -16,7 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner};
 use covey_state::ClusterFeature;
-use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::{ModelVersion, SignatureField, component};
 use tokio::time::Instant;
 
@@ -181,7 +180,7 @@ pub(super) async fn span(
     dataset: &DatasetManifest,
 ) -> Result<Option<(i64, i64)>, Failure> {
     let file = StoredDataset::open(context, dataset).await?;
-    Ok(file.file().span(time_column(&dataset.spec)))
+    Ok(file.file().span(dataset.spec.time_column()))
 }
 
 /// Reads a numeric or timestamp column of a dataset, partition by partition.
@@ -205,15 +204,6 @@ pub(super) async fn is_numeric(
     let file = StoredDataset::open(context, dataset).await?.only(name);
     let (frame, _memory) = read(context, file, dataset, 0..dataset.rows.min(1)).await?;
     Ok(frame.floats(name).is_ok())
-}
-
-/// The column of a dataset with the time of each example.
-pub fn time_column(spec: &DatasetSpec) -> &str {
-    match &spec.spine {
-        Spine::View { timestamp, .. } => timestamp.as_deref().unwrap_or(EVENT_TIME),
-        Spine::File { timestamp, .. } => timestamp,
-        Spine::Served { .. } | Spine::Grid(_) => EVENT_TIME,
-    }
 }
 
 /// Reads some rows of a dataset. The lease holds the memory that they need.

@@ -51,7 +51,7 @@ use covey_state::{Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
 
 pub use claim::Claim;
-pub use evaluate::{column, time_column};
+pub use evaluate::column;
 pub use evaluation::evaluate_dataset;
 pub use fitting::serve as serve_fit;
 pub use free_text::job_warnings as free_text_warnings;

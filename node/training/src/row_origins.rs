@@ -9,8 +9,6 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::serving::comparison::entity_columns;
 
-use super::evaluate::time_column;
-
 /// The origins of the rows that were added so far. The default collects nothing.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct RowOrigins {
@@ -31,7 +29,7 @@ impl RowOrigins {
         let names = keys.map(|key| key.name.clone());
         Self {
             key_columns: entity_columns(names.filter(|name| dataset.columns.contains(name))),
-            time_column: Some(time_column(&dataset.spec).to_owned()),
+            time_column: Some(dataset.spec.time_column().to_owned()),
             ..Self::default()
         }
     }

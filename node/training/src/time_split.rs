@@ -33,7 +33,7 @@ pub(super) async fn with_time_split(
     if fraction.is_none() && (is_in_order || trainer.spec().algorithm.held_out_share().is_none()) {
         return Ok(trainer);
     }
-    let column = evaluate::time_column(&dataset.spec).to_owned();
+    let column = dataset.spec.time_column().to_owned();
     let times = evaluate::column(context, dataset, &column).await?;
     let gap = label_gap(dataset);
     let sizes = dataset.partitions.clone();

@@ -117,7 +117,7 @@ pub(super) async fn begin(
     let folds = match &search_spec.group_column {
         Some(column) => Split::by_group(column, search_spec.folds),
         None => {
-            let column = evaluate::time_column(&dataset.spec);
+            let column = dataset.spec.time_column();
             let times = evaluate::column(context, dataset, column).await?;
             let times = trainer.spec().algorithm.training_times(times);
             match super::time_split::label_gap(dataset) {

@@ -2,8 +2,8 @@
 
 use covey_state::Timestamp;
 use covey_state::monitoring::monitor::{
-    Alert, DriftReason, DriftReference, DriftReport, DriftStatus, FeatureScore, Monitor, MonitorDefaults,
-    ScoreEvidence,
+    Alert, DriftReason, DriftReference, DriftReport, DriftStatus, FeatureScore, InputFault, Monitor,
+    MonitorDefaults, ScoreEvidence,
 };
 use covey_state::registry::VersionId;
 
@@ -18,6 +18,12 @@ const REASONS: [(DriftReason, &str); 5] = [
     (DriftReason::Value, "value"),
     (DriftReason::Missing, "missing"),
     (DriftReason::NewCategories, "new_categories"),
+];
+/// The name of each fault in the API.
+const FAULTS: [(InputFault, &str); 3] = [
+    (InputFault::UnitChange, "unit_change"),
+    (InputFault::StuckValue, "stuck_value"),
+    (InputFault::NullJump, "null_jump"),
 ];
 /// The status of a drifted window or segment.
 const DRIFTED: &str = "drifted";
@@ -99,6 +105,8 @@ impl From<FeatureScore> for v1::FeatureScore {
     fn from(score: FeatureScore) -> Self {
         let reason = score.evidence.and_then(|it| it.reason);
         let reason = REASONS.iter().find(|(each, _)| Some(*each) == reason);
+        let fault = score.evidence.and_then(|it| it.fault);
+        let fault = FAULTS.iter().find(|(each, _)| Some(*each) == fault);
         Self {
             feature: score.feature,
             psi: score.psi,
@@ -111,6 +119,8 @@ impl From<FeatureScore> for v1::FeatureScore {
             excess_psi: score.evidence.map(|it| it.excess_psi),
             reason: reason.map_or("", |(_, name)| *name).to_owned(),
             effect: score.evidence.and_then(|it| it.effect),
+            fault: fault.map_or("", |(_, name)| *name).to_owned(),
+            usual: score.evidence.is_some_and(|it| it.is_usual),
         }
     }
 }
@@ -118,6 +128,7 @@ impl From<FeatureScore> for v1::FeatureScore {
 impl From<v1::FeatureScore> for FeatureScore {
     fn from(score: v1::FeatureScore) -> Self {
         let reason = REASONS.iter().find(|(_, name)| *name == score.reason);
+        let fault = FAULTS.iter().find(|(_, name)| *name == score.fault);
         let evidence = score
             .p_value
             .zip(score.excess_psi)
@@ -126,6 +137,8 @@ impl From<v1::FeatureScore> for FeatureScore {
                 excess_psi,
                 reason: reason.map(|(reason, _)| *reason),
                 effect: score.effect,
+                fault: fault.map(|(fault, _)| *fault),
+                is_usual: score.usual,
             });
         Self {
             feature: score.feature,
@@ -152,6 +165,7 @@ impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
             masked: false,
         };
         let details = report.details.as_deref();
+        let noise = details.and_then(|it| it.noise);
         Self {
             status: status(&report).to_owned(),
             window_micros: details.map_or(0, |it| it.window_micros),
@@ -160,6 +174,12 @@ impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
             drifted_features: report.drifted_features(),
             segments: report.segments().iter().map(segment).collect(),
             segment: String::new(),
+            faults: report.faults().to_vec(),
+            noise: noise
+                .map_or("", |it| if it.is_learned { "learned" } else { "training" })
+                .to_owned(),
+            noise_windows: noise.map_or(0, |it| it.windows),
+            effective_rows: details.and_then(|it| it.effective_rows),
             version: version.number,
             model: version.model,
             window_start_micros: window.micros(),
@@ -187,6 +207,7 @@ impl From<Alert> for v1::Alert {
             model: alert.version.model,
             window_start_micros: alert.window.micros(),
             features: alert.features,
+            faults: alert.faults,
             at_micros: alert.at.micros(),
             segments: alert.segments.into_iter().map(segment).collect(),
             deployment: String::new(),
@@ -231,6 +252,8 @@ mod tests {
                     excess_psi: 0.15,
                     reason: Some(DriftReason::Tail),
                     effect: Some(-0.02),
+                    fault: Some(InputFault::StuckValue),
+                    is_usual: true,
                 }),
             };
             assert_eq!(FeatureScore::from(v1::FeatureScore::from(score.clone())), score);

@@ -38,6 +38,7 @@ impl TryFrom<v1::Pipeline> for Pipeline {
                 .then_some(pipeline.label_maturity_micros),
             predict: pipeline.predict.map(Predict::try_from).transpose()?.map(Box::new),
             paused: pipeline.paused,
+            skip_faults: pipeline.skip_faults,
             owner: None,
         })
     }
@@ -138,6 +139,7 @@ impl From<Pipeline> for v1::Pipeline {
             label_maturity_micros: pipeline.label_maturity_micros.unwrap_or(0),
             predict: pipeline.predict.map(|predict| (*predict).into()),
             paused: pipeline.paused,
+            skip_faults: pipeline.skip_faults,
         }
     }
 }
@@ -252,6 +254,7 @@ mod tests {
             label_maturity_micros: lookback_micros,
             predict: None,
             paused: lookback_micros.is_some(),
+            skip_faults: lookback_micros.is_some(),
             owner: None,
         }
     }

@@ -143,9 +143,9 @@ impl Command {
             Self::KeepReceipt(_) => facts(DeploymentOutputs.since(), INTERNAL, Nothing),
             Self::PutMonitor(monitor) => definitions::monitor(monitor),
             Self::FlushDrift { deployment: _, source: _, sequence: _, windows: _, predictions: _, served, details } =>
-                facts(needs([(PredictionLog, served.is_some()), (DriftDetails, !details.is_empty())]), INTERNAL, Nothing),
+                facts(needs([(PredictionLog, served.is_some()), (DriftDetails, !details.is_empty()), (DriftNoise, details.iter().any(|it| !it.entities.is_empty()))]), INTERNAL, Nothing),
             Self::ReportDrift { deployment: _, version: _, window: _, report, alert } =>
-                facts(needs([(PreliminaryReports, report.preliminary.is_some()), (DriftDetails, report.has_v3_results() || alert.iter().any(|it| !it.segments.is_empty()))]), INTERNAL, Nothing),
+                facts(needs([(PreliminaryReports, report.preliminary.is_some()), (DriftDetails, report.has_v3_results() || alert.iter().any(|it| !it.segments.is_empty())), (DriftNoise, report.has_v4_results() || alert.iter().any(|it| !it.faults.is_empty()))]), INTERNAL, Nothing),
             Self::RecordLabels { deployment, window_micros: _, labels: _ } => facts(ALWAYS, write("record labels").on(Deployment, deployment), Nothing),
             Self::SubmitLabels(batch) => facts(LabelPolicies.since(), write("record labels").on(Deployment, &batch.deployment), Nothing),
             Self::Log(_) => facts(SpreadLogs.since(), INTERNAL, Nothing),

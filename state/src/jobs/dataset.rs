@@ -208,6 +208,18 @@ pub struct Rewrite {
 }
 
 impl DatasetSpec {
+    /// The column with each example's event time.
+    pub fn time_column(&self) -> &str {
+        match &self.spine {
+            Spine::View {
+                timestamp: Some(name),
+                ..
+            }
+            | Spine::File { timestamp: name, .. } => name.as_str(),
+            Spine::View { .. } | Spine::Served { .. } | Spine::Grid(_) => "event_time",
+        }
+    }
+
     /// The field of a setting that needs [`Feature::Fingerprints`], if it has one.
     pub fn option_of_version_4(&self) -> Option<&'static str> {
         match &self.spine {

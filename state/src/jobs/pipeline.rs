@@ -101,6 +101,11 @@ pub struct Pipeline {
     #[cbor(skip_if = "std::ops::Not::not")]
     #[serde(skip)]
     pub paused: bool,
+    /// Whether a drift alert with a broken input starts no run.
+    #[n(21)]
+    #[cbor(skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub skip_faults: bool,
     /// The owner of a retraining pipeline, since cluster version 4. Read it with [`Self::owner()`].
     #[n(19)]
     #[serde(skip)]
@@ -151,11 +156,12 @@ impl Pipeline {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             name: _, model: _, alias: _, dataset: _, lookback_micros: _, algorithm: _, parameters: _, seed: _, exclude: _, holdout_micros: _,
-            gate_metric, gate_margin: _, gate_days_min, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, owner,
+            gate_metric, gate_margin: _, gate_days_min, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, skip_faults, owner,
         } = self;
         needs([
             (Feature::ClusteredComparisons, gate_days_min.is_some()),
             (Feature::CustomJobs, run.is_some()),
+            (Feature::DriftNoise, *skip_faults),
             (Feature::ExtendedTraining, !text_parameters.is_empty()),
             (Feature::Schedules, schedule.is_some() || !["auc", "log_loss"].contains(&gate_metric.as_str())),
             (Feature::LabelPolicies, label_maturity_micros.is_some()),

@@ -3,6 +3,7 @@
 //! Invariant: a window's counters are the sum over sources of the deltas with distinct sequence numbers, so a flush that
 //! is sent twice counts once.
 
+mod checks;
 mod details;
 
 use std::collections::BTreeMap;
@@ -10,9 +11,11 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+pub use self::checks::{RETAINED_WINDOWS_MAX, check_window};
 pub use self::details::{
-    DriftReason, DriftReference, DriftStatus, MonitorDefaults, ReportDetails, SEGMENT_COLUMNS_MAX,
-    ScoreEvidence, UNSEEN_HASHES_MAX, WINDOW_SEGMENTS_MAX, WindowDetails, segment_column,
+    DriftReason, DriftReference, DriftStatus, InputFault, MeasuredNoise, MonitorDefaults, ReportDetails,
+    SEGMENT_COLUMNS_MAX, ScoreEvidence, UNSEEN_HASHES_MAX, WINDOW_SEGMENTS_MAX, WindowDetails,
+    segment_column,
 };
 use crate::id::{NodeId, Timestamp};
 use crate::machine::version::{ClusterFeature as Feature, ClusterFeature, ClusterVersion, needs};
@@ -114,7 +117,7 @@ pub struct FeatureCounts {
     pub named: BTreeMap<String, u64>,
     /// Rows without a value.
     pub missing: u64,
-    /// Rows whose category exceeded the capacity of `named`.
+    /// Rows whose category exceeded the capacity of `named`. For numbers, the rows that are far outside the bins.
     pub other: u64,
 }
 
@@ -365,6 +368,40 @@ impl DriftReport {
         drifted.into_iter().map(|score| score.feature.clone()).collect()
     }
 
+    /// The broken inputs, in all rows or in a segment.
+    pub fn faults(&self) -> &[String] {
+        match &self.details {
+            Some(details) => &details.faults,
+            None => &[],
+        }
+    }
+
+    /// Removes the results that need cluster version 4.
+    pub fn remove_v4_results(&mut self) {
+        for evidence in self.scores.iter_mut().filter_map(|score| score.evidence.as_mut()) {
+            (evidence.fault, evidence.is_usual) = (None, false);
+        }
+        if let Some(details) = &mut self.details {
+            (details.noise, details.effective_rows) = (None, None);
+            details.faults.clear();
+            details
+                .segments
+                .iter_mut()
+                .for_each(|(_, part)| part.remove_v4_results());
+        }
+    }
+
+    /// Whether it has results that need cluster version 4.
+    pub(crate) fn has_v4_results(&self) -> bool {
+        let mut evidence = self.scores.iter().filter_map(|score| score.evidence);
+        evidence.any(|it| it.fault.is_some() || it.is_usual)
+            || self
+                .details
+                .iter()
+                .any(|it| it.noise.is_some() || it.effective_rows.is_some() || !it.faults.is_empty())
+            || self.segments().iter().any(|(_, part)| part.has_v4_results())
+    }
+
     /// Whether it has results that need cluster version 3.
     pub(crate) fn has_v3_results(&self) -> bool {
         self.details.is_some() || self.scores.iter().any(|score| score.evidence.is_some())
@@ -394,6 +431,11 @@ pub struct Alert {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub segments: Vec<(String, Vec<String>)>,
+    /// The broken inputs among the features, since cluster version 4.
+    #[n(6)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub faults: Vec<String>,
 }
 
 /// A prediction kept until its label arrives.

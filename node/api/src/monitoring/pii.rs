@@ -106,6 +106,27 @@ impl<'a> DriftMask<'a> {
         Ok(())
     }
 
+    /// Rejects a replay with a hidden input. Its caller chooses the thresholds, so the verdicts would reveal the masked scores.
+    pub(super) async fn replay(
+        &mut self,
+        deployment: &str,
+        reports: &mut Vec<v1::DriftReport>,
+    ) -> Result<(), Failure> {
+        self.reports(deployment, reports).await?;
+        let Some(score) = reports
+            .iter()
+            .flat_map(|report| &report.scores)
+            .find(|score| score.masked)
+        else {
+            return Ok(());
+        };
+        let reason = format!(
+            "input `{}` has personal data that you may not see; a replay requires `read` on its PII columns",
+            score.feature
+        );
+        Err(Failure::Denied { reason })
+    }
+
     pub(super) async fn alerts(&mut self, alerts: &mut Vec<v1::Alert>) -> Result<(), Failure> {
         for alert in alerts.iter_mut() {
             if !alert.segments.is_empty() && !self.policy.is_unrestricted() {

@@ -188,6 +188,9 @@ mod tests {
             period: None,
             features: Vec::new(),
             segments: vec![("country=DE".to_owned(), report(2))],
+            noise: None,
+            effective_rows: None,
+            faults: Vec::new(),
         };
         let whole = DriftReport {
             details: Some(Box::new(details)),
@@ -221,6 +224,9 @@ mod tests {
             segments: segments
                 .map(|(name, features)| (name.to_owned(), report(features)))
                 .into(),
+            noise: None,
+            effective_rows: None,
+            faults: Vec::new(),
         };
         let whole = DriftReport {
             details: Some(Box::new(details)),

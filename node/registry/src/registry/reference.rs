@@ -1,5 +1,5 @@
 //! Reads a version's training set for the parts of its drift reference that the training rounds do not produce: the long tails of
-//! categorical features, and segments.
+//! categorical features, the noise between windows, and segments.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use covey_ml::profile::TrainingSource;
 use covey_ml::profile::segments::SegmentCounts;
 use covey_ml::profile::tail::TailSurvey;
 use covey_ml::training::growing::PartitionSpan;
-use covey_ml::{Frame, ProfileCounts, ReferenceProfile, TrainingSpec};
+use covey_ml::{Artifact, Frame, Model, ProfileCounts, ReferenceProfile, TrainingSpec};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -36,12 +36,26 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const PART_ROWS_MAX: usize = 65_536;
 /// The number of rows read for segments. A larger training set is sampled evenly.
 const SEGMENT_ROWS_MAX: usize = 1 << 20;
+/// The number of rows that the sample for the noise is drawn from. A larger training set is read in evenly spaced parts.
+const HISTORY_ROWS_MAX: usize = 1 << 22;
 
-/// Completes the profile of a newly trained model. The training set is read only if a feature has a long tail.
+/// The state of a pass that samples a training set.
+struct Sampler {
+    parts: Vec<Frame>,
+    profile: ReferenceProfile,
+    spec: TrainingSpec,
+    /// The event time column.
+    time: String,
+    /// The number of rows that the pass reads.
+    rows: usize,
+}
+
+/// Completes the profile of a newly trained model.
 pub async fn complete(
     context: &Context,
     dataset: &DatasetManifest,
     spec: &TrainingSpec,
+    artifact: &Artifact,
     mut profile: ReferenceProfile,
 ) -> Result<ReferenceProfile, Failure> {
     // Workers of earlier releases count the predictions for training rows.
@@ -70,8 +84,87 @@ pub async fn complete(
         spec: spec.clone(),
         dataset_sha256: if omits_hash { String::new() } else { dataset.content.to_string() },
     }));
+    profile.vectors = vectors(&profile).into_keys().collect();
+    let profile = add_tails(context, dataset, spec, profile).await?;
+    add_history(context, dataset, spec, artifact.clone(), profile).await
+}
+
+/// Records how the windows of the training period differ, from a sample of the rows.
+async fn add_history(
+    context: &Context,
+    dataset: &DatasetManifest,
+    spec: &TrainingSpec,
+    artifact: Artifact,
+    profile: ReferenceProfile,
+) -> Result<ReferenceProfile, Failure> {
+    let file = context
+        .artifacts
+        .open_lazy(std::slice::from_ref(&dataset.artifact))?;
+    let time = dataset.spec.time_column().to_owned();
+    let span = context
+        .compute
+        .run(move || DatasetFile::open(file))
+        .await?
+        .span(&time);
+    if span.is_none_or(|(first, last)| first == last) {
+        return Ok(profile);
+    }
+    let (vectors, rows) = (vectors(&profile), HISTORY_ROWS_MAX.min(dataset.rows as usize));
+    let state = Sampler {
+        parts: Vec::new(),
+        profile,
+        spec: spec.clone(),
+        time,
+        rows,
+    };
+    let Sampler {
+        parts,
+        mut profile,
+        time,
+        ..
+    } = read(context, dataset, vectors, HISTORY_ROWS_MAX, state, sample_part).await?;
+    let record = move || -> Result<ReferenceProfile, Failure> {
+        let sample = Frame::concat(&parts).map_err(count_error)?;
+        drop(parts);
+        let model = Scorer::Native(Box::new(Model::new(artifact).map_err(count_error)?));
+        let predictions = model.predict(&sample)?.predictions;
+        let times = sample.floats(&time).map_err(count_error)?;
+        profile
+            .record_history(&sample, &predictions, times)
+            .map_err(count_error)?;
+        Ok(profile)
+    };
+    context.compute.run(record).await
+}
+
+/// Samples the inputs and event times of one part.
+fn sample_part(sampler: &mut Sampler, part: &Frame, span: &PartitionSpan) -> Result<(), Failure> {
+    let Sampler {
+        parts,
+        profile,
+        spec,
+        time,
+        rows,
+    } = sampler;
+    let inputs = spec.reference_inputs(part, span).map_err(count_error)?;
+    let mask = profile.history_sample(span.first..span.first + inputs.rows(), *rows);
+    let sample = inputs.filter(&mask).map_err(count_error)?;
+    let columns = sample
+        .columns()
+        .iter()
+        .filter(|it| it.name == *time || profile.position(&it.name).is_some());
+    parts.push(Frame::new(columns.cloned().collect()).map_err(count_error)?);
+    Ok(())
+}
+
+/// Records the rare categories of the features that have a long tail.
+async fn add_tails(
+    context: &Context,
+    dataset: &DatasetManifest,
+    spec: &TrainingSpec,
+    profile: ReferenceProfile,
+) -> Result<ReferenceProfile, Failure> {
     let vectors = vectors(&profile);
-    profile.vectors = vectors.keys().cloned().collect();
     let Some(survey) = TailSurvey::new(&profile) else {
         return Ok(profile);
     };
@@ -184,7 +277,7 @@ fn count_segments(
 
 /// Visits evenly spaced parts of a training set, with at most about `rows_max` rows. The last one is always included,
 /// because it usually has the held-out rows.
-async fn read<T: Send + 'static>(
+pub async fn read<T: Send + 'static>(
     context: &Context,
     dataset: &DatasetManifest,
     vectors: BTreeMap<String, u16>,

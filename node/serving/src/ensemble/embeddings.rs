@@ -77,6 +77,7 @@ pub(crate) fn count_query_vectors(
             inputs: &components,
             predictions: &outputs[..1],
             at,
+            keys: &[],
             ids: &[],
             columns: &LoggedColumns::default(),
             window_micros: covey_drift::window_micros_of(&catalog, name),

@@ -179,7 +179,7 @@ impl EnsembleRequest<'_> {
         if Instant::now() < caller.deadline {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);
             slot.predictions.fetch_add(rows, Ordering::Relaxed);
-            request.count(now, &steps, &finals, &prediction.reasons);
+            request.count(now, &steps, &finals, read.plan.as_deref(), &prediction.reasons);
             request.log(now, &finals, read.plan.as_deref(), &features, &mut prediction);
         }
         if request.query.return_features || prediction.output_values.is_some() {

@@ -100,6 +100,7 @@ pub(super) fn record(
         .extend(sample.map(|sample| sample.column(ids.len())));
     let at = query.event_times(now);
     crate::ensemble::count_query_vectors(context, local, &ranked.features, &at);
+    let keys = covey_drift::row_keys(Some(&*ranked.plan), &query.rows).repeat(ranked.items.len());
     let served = ScoredBatch {
         has_result: &[],
         version: &loaded.id,
@@ -107,6 +108,7 @@ pub(super) fn record(
         inputs: &inputs,
         predictions: &ranked.scores,
         at: &at,
+        keys: &keys,
         ids: &ids,
         columns: &columns,
         window_micros: covey_drift::window_micros_of(&catalog, name),

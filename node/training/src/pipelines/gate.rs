@@ -131,6 +131,7 @@ pub(super) mod tests {
             label_maturity_micros: None,
             predict: None,
             paused: false,
+            skip_faults: false,
             owner: None,
         }
     }

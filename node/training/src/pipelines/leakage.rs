@@ -46,7 +46,7 @@ pub(super) async fn unseen_rows(
     }
     let fitted = last_fitted_time(context, champion, &trained_on).await?;
     let last = fitted.unwrap_or(training_span.1);
-    let times = crate::column(context, holdout, crate::time_column(&holdout.spec)).await?;
+    let times = crate::column(context, holdout, holdout.spec.time_column()).await?;
     Ok(rows_outside(&times, (training_span.0, last)))
 }
 
@@ -65,7 +65,7 @@ async fn last_fitted_time(
     let Some(held_out) = champion.spec.metrics.get(&format!("{HOLDOUT}rows")).copied() else {
         return Ok(None);
     };
-    let mut times = crate::column(context, trained_on, crate::time_column(&trained_on.spec)).await?;
+    let mut times = crate::column(context, trained_on, trained_on.spec.time_column()).await?;
     let Some(last) = times.len().saturating_sub(held_out as usize).checked_sub(1) else {
         return Ok(None);
     };
@@ -82,7 +82,7 @@ async fn rows_outside_erased(
     // A file spine declares no range.
     let (from, until) = super::ranges::range(&erased.spec).unwrap_or((Timestamp::MIN, erased.created_at));
     let last = until.min(erased.created_at).micros().saturating_sub(1);
-    let times = crate::column(context, holdout, crate::time_column(&holdout.spec)).await?;
+    let times = crate::column(context, holdout, holdout.spec.time_column()).await?;
     let rows = rows_outside(&times, (from.micros(), last));
     if rows.is_empty() && !times.is_empty() {
         return Err(Failure::Rejected(Rejection::WrongState {

@@ -109,6 +109,7 @@ mod tests {
             label_maturity_micros: maturity,
             predict: None,
             paused: false,
+            skip_faults: false,
             owner: None,
             ..pipeline("auc", 0.0)
         };

@@ -273,6 +273,8 @@ pub(super) struct PipelineDefinition {
     schedule: Option<ScheduleDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     paused: bool,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    skip_faults: bool,
     predict: Option<PredictDefinition>,
 }
 
@@ -322,6 +324,7 @@ impl PipelineDefinition {
             label_maturity_micros: self.label_maturity.map_or(0, TimeSpan::micros),
             cooldown_micros: self.cooldown.map_or(0, TimeSpan::micros),
             paused: self.paused,
+            skip_faults: self.skip_faults,
             predict: self.predict.map(|predict| v1::pipeline::Predict {
                 deployment: predict.deployment,
                 entities: predict.entities.unwrap_or_default(),

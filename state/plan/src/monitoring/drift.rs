@@ -10,7 +10,6 @@ mod predictions;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use covey_state::catalog::window::WINDOW_MICROS_MAX;
 use covey_state::id::Timestamp;
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::key::Key;
@@ -21,16 +20,17 @@ use covey_state::machine::validation::{
 };
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::monitoring::monitor::{
-    Alert, DriftReference, DriftReport, DriftSummary, DriftWindow, FlushMark, FlushSource, LoggedPrediction,
-    Monitor, SEGMENT_COLUMNS_MAX, STATISTICS, WINDOW_SEGMENTS_MAX, WindowCounts, WindowDetails,
+    Alert, DriftReport, DriftSummary, DriftWindow, FlushMark, FlushSource, LoggedPrediction, Monitor,
+    STATISTICS, WINDOW_SEGMENTS_MAX, WindowCounts, WindowDetails, check_window,
 };
 use covey_state::monitoring::prediction_log::ServedBatch;
 use covey_state::record::Record;
 use covey_state::registry::VersionId;
 use covey_state::serving::deployment::DeploymentRecord;
-use covey_state::time_span::{MINUTE, format_time_span};
 
 use crate::draft::{Draft, PlanError, PlanResult};
+
+pub use covey_state::monitoring::monitor::RETAINED_WINDOWS_MAX;
 
 pub use self::labels::{EARLY_LABELS_MAX, RETAINED_OUTCOMES_MAX};
 pub(crate) use self::labels::{record_labels, submit_labels};
@@ -39,10 +39,6 @@ pub use self::predictions::RETAINED_PREDICTIONS_MAX;
 
 /// Maximum number of windows per flush.
 pub const WINDOWS_MAX: usize = 1_000;
-/// Maximum number of windows retained per deployment.
-pub const RETAINED_WINDOWS_MAX: u64 = 10_000;
-/// Maximum number of features that a monitor watches by name.
-const WATCHED_MAX: usize = 1_000;
 /// Maximum number of windows of one version that have the same start and different lengths.
 const WINDOW_LENGTHS_MAX: usize = 100;
 
@@ -356,16 +352,6 @@ fn put_alert(
     Ok(())
 }
 
-fn check_window(field: &str, micros: i64) -> Result<(), Rejection> {
-    ensure((MINUTE..=WINDOW_MICROS_MAX).contains(&micros), field, || {
-        format!(
-            "{} is not a window from 1m to {}",
-            format_time_span(micros),
-            format_time_span(WINDOW_MICROS_MAX)
-        )
-    })
-}
-
 fn check_monitor(monitor: &Monitor, version: ClusterVersion) -> Result<(), Rejection> {
     check_object_name(version, "name", &monitor.name)?;
     check_window("window_micros", monitor.window_micros)?;
@@ -373,73 +359,7 @@ fn check_monitor(monitor: &Monitor, version: ClusterVersion) -> Result<(), Rejec
         .quality
         .iter()
         .try_for_each(prediction_log::check_quality)?;
-    check_limit(monitor.watch.len(), WATCHED_MAX, "watched features of a monitor")?;
-    monitor
-        .watch
-        .iter()
-        .try_for_each(|feature| check_text("watch", feature))?;
-    for statistic in STATISTICS {
-        let Some(threshold) = (statistic.threshold)(monitor) else {
-            continue;
-        };
-        ensure(threshold.is_finite() && threshold > 0.0, statistic.field, || {
-            format!("{threshold} is not above zero")
-        })?;
-    }
-    check_segments(&monitor.segments)?;
-    if let Some(reference) = monitor.reference {
-        check_reference(reference, monitor.window_micros)?;
-    }
-    let share = monitor.drift_share;
-    ensure(share > 0.0 && share <= 1.0, "drift_share", || {
-        format!("{share} is not above 0 and at most 1")
-    })
-}
-
-fn check_segments(columns: &[String]) -> Result<(), Rejection> {
-    check_limit(columns.len(), SEGMENT_COLUMNS_MAX, "segment columns of a monitor")?;
-    for (position, column) in columns.iter().enumerate() {
-        check_text("segments", column)?;
-        ensure(!column.is_empty() && !column.contains('='), "segments", || {
-            format!("`{column}` is not a column name; list columns without values, such as `country`")
-        })?;
-        ensure(!columns[..position].contains(column), "segments", || {
-            format!("`{column}` is listed twice")
-        })?;
-    }
-    Ok(())
-}
-
-fn check_reference(reference: DriftReference, window_micros: i64) -> Result<(), Rejection> {
-    let window = format_time_span(window_micros);
-    match reference {
-        DriftReference::Period { from, until } => {
-            let last = until.floor_to(window_micros);
-            ensure(from <= last.plus_micros(-window_micros), "reference", || {
-                let (from, until) = (from.micros(), until.micros());
-                format!(
-                    "the period from {from}us until {until}us does not contain a whole window of {window}"
-                )
-            })
-        }
-        DriftReference::Previous { offset_micros } => {
-            let (offset, windows) = (format_time_span(offset_micros), offset_micros / window_micros);
-            ensure(
-                windows > 0 && offset_micros % window_micros == 0,
-                "reference.previous",
-                || format!("{offset} is not a positive multiple of the window, {window}"),
-            )?;
-            ensure(
-                windows.unsigned_abs() < RETAINED_WINDOWS_MAX,
-                "reference.previous",
-                || {
-                    format!(
-                        "{offset} is {windows} windows of {window}, but only {RETAINED_WINDOWS_MAX} are retained"
-                    )
-                },
-            )
-        }
-    }
+    monitor.check_comparison()
 }
 
 fn check_deltas((deltas, details): Deltas<'_>) -> Result<(), Rejection> {

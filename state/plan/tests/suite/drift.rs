@@ -5,8 +5,9 @@ use covey_plan::{RETAINED_WINDOWS_MAX, WINDOWS_MAX};
 use covey_state::id::NodeId;
 use covey_state::machine::output::CommandOutput;
 use covey_state::monitoring::monitor::{
-    DriftReference, DriftReport, DriftStatus, DriftWindow, FeatureCounts, FeatureScore, FlushSource,
-    LoggedPrediction, Monitor, ReportDetails, WindowCounts, WindowDetails,
+    Alert, DriftReference, DriftReport, DriftStatus, DriftWindow, FeatureCounts, FeatureScore, FlushSource,
+    InputFault, LoggedPrediction, MeasuredNoise, Monitor, ReportDetails, ScoreEvidence, WindowCounts,
+    WindowDetails,
 };
 use covey_state::registry::VersionId;
 use covey_state::time_span::HOUR;
@@ -189,6 +190,9 @@ fn report_with(segments: &[&str]) -> DriftReport {
             .iter()
             .map(|name| ((*name).to_owned(), report_with(&[])))
             .collect(),
+        noise: None,
+        effective_rows: None,
+        faults: Vec::new(),
     };
     DriftReport {
         rows: 1,
@@ -223,7 +227,55 @@ fn flush_window(node: u32, window_micros: i64) -> Command {
             window_micros,
             unseen: [(0, unseen().collect())].into(),
             segments: [(format!("country={}", node % 2), counts(Vec::new()))].into(),
+            entities: Vec::new(),
         }],
+    }
+}
+
+/// A flush that also counts the entities of `node` join keys.
+pub(crate) fn flush_entities(node: u32) -> Command {
+    let mut command = flush_window(node, HOUR);
+    if let Command::FlushDrift { details, .. } = &mut command {
+        details[0].entities = vec![vec![60, 40]; node as usize];
+    }
+    command
+}
+
+/// A report and an alert with all results of cluster version 4.
+pub(crate) fn report_fault() -> Command {
+    let (mut report, faults) = (report_with(&[]), vec!["amount".to_owned()]);
+    report.scores[0].evidence = Some(ScoreEvidence {
+        p_value: 0.0,
+        excess_psi: 1.0,
+        reason: None,
+        effect: None,
+        fault: Some(InputFault::NullJump),
+        is_usual: true,
+    });
+    if let Some(details) = &mut report.details {
+        details.noise = Some(MeasuredNoise {
+            windows: 7,
+            is_learned: true,
+        });
+        details.effective_rows = Some(1);
+        details.faults.clone_from(&faults);
+    }
+    let version = samples::version_id(1);
+    let alert = Some(Alert {
+        monitor: "fraud-drift".to_owned(),
+        version: version.clone(),
+        window: START,
+        features: faults.clone(),
+        at: START,
+        segments: Vec::new(),
+        faults,
+    });
+    Command::ReportDrift {
+        deployment: "fraud-live".to_owned(),
+        version,
+        window: START,
+        report,
+        alert,
     }
 }
 
@@ -252,6 +304,17 @@ fn segments_and_unseen_categories_merge_in_any_order() {
         (200, 64)
     );
     assert_eq!(window.counts.features[0].named.len(), 16);
+}
+
+#[test]
+fn entity_counts_merge_in_any_order_and_count_once() {
+    for nodes in [[1, 2, 1], [2, 2, 1]] {
+        let world = TestGroup::at_version(ClusterVersion::V4, nodes.map(flush_entities));
+        assert_eq!(
+            stored_window(&world, START).details.unwrap().entities,
+            [[120, 80], [60, 40]]
+        );
+    }
 }
 
 #[test]

@@ -302,6 +302,7 @@ fn drift_is_counted_scored_and_labelled() {
         features: Vec::new(),
         at: START,
         segments: Vec::new(),
+        faults: Vec::new(),
     };
     let report = |rows| Command::ReportDrift {
         deployment: deployment(),

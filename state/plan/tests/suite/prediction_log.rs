@@ -248,6 +248,7 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
             features: Vec::new(),
             at: START,
             segments: Vec::new(),
+            faults: Vec::new(),
         }),
     };
     let mut world = TestGroup::after([flush(1), drift_report(5, Some(true), false)]);

@@ -368,6 +368,7 @@ pub(crate) fn pipeline() -> Pipeline {
         label_maturity_micros: None,
         predict: None,
         paused: false,
+        skip_faults: false,
         owner: None,
         text_parameters: BTreeMap::new(),
         schedule: None,

@@ -1,4 +1,4 @@
-//! The parts of monitors, drift windows and reports that need cluster version 3.
+//! The parts of monitors, drift windows and reports that need cluster version 3 or later.
 //!
 //! A segment is identified by the string `COLUMN=VALUE`.
 //!
@@ -89,6 +89,10 @@ pub struct WindowDetails {
     /// The counters of each segment that has rows.
     #[cbor(n(2), with = "crate::machine::packed")]
     pub segments: BTreeMap<String, WindowCounts>,
+    /// The rows per hash bucket of each join key, since cluster version 4.
+    #[n(3)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub entities: Vec<Vec<u64>>,
 }
 
 impl WindowDetails {
@@ -100,6 +104,14 @@ impl WindowDetails {
             smallest.extend(hashes);
             while smallest.len() > UNSEEN_HASHES_MAX {
                 smallest.pop_last();
+            }
+        }
+        self.entities
+            .resize(self.entities.len().max(delta.entities.len()), Vec::new());
+        for (totals, added) in self.entities.iter_mut().zip(&delta.entities) {
+            totals.resize(totals.len().max(added.len()), 0);
+            for (total, rows) in totals.iter_mut().zip(added) {
+                *total = total.saturating_add(*rows);
             }
         }
         for (segment, counts) in &delta.segments {
@@ -132,6 +144,31 @@ pub enum DriftReason {
     NewCategories,
 }
 
+/// A way in which an input is broken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum InputFault {
+    /// The values have another order of magnitude.
+    #[n(0)]
+    UnitChange,
+    /// Nearly all rows have one value.
+    #[n(1)]
+    StuckValue,
+    /// More values are missing.
+    #[n(2)]
+    NullJump,
+}
+
+/// The windows from which the usual range of each feature was measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct MeasuredNoise {
+    #[n(0)]
+    pub windows: u32,
+    /// Whether they are the first served windows, instead of those of the training period.
+    #[n(1)]
+    pub is_learned: bool,
+}
+
 /// The basis of the decision on one feature.
 #[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
 pub struct ScoreEvidence {
@@ -148,6 +185,13 @@ pub struct ScoreEvidence {
     /// predictions that change.
     #[n(3)]
     pub effect: Option<f64>,
+    /// How it is broken, if the model uses it. This and the next field need cluster version 4.
+    #[n(4)]
+    pub fault: Option<InputFault>,
+    /// Whether the change would be drift in independent rows, but is ordinary for this traffic.
+    #[n(5)]
+    #[cbor(skip_if = "std::ops::Not::not")]
+    pub is_usual: bool,
 }
 
 /// Whether a window or segment could be evaluated.
@@ -185,4 +229,14 @@ pub struct ReportDetails {
     /// The report of each segment. A stored report omits their scores, which are under [`crate::Key::DriftSegment`].
     #[n(5)]
     pub segments: Vec<(String, DriftReport)>,
+    /// `None` if no range was measured. This and the following fields need cluster version 4.
+    #[n(6)]
+    pub noise: Option<MeasuredNoise>,
+    /// The sample size of the tests, if repeated entities have reduced it.
+    #[n(7)]
+    pub effective_rows: Option<u64>,
+    /// The broken inputs, including those of the segments.
+    #[n(8)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub faults: Vec<String>,
 }

@@ -22,6 +22,7 @@ impl EnsembleRequest<'_> {
         now: Timestamp,
         steps: &[MemberResult],
         finals: &[MemberResult],
+        plan: Option<&ServicePlan>,
         reasons: &[String],
     ) {
         if self.query.is_counted() {
@@ -41,6 +42,7 @@ impl EnsembleRequest<'_> {
                 .with_label_values(&[deployment])
                 .inc_by(result.cached.into());
         }
+        let keys = covey_drift::row_keys(plan, &self.query.rows);
         let empty = LoggedColumns::default();
         for (position, result) in steps.iter().chain(finals).enumerate() {
             let components = self.loaded(result).monitored_outputs(&result.scores.outputs);
@@ -54,7 +56,13 @@ impl EnsembleRequest<'_> {
                 predictions.map(|(row, prediction)| if succeeded(row) { *prediction } else { f64::NAN });
             let predictions: Vec<f64> = predictions.collect();
             let has_result = failed_rows::has_result(&result.scores, |at| succeeded(&result.rows[at]));
+            let keys: Vec<_> = result
+                .rows
+                .iter()
+                .filter_map(|row| keys.get(*row).copied())
+                .collect();
             let served = ScoredBatch {
+                keys: &keys,
                 has_result: &has_result,
                 profile: self.loaded(result).profile.as_ref(),
                 ..self.served(result, inputs, &predictions, &empty)
@@ -127,6 +135,7 @@ impl EnsembleRequest<'_> {
             predictions,
             has_result: &[],
             at: &[],
+            keys: &[],
             ids: &[],
             columns: logged,
             window_micros: covey_drift::window_micros_of(

@@ -23,7 +23,7 @@ use super::{Lines, comparisons, kind, stored_streams};
 use crate::suite::generated::access::{binding, origin, role, token};
 use crate::suite::owners::user;
 use crate::suite::world::{START, TestGroup};
-use crate::suite::{alerts, backups, projects, samples, sources};
+use crate::suite::{alerts, backups, drift, projects, samples, sources};
 
 fn owned_token() -> ApiToken {
     ApiToken {
@@ -155,6 +155,9 @@ fn commands() -> Vec<(String, Command)> {
         ("Suppress.Override", Command::Suppress(SuppressionCommand::Override([Digest::of(b"card")].into()))),
         ("InstallSchema.first_id", install(|it| it.first_id = Some(samples::VIEW))),
         ("Project.Revoke", Command::Project(ProjectCommand::Revoke("payments".to_owned(), ["ads".to_owned()].into()))),
+        ("FlushDrift.entities", drift::flush_entities(1)),
+        ("ReportDrift.faults", drift::report_fault()),
+        ("PutPipeline.skip_faults", Command::PutPipeline(Pipeline { skip_faults: true, ..samples::pipeline() })),
         ("PushRows.partial", partial_push()),
         ("PushRows.marks", marked_push()),
         ("PutDataset.recompute", dataset(|it| (it.spec.recompute, it.rules) = (true, Some(ClusterVersion::V4)))),

@@ -1,0 +1,168 @@
+//! Evaluates past windows under a monitor's settings, so that a team can choose them before it enables alerts.
+//!
+//! Invariant: it decides with the code of the live monitor, and stores no result.
+
+mod dataset;
+
+use std::ops::{ControlFlow, Range};
+
+use covey_ml::profile::segments::Segmenter;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::Timestamp;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::monitoring::monitor::{DriftWindow, Monitor, check_window, segment_column};
+use covey_state::registry::VersionId;
+use covey_state::time_span::format_time_span;
+use futures::future::BoxFuture;
+
+use super::evaluation::{Evaluation, monitor_for_version};
+use super::references::ProfiledVersion;
+use super::window_close::is_over;
+use super::windows::{WindowMap, Windows};
+
+/// The maximum number of windows in a replay.
+const WINDOWS_MAX: usize = 1_000;
+/// The maximum number of feature scores in a replay.
+const SCORES_MAX: usize = 100_000;
+/// The number of windows that are read at once.
+const PAGE_WINDOWS: usize = 16;
+
+/// Handles `Monitoring.ReplayDrift`, without masking. `manifest` is that of the requested dataset, if any.
+pub fn replay<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    request: &'a v1::ReplayDriftRequest,
+    manifest: Option<&'a DatasetManifest>,
+) -> BoxFuture<'a, Result<Vec<v1::DriftReport>, Failure>> {
+    Box::pin(async move {
+        let (monitor, mut period) = parse(context, request)?;
+        let (name, length) = (monitor.deployment.as_str(), monitor.window_micros);
+        let references = super::cached_references(context).await?;
+        let counted = match manifest {
+            Some(manifest) => {
+                Some(dataset::count(context, caller, &references, &monitor, manifest, period.clone()).await?)
+            }
+            None => {
+                // The counters of a node that does not respond are missing for the live monitor too.
+                super::flush_predictions(context, caller, name).await;
+                None
+            }
+        };
+        let windows = counted.as_ref().map_or(Windows::Merged(length), Windows::Counted);
+        let mut evaluation = Evaluation::new(context, &references, name, Some(&monitor), windows);
+        let (mut reports, mut scores) = (Vec::new(), 0);
+        loop {
+            let page = read_page(context, caller, name, windows, period.clone()).await?;
+            if page.is_empty() {
+                return Ok(reports);
+            }
+            for ((start, version), window) in page {
+                period.start = start.plus_micros(length);
+                let profiled = match references.version(context, caller, &version).await {
+                    Ok(Some(profiled)) => profiled,
+                    // The bins of a deleted version are unknown.
+                    Ok(None) | Err(Failure::NotFound { .. }) => continue,
+                    Err(failure) => return Err(failure),
+                };
+                check_counted(
+                    &monitor_for_version(context, &monitor, &profiled),
+                    &profiled,
+                    &window,
+                )?;
+                let mut report = evaluation.evaluate(profiled, start, &window).await?;
+                report.scored_at = context.clock.now();
+                report.preliminary = Some(!is_over(start, length, report.scored_at));
+                scores += report.scores.len();
+                if reports.len() == WINDOWS_MAX || scores > SCORES_MAX {
+                    return Err(too_long());
+                }
+                reports.push(v1::DriftReport::from((version, start, report)));
+            }
+        }
+    })
+}
+
+/// The monitor, and the range of window starts.
+fn parse(
+    context: &Context,
+    request: &v1::ReplayDriftRequest,
+) -> Result<(Monitor, Range<Timestamp>), Failure> {
+    let catalog = context.control.current();
+    let monitor = Monitor::from(request.monitor.clone().unwrap_or_default()).for_cluster(catalog.version());
+    if !catalog.deployments.contains_key(&monitor.deployment) {
+        return Err(context.control.missing("deployment", &monitor.deployment));
+    }
+    check_window("window_micros", monitor.window_micros)?;
+    monitor.check_comparison()?;
+    if request.dataset.is_empty() && request.dataset_version > 0 {
+        return Err(Failure::invalid(
+            "dataset_version",
+            "it has no effect without `dataset`",
+        ));
+    }
+    let from = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
+    let until = request
+        .until_micros
+        .map_or(Timestamp::MAX, Timestamp::from_micros);
+    if from >= until {
+        let reason = format!("{}us is not after the start, {}us", until.micros(), from.micros());
+        return Err(Failure::invalid("until", reason));
+    }
+    Ok((monitor, from..until))
+}
+
+/// The first windows of a period, with all versions of each.
+async fn read_page(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    windows: Windows<'_>,
+    period: Range<Timestamp>,
+) -> Result<WindowMap, Failure> {
+    let mut page = WindowMap::new();
+    let add = |start: Timestamp, version: VersionId, window: DriftWindow| {
+        let is_full = page.len() >= PAGE_WINDOWS && page.keys().all(|(earlier, _)| *earlier < start);
+        if is_full || start >= period.end {
+            return ControlFlow::Break(());
+        }
+        page.insert((start, version), window);
+        ControlFlow::Continue(())
+    };
+    windows
+        .visit(context, caller, deployment, period.start, add)
+        .await?;
+    Ok(page)
+}
+
+/// Rejects the settings that a window's counters cannot show the effect of.
+fn check_counted(monitor: &Monitor, profiled: &ProfiledVersion, window: &DriftWindow) -> Result<(), Failure> {
+    if let Some(own) = window.window_micros().filter(|own| *own != monitor.window_micros) {
+        let (wanted, own) = (format_time_span(monitor.window_micros), format_time_span(own));
+        let reason = format!(
+            "{wanted} is not a multiple of {own}, in which the served rows were counted; choose one, or replay a dataset"
+        );
+        return Err(Failure::invalid("window", reason));
+    }
+    for column in &monitor.segments {
+        let mut segments = window.details.iter().flat_map(|details| details.segments.keys());
+        if !segments.any(|it| segment_column(it) == column.as_str())
+            && Segmenter::new(&profiled.profile, column).is_some()
+        {
+            let reason = format!(
+                "the served rows were not counted by `{column}`; choose another period, or replay a dataset"
+            );
+            return Err(Failure::invalid("segments", reason));
+        }
+    }
+    Ok(())
+}
+
+fn too_long() -> Failure {
+    let reason = format!(
+        "the period is too long for one replay, of up to {WINDOWS_MAX} windows and {SCORES_MAX} feature scores; choose a shorter one, longer windows or fewer segments"
+    );
+    Failure::invalid("until", reason)
+}
