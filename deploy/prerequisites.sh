@@ -18,6 +18,7 @@
 #   --tansu    the Tansu broker, built with Cargo
 #   --bench    etcd, Redis, libfaketime and the other benchmark baselines
 #   --featuretools  featuretools and the datasets of its benchmark
+#   --monitoring    Evidently and NannyML
 set -euo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
@@ -276,6 +277,8 @@ main() {
         install_peer join
         install_peer history
         install_peer use-cases
+    fi
+    if wants --bench || wants --monitoring; then
         install_peer evidently
         install_peer nannyml
     fi

@@ -1,10 +1,9 @@
-"""A year of requests from two real datasets: `entity`, `ts` in local time, `label`, and the model's inputs."""
+"""A year of requests from two real datasets: `entity`, `ts` in local time, `label`, and model inputs."""
 
 from __future__ import annotations
 
 import numpy as np
 import pandas as pd
-
 from suggest import tasks
 
 NEW_YORK = pd.Timedelta(hours=-5)

@@ -8,6 +8,7 @@ mod drift;
 mod peers;
 mod scenarios;
 mod summary;
+mod traffic;
 
 use std::path::Path;
 use std::thread::{self, ScopedJoinHandle};
@@ -50,6 +51,9 @@ fn run(seed: u32, peer_rows: usize) -> Result<Results> {
         for scenario in scenarios::all() {
             let seeds = [(); REFERENCES].map(|()| random.next_u64());
             measured.push((scenario, drift::measure(scenario, &seeds)?));
+        }
+        for scenario in traffic::ALL {
+            measured.push(scenario.measure(&[(); REFERENCES].map(|()| random.next_u64()))?);
         }
         let mut results = vec![("seed".to_owned(), f64::from(seed))];
         results.extend(summary::drift(&measured));

@@ -196,6 +196,7 @@ impl Scenario {
             metric: Metric::Auc,
             tolerance: self.limit,
             looks,
+            days_min: 0,
         }
     }
 

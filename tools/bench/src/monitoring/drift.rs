@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use anyhow::Result;
 use covey_ml::{
-    Column, ColumnValues, FeatureSpec, Frame, ProfileCounts, ReferenceProfile, StringValues, Thresholds,
-    Verdict,
+    Column, ColumnValues, DriftReport, FeatureSpec, Frame, ProfileCounts, ReferenceProfile, StringValues,
+    Thresholds, Verdict,
 };
 use rand::SeedableRng;
 
@@ -58,8 +58,7 @@ impl Simulation {
         ))
     }
 
-    /// Scores new windows, and passes the affected column of each to `observe`. Without a shift, any drifted column is an alarm.
-    /// With one, only the affected column is.
+    /// Scores new windows, and passes the affected column of each to `observe`.
     pub(super) fn run(
         &mut self,
         rows: usize,
@@ -75,14 +74,7 @@ impl Simulation {
             let mut counts = ProfileCounts::zero(&self.profile);
             counts.observe(&self.profile, &frame, &predictions)?;
             let report = covey_ml::score(&self.profile, &counts, &Thresholds::default())?;
-            let is_alarm = if shift == Shift::Unchanged {
-                report.prediction.drifted || report.features.iter().any(|feature| feature.drifted)
-            } else if distribution.is_score() {
-                report.prediction.drifted
-            } else {
-                report.features[0].drifted
-            };
-            alarms += usize::from(is_alarm && report.verdict != Verdict::TooFewRows);
+            alarms += usize::from(is_alarm(&report, distribution, shift));
         }
         Ok(Cell {
             rows,
@@ -115,6 +107,18 @@ pub(super) fn measure(scenario: Scenario, seeds: &[u64]) -> Result<Vec<Cell>> {
         }
     }
     Ok(cells)
+}
+
+/// Without a shift, any drifted column is an alarm. With one, only the affected column is.
+pub(super) fn is_alarm(report: &DriftReport, distribution: Distribution, shift: Shift) -> bool {
+    let has_drifted = if shift == Shift::Unchanged {
+        report.prediction.drifted || report.features.iter().any(|feature| feature.drifted)
+    } else if distribution.is_score() {
+        report.prediction.drifted
+    } else {
+        report.features[0].drifted
+    };
+    has_drifted && report.verdict != Verdict::TooFewRows
 }
 
 /// The features and predictions of some rows, given the column that shifts affect. The other columns never change.
