@@ -168,6 +168,7 @@ class Client:
     drift = _blocking(read_only(monitoring.drift))
     drift_alerts = _blocking(read_only(monitoring.drift_alerts))
     drift_distribution = _blocking(read_only(monitoring.drift_distribution))
+    replay_drift = _blocking(read_only(monitoring.replay_drift))
 
     def feature_stream(self) -> FeatureStream:
         """Returns a stream for many small online reads, which cost the node less CPU time than `features`."""
@@ -268,6 +269,7 @@ class AsyncClient:
     drift = _async(read_only(monitoring.drift))
     drift_alerts = _async(read_only(monitoring.drift_alerts))
     drift_distribution = _async(read_only(monitoring.drift_distribution))
+    replay_drift = _async(read_only(monitoring.replay_drift))
 
     def feature_stream(self) -> AsyncFeatureStream:
         """Returns a stream for many small online reads, which cost the node less CPU time than `features`."""

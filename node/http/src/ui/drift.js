@@ -159,6 +159,9 @@ const alertTable = (deployment, alerts) =>
           table(alerts.toReversed(), {
             window: (alert) => h('a', { href: here({ ...windowQuery(alert), segment: null }) }, minute(alert.windowStartMicros)),
             features: (alert) => wrapped(featureLinks(deployment, alert, list(alert.features))),
+            ...(alerts.some(({ faults }) => faults) && {
+              'broken inputs': (alert) => wrapped(featureLinks(deployment, alert, list(alert.faults))),
+            }),
             ...(alerts.some(({ segments }) => segments) && { segments: (alert) => wrapped(alertSegments(deployment, alert)) }),
             version: ({ model, version }) => versionLink('models', model, version),
             raised: ({ atMicros }) => time(atMicros),

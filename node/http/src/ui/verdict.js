@@ -21,6 +21,13 @@ const REASONS = {
   new_categories: 'more unseen categories',
 };
 
+/** Descriptions of input faults. @type {Record<string, string>} */
+const FAULTS = {
+  unit_change: 'the values have another magnitude',
+  stuck_value: 'nearly all rows have one value',
+  null_jump: 'more values are missing',
+};
+
 /** Identifies the window of a report or alert in a URL. @param {any} report */
 export const windowQuery = ({ windowStartMicros, version }) => ({ window: windowStartMicros ?? 0, version });
 
@@ -70,8 +77,12 @@ export function reference({ status, referencePeriod, referenceRows }) {
 }
 
 /** Whether a feature drifted, and why. @param {any} score */
-export const finding = ({ masked, drifted, reason }) =>
-  masked ? quiet('restricted') : drifted ? [badge('drifted', 'warn'), ' ', REASONS[reason] ?? reason] : quiet('no drift');
+export function finding({ masked, drifted, reason, fault, usual }) {
+  if (masked) return quiet('restricted');
+  if (fault) return [badge('drifted', 'warn'), ' ', badge('fault', 'bad'), ' ', FAULTS[fault] ?? fault];
+  if (drifted) return [badge('drifted', 'warn'), ' ', REASONS[reason] ?? reason];
+  return quiet(usual ? 'no drift; usual for this traffic' : 'no drift');
+}
 
 /**
  * A report's scores: the drifted features in the server's order of importance, then the others by excess PSI.
@@ -92,6 +103,8 @@ export function ranked({ scores, driftedFeatures }) {
 function explanation(report, monitor) {
   const minimum = monitor ? ` The monitor requires ${plural(number(monitor.rowsMin), 'row')}.` : '';
   if (report.status === 'too_few_rows') return `There are too few rows to evaluate.${minimum}`;
+  if (report.status === 'no_reference' && !report.referencePeriod && !report.segment)
+    return `The reference has too few rows, so a baseline is learned from the first windows.${minimum}`;
   if (report.status === 'no_reference') return `The reference is unavailable or has too few rows.${minimum}`;
   const scores = list(report.scores);
   const drifted = report.status ? list(report.driftedFeatures) : scores.filter((it) => it.drifted).map((it) => it.feature);
@@ -103,6 +116,7 @@ function explanation(report, monitor) {
     segments.length > 0 && `${plural(segments.length, 'segment')} drifted.`,
     segments.length > 0 && 'Across all rows,',
     drifted.includes(PREDICTION) ? `${segments.length ? 'the' : 'The'} prediction and ${share} drifted.` : `${share} drifted.`,
+    list(report.faults).length > 0 && `Check the data pipeline of ${report.faults.join(', ')}.`,
     watched.length > 0 && `The monitor watches ${watched.join(', ')}.`,
     drifted.length > 0 && !report.drifted && 'That is not enough to mark the window.',
     report.preliminary && 'The window has not ended, so it raises no alert and will be evaluated again.',
@@ -123,6 +137,7 @@ function rules(monitor) {
     `${percent(driftShare)} of inputs`,
     list(watch).length > 0 && 'a watched feature',
     defaults?.driftShare && 'the prediction, missing values or new categories',
+    defaults?.driftShare && defaults.thresholds && 'one broken or far shifted input',
   ];
   return `Thresholds: ${thresholds.filter(Boolean).join(', ')}. The monitor alerts on drift in ${triggers.filter(Boolean).join(', or in ')}.`;
 }
@@ -137,7 +152,11 @@ export const summary = (report, monitor) => [
   facts({
     version: versionLink('models', report.model, report.version),
     rows: count(report.rows),
+    ...(report.effectiveRows && { 'effective rows': count(report.effectiveRows) }),
     reference: reference(report),
+    ...(report.noise && {
+      'usual range': `from ${plural(number(report.noiseWindows), report.noise === 'learned' ? 'served window' : 'training window')}`,
+    }),
   }),
   monitor && h('p.details', rules(monitor)),
 ];

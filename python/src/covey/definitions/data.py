@@ -302,6 +302,7 @@ class Pipeline(Normalized):
     label_maturity: Duration | None = None
     predict: Predict | None = None
     paused: bool = False
+    skip_faults: bool = False
 
     def wire(self) -> monitoring.Pipeline:
         """Converts this definition to its protobuf message."""
@@ -312,6 +313,7 @@ class Pipeline(Normalized):
             name=self.name,
             predict=self.predict.wire() if self.predict else None,
             paused=self.paused,
+            skip_faults=self.skip_faults,
             model=self.model or "",
             alias=self.alias or "",
             dataset=self.dataset or "",

@@ -95,6 +95,7 @@ def retrain(
         holdout=timedelta(microseconds=end - cutoff),
         gate=gate,
         cooldown="0s",
+        skip_faults=True,
     )
     # A pipeline on a prediction log moves its periods back by the maturity.
     as_of = end + (spec.labels.maturity_micros if spec.HasField("retrieval") else 0)

@@ -6,9 +6,11 @@ from typing import Any
 
 import pyarrow as pa
 
-from ..calls.references import DeploymentName, ModelName
+from ..calls.references import DatasetVersion, DeploymentName, ModelName
+from ..definitions.monitor import Monitor
 from ..errors import InvalidError, PermissionDeniedError
 from ..frame import Frame
+from ..offline.datasets import parse_reference
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values.columns import TIMESTAMP
@@ -37,6 +39,10 @@ _COLUMNS = pa.schema(
         ("effect", pa.float64()),
         ("rank", pa.int64()),
         ("drifted_segments", pa.list_(pa.string())),
+        ("fault", pa.string()),
+        ("usual", pa.bool_()),
+        ("noise", pa.string()),
+        ("effective_rows", pa.int64()),
     ]
 )
 _ALERT_COLUMNS = pa.schema(
@@ -48,6 +54,7 @@ _ALERT_COLUMNS = pa.schema(
         ("features", pa.list_(pa.string())),
         ("segments", pa.list_(pa.string())),
         ("raised_at", TIMESTAMP),
+        ("faults", pa.list_(pa.string())),
     ]
 )
 _BIN_COLUMNS = pa.schema(
@@ -94,6 +101,35 @@ def drift(
     return Frame(pa.Table.from_pylist(rows, schema=_COLUMNS))
 
 
+def replay_drift(
+    monitor: Monitor,
+    *,
+    dataset: DatasetVersion | None = None,
+    since: Timestamp | None = None,
+    until: Timestamp | None = None,
+) -> Plan[Frame]:
+    """Evaluates past windows under a monitor's settings, without storing results or raising alerts.
+
+    Returns the columns of `drift`. A window would alert if it is `window_drifted` and not `preliminary`.
+
+    Args:
+        monitor: The settings to try. Its deployment must exist.
+        dataset: A training set to score with the deployment's model. Defaults to the served rows.
+        since: The earliest window start.
+        until: The exclusive end of the window starts.
+    """
+    request = monitoring.ReplayDriftRequest(
+        monitor=monitor.wire(),
+        from_micros=None if since is None else timestamp_micros("since", since),
+        until_micros=None if until is None else timestamp_micros("until", until),
+    )
+    if dataset is not None:
+        request.dataset, request.dataset_version = parse_reference(dataset)
+    reply = yield from effects.call(api.REPLAY_DRIFT, request, is_long=True)
+    rows = [row for report in reply.reports for row in _report_rows(report)]
+    return Frame(pa.Table.from_pylist(rows, schema=_COLUMNS))
+
+
 def drift_alerts(
     deployment: DeploymentName,
     *,
@@ -121,6 +157,7 @@ def drift_alerts(
             "features": list(alert.features),
             "segments": [each.segment for each in alert.segments],
             "raised_at": alert.at_micros,
+            "faults": list(alert.faults),
         }
         for alert in reply.alerts
     ]
@@ -201,6 +238,9 @@ def _report_rows(report: monitoring.DriftReport) -> list[dict[str, Any]]:
         "preliminary": report.preliminary,
         "status": report.status or None,
         "drifted_segments": [each.segment for each in report.segments if each.drifted],
+        "usual": False,
+        "noise": report.noise or None,
+        "effective_rows": report.effective_rows or None,
     }
     ranks = {feature: rank for rank, feature in enumerate(report.drifted_features, 1)}
     rows = [
@@ -212,6 +252,8 @@ def _report_rows(report: monitoring.DriftReport) -> list[dict[str, Any]]:
             "js": score.js,
             "new_categories": score.new_categories,
             "reason": score.reason or None,
+            "fault": score.fault or None,
+            "usual": score.usual,
             "rank": ranks.get(score.feature),
             **{name: _optional(score, name) for name in ("ks", "p_value", "excess_psi", "effect")},
         }

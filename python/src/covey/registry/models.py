@@ -13,8 +13,7 @@ from ..calls.references import ModelName, ServiceName
 from ..catalog import declared
 from ..catalog.projects import local_name
 from ..errors import ArgumentTypeError, Error, InvalidError, PermissionDeniedError, StateError, warn
-from ..importing import mlflow_models, native, original
-from ..importing.inputs import to_arrow
+from ..importing import drift_reference, mlflow_models, native, original
 from ..importing.options import TOLERANCE, Options
 from ..importing.recorded import EXPECTED_FILE, Original
 from ..presentation.display import Card
@@ -86,6 +85,7 @@ def log_model(
     inputs: arguments.Names = (),
     masked_inputs: arguments.Names = (),
     example: Rows | None = None,
+    event_times: Any = None,
     method: str | None = None,
     classes: Iterable[object] = (),
     vector: bool = False,
@@ -120,6 +120,8 @@ def log_model(
         example: Example inputs in the form that the model takes: a DataFrame, an array, a tensor or a
             dictionary of them. They provide the input types and the drift reference, and up to 2,000 of
             them are stored with the version.
+        event_times: A timestamp per example row, from which drift monitoring measures how much ordinary
+            windows differ. Defaults to those of `data`, or to the example's `event_time` column.
         method: The method to serve. Defaults to `predict_proba`, or else `predict`.
         classes: The class names of a model that has no `classes_`.
         vector: Whether the outputs are one vector, `embedding`. This requires the Python runtime.
@@ -143,6 +145,8 @@ def log_model(
     if data is not None:
         _check_data(data, service or service_revision or arguments.names("inputs", inputs))
         inputs, fitted_on = data.import_arguments(model)
+        if example is None and event_times is None:
+            event_times = data[data.timestamp]
         name, example = name or data.service, fitted_on if example is None else example
         service, service_revision = data.service, data.service_revision
         masked_inputs = [*arguments.names("masked_inputs", masked_inputs), *set(inputs) & set(data.masked)]
@@ -179,6 +183,7 @@ def log_model(
             worker, **{it: settings[it] for it in SETTINGS if it in settings and it not in worker.given()}
         )
     recorded = original.record(model, options)
+    reference = drift_reference.rows(recorded, event_times)
     for note in recorded.warnings:
         warn(note)
     request = _request(name, (service, service_revision), recorded.names, alias)
@@ -186,8 +191,8 @@ def log_model(
     if is_typed:
         request.typed_signature.CopyFrom(recorded.typed_signature())
     yield from _upload_expected(recorded, request)
-    if recorded.reference is not None:
-        file = to_parquet(to_arrow(recorded.reference, recorded.names))
+    if reference is not None:
+        file = to_parquet(reference)
         request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", file)))
     result = yield from _import_best(recorded, request, runtime, worker)
     _warn_about(result, worker)

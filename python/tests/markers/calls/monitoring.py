@@ -34,6 +34,11 @@ def _monitor(t: Target, name: str) -> Fields:
     return {"monitor": {"name": name, "deployment": t["plain"], "window_micros": HOUR_MICROS, **thresholds}}
 
 
+def _replay(t: Target, deployment: str, **fields: str) -> Fields:
+    settings = {"deployment": t[deployment], "window_micros": 24 * HOUR_MICROS, "rows_min": 20}
+    return {"monitor": _monitor(t, "")["monitor"] | settings, **fields}
+
+
 def _pipeline(t: Target, name: str) -> Fields:
     predict = {"deployment": t["plain"], "entities": t["profiles"], "into": t.home["scores"]}
     return {"pipeline": {"name": name, "predict": predict}}
@@ -60,6 +65,8 @@ READS = [
     Request(_DISTRIBUTION, lambda t: _distribution(t, "phone"), shows=[PII], remains=DRIFT),
     Request(_DISTRIBUTION, lambda t: _distribution(t, "income"), shows=[PII], remains=DRIFT),
     Request(_DISTRIBUTION, lambda t: _distribution(t, "prediction", "graded")),
+    Request("Monitoring/ReplayDrift", lambda t: _replay(t, "live"), reveals=PII),
+    Request("Monitoring/ReplayDrift", lambda t: _replay(t, "plain", dataset=t["plainset"])),
     Request("Monitoring/GetPerformance", _of("live"), shows=[SCHEMA, PII]),
     Request("Monitoring/GetPerformance", _of("graded")),
     Request("Monitoring/GetPerformance", _quality("phone"), shows=[PII]),

@@ -6,7 +6,7 @@ from .. import tasks
 from ..actor import Actor, wait_for
 from ..data import CARDS, HOUR, day, requests
 from ..messages import SERVED, monitor, parquet, prediction, table
-from ..roles import APPLICATIONS, ENGINEERS, MANAGERS, SCIENTISTS, VIEWERS
+from ..roles import APPLICATIONS, ENGINEERS, MANAGERS, NONE, SCIENTISTS, VIEWERS
 
 
 def predict(a: Actor) -> None:
@@ -88,6 +88,8 @@ def read_logs(a: Actor) -> None:
     for feature in ("pages", "prediction", "cards__salary", "cards__email"):
         window = {"feature": feature, "window_start_micros": SERVED}
         a.call("Monitoring/GetDriftDistribution", SCIENTISTS, deployment=live, **window)
+    a.call("Monitoring/ReplayDrift", NONE, monitor=monitor(live))
+    a.call("Monitoring/ReplayDrift", SCIENTISTS, monitor=monitor(live), until_micros=1)
     rule = {"name": a.new("rule", MANAGERS), "watch": "drift", "of": a["ranker"], "repeat_micros": HOUR}
     a.call("Alerting/ApplyAlertRule", MANAGERS, rule=rule)
     a.call("Alerting/SilenceAlertRule", MANAGERS, name=a["rule"], until_micros=1)

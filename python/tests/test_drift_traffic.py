@@ -1,0 +1,215 @@
+"""Drift on dependent rows: measured noise, repeated entities, input faults, learned baselines and replay."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+from lightgbm import LGBMRegressor
+from manual import Shell
+
+import covey
+
+INPUTS = ["temperature", "amount", "unused"]
+ROWS = 400
+# A Thursday, like the start of every weekly window.
+SERVED = "2025-05-01"
+FAULTS = {1: "unit_change", 2: "stuck_value", 3: "null_jump"}
+
+
+def traffic(start: str, days: int, seed: int) -> pd.DataFrame:
+    """Rows whose temperature varies between days as much as within one."""
+    random, day = np.random.default_rng(seed), np.arange(days).repeat(ROWS)
+    rows = pd.DataFrame(
+        {
+            "day": day,
+            "event_time": pd.date_range(start, periods=days, tz="UTC")[day] + pd.Timedelta(hours=12),
+            "temperature": random.normal(15, 3, days)[day] + random.normal(0, 3, len(day)),
+            "amount": random.lognormal(3, 0.5, len(day)),
+            "unused": random.normal(size=len(day)),
+        }
+    )
+    return rows.assign(cost=rows["temperature"] + rows["amount"] / 5)
+
+
+def incidents() -> pd.DataFrame:
+    """Two weeks with the `FAULTS` in the amount, one in an unused input on day 4, and a shift on day 5."""
+    rows = traffic(SERVED, 14, seed=2)
+    rows.loc[rows["day"] == 1, "amount"] *= 100
+    rows.loc[rows["day"] == 2, "amount"] = 20.0
+    rows.loc[(rows["day"] == 3) & (rows.index % 4 == 0), "amount"] = np.nan
+    rows.loc[rows["day"] == 4, "unused"] = np.nan
+    rows.loc[rows["day"] == 5, "amount"] *= 1.7
+    return rows
+
+
+def fitted(rows: pd.DataFrame) -> Any:
+    return LGBMRegressor(n_estimators=10, verbose=-1).fit(rows[INPUTS].assign(unused=0.0), rows["cost"])
+
+
+@pytest.fixture(scope="module")
+def shop(client: covey.Client) -> covey.Client:
+    history = traffic("2025-01-01", 60, seed=1)
+    client.apply(covey.FeatureService(name="tr", request=dict.fromkeys(INPUTS, "float64")))
+    client.build_dataset(
+        "tr", history.rename(columns={"event_time": "at"}), service="tr", label="cost", timestamp="at"
+    )
+    client.build_dataset("tr_incidents", incidents(), service="tr", label="cost")
+    client.train("tr", algorithm="linear_regression", model="tr_trained", alias="live", holdout_fraction=0.2)
+    client.log_model(
+        fitted(history),
+        name="tr_imported",
+        alias="live",
+        example=history[INPUTS],
+        event_times=history["event_time"],
+    )
+    return client
+
+
+def serve(client: covey.Client, name: str, model: str, rows: pd.DataFrame, **settings: Any) -> pd.DataFrame:
+    client.apply(
+        covey.Deployment(name=name, model=model, alias="live"), covey.Monitor(name, name, "1d", **settings)
+    )
+    for at, day in rows.groupby("event_time"):
+        client.predict(name, day.drop(columns="event_time"), as_of=pd.Timestamp(str(at)))
+    return by_day(client.drift(name, flush=True))
+
+
+def by_day(result: covey.Frame) -> pd.DataFrame:
+    scores: pd.DataFrame = result.to_pandas()
+    return scores.assign(day=(scores["window"] - pd.Timestamp(SERVED, tz="UTC")).dt.days)
+
+
+def alerted(scores: pd.DataFrame) -> list[int]:
+    return sorted(set(scores["day"][scores["window_drifted"]]))
+
+
+@pytest.mark.parametrize("model", ["tr_trained", "tr_imported"])
+def test_faults_and_shifts_alert_but_ordinary_days_do_not(shop: covey.Client, model: str) -> None:
+    scores = serve(shop, model, model, incidents())
+    assert alerted(scores) == [1, 2, 3, 5]
+    broken = scores.dropna(subset="fault")
+    assert dict(zip(broken["day"], broken["fault"], strict=True)) == FAULTS
+    assert shop.drift_alerts(model)["faults"].to_pylist() == [["amount"]] * 3 + [[]]
+    assert set(scores["noise"]) == {"training"}
+    assert scores["usual"][scores["feature"] == "temperature"].sum() >= 10
+    monitor = covey.Monitor("trial", model, "1d")
+    for dataset in (None, "tr_incidents"):
+        pd.testing.assert_frame_equal(by_day(shop.replay_drift(monitor, dataset=dataset)), scores)
+
+
+def test_a_replay_applies_other_settings_and_changes_nothing(shop: covey.Client, shell: Shell) -> None:
+    rows = traffic(SERVED, 21, seed=3)
+    assert alerted(serve(shop, "tr_replayed", "tr_imported", rows)) == []
+    strict = covey.Monitor("trial", "tr_replayed", "1d", ks_threshold=0.3, watch=["temperature"])
+    reference = np.sort(traffic("2025-01-01", 60, seed=1)["temperature"])
+    ranks = np.searchsorted(reference, np.sort(rows["temperature"].to_numpy().reshape(-1, ROWS))) / len(
+        reference
+    )
+    gaps = np.abs(ranks - np.arange(ROWS) / ROWS).max(axis=1)
+    found = set(alerted(by_day(shop.replay_drift(strict))))
+    assert set() < set(np.flatnonzero(gaps > 0.33)) <= found <= set(np.flatnonzero(gaps > 0.29))
+    weeks = by_day(shop.replay_drift(covey.Monitor("trial", "tr_replayed", "7d"), since="2025-05-02"))
+    assert weeks.groupby("day")["rows"].first().to_dict() == {7: 7 * ROWS, 14: 7 * ROWS}
+
+    assert shop.node
+    shell.environment["COVEY_ENDPOINT"] = f"http://{shop.node.endpoint}"
+    listed = shell.json("covey drift replay tr_replayed --dataset tr_incidents --until 2025-05-03")
+    assert [(it["alert"], it["faults"]) for it in listed] == [(False, []), (True, ["amount"])]
+    assert len(shop.drift_alerts("tr_replayed")) == 0
+
+    for monitor, message in [
+        (covey.Monitor("trial", "tr_replayed", "36h"), "not a multiple of 1d"),
+        (covey.Monitor("trial", "tr_replayed", "1s"), "1s is not a window"),
+        (covey.Monitor("trial", "tr_replayed", "1d", drift_share=2), "drift_share"),
+    ]:
+        with pytest.raises(covey.InvalidError, match=message):
+            shop.replay_drift(monitor)
+
+
+@pytest.mark.parametrize(("skip_faults", "day"), [(False, 1), (True, 5)])
+def test_a_pipeline_can_skip_faults(shop: covey.Client, skip_faults: bool, day: int) -> None:
+    name = f"tr_retrain_{day}"
+    columns = [covey.Column(it, "float64") for it in [*INPUTS, "cost"]]
+    shop.apply(
+        covey.Entity(name=name, join_keys={"order": "int64"}),
+        covey.FeatureView(name=name, entity=name, columns=columns),
+    )
+    shop.push(name, traffic("2025-04-20", 2, seed=4).drop(columns="day").reset_index(names="order"))
+    spine = covey.Spine(view=name, since="2025-04-01", until=SERVED)
+    shop.apply(
+        covey.Dataset(name=name, service="tr", spine=spine, label="cost"),
+        covey.Pipeline(
+            name,
+            model="tr_trained",
+            alias="next",
+            dataset=name,
+            algorithm="linear_regression",
+            holdout="1d",
+            gate=covey.Gate("rmse"),
+            cooldown="30d",
+            skip_faults=skip_faults,
+        ),
+    )
+    assert alerted(serve(shop, name, "tr_trained", incidents(), pipeline=name)) == [1, 2, 3, 5]
+    first = min(shop.pipeline_runs(name), key=lambda run: run["number"])
+    assert first["as_of"] == pd.Timestamp(SERVED, tz="UTC") + pd.Timedelta(days=day + 1)
+
+
+def test_a_small_reference_warns_and_is_replaced_by_the_first_windows(client: covey.Client) -> None:
+    history, rows = traffic("2025-01-01", 5, seed=1), traffic(SERVED, 10, seed=5)
+    client.log_model(fitted(history), name="tr_small", alias="live", example=history[INPUTS].head())
+    rows.loc[rows["day"].isin([2, 9]), "amount"] *= 100
+    with pytest.warns(UserWarning, match="has 5 rows, fewer than 200"):
+        scores = serve(client, "tr_small", "tr_small", rows)
+    assert list(scores.groupby("day")["status"].first()) == ["no_reference"] * 7 + [
+        "stable",
+        "stable",
+        "drifted",
+    ]
+    bins = client.drift_distribution("tr_small", "amount").to_pandas()
+    assert bins["reference_rows"].sum() == 8 * ROWS
+
+
+def test_noise_is_learned_for_a_reference_without_timestamps(client: covey.Client) -> None:
+    history, rows = traffic("2025-01-01", 60, seed=1), traffic(SERVED, 21, seed=6)
+    client.log_model(fitted(history), name="tr_untimed", alias="live", example=history[INPUTS])
+    rows.loc[rows["day"] == 20, "amount"] = 20.0
+    scores = serve(client, "tr_untimed", "tr_untimed", rows)
+    before, after = scores[scores["day"] < 7], scores[scores["day"] >= 7]
+    assert before["noise"].isna().all()
+    assert len(alerted(before)) >= 4
+    assert (set(after["noise"]), alerted(after)) == ({"learned"}, [20])
+
+
+def test_event_times_are_one_timestamp_per_example_row(client: covey.Client) -> None:
+    rows = traffic(SERVED, 1, seed=1)
+    for times, message in [
+        (rows["event_time"][:3], "has 3 values"),
+        (rows["day"], "not a column of timestamps"),
+    ]:
+        with pytest.raises(covey.InvalidError, match=message):
+            client.log_model(fitted(rows), name="tr_invalid", example=rows[INPUTS], event_times=times)
+
+
+def test_repeated_customers_count_once_per_visit(client: covey.Client) -> None:
+    random, count = np.random.default_rng(7), 5000
+    customers = pd.DataFrame({"tr_customer": range(count), "age": random.normal(45, 12, count)})
+    entity = covey.Entity(name="tr_customer", join_keys={"tr_customer": "int64"})
+    service = covey.FeatureService(name="tr_visits", views=[covey.Selection("tr_visits", ["age"])])
+    client.apply(entity, covey.infer_view(customers, name="tr_visits", entity=entity), service)
+    client.push("tr_visits", customers, event_time="2025-01-01")
+    examples = customers.rename(columns={"age": "y"}).assign(event_time=pd.Timestamp("2025-02-01", tz="UTC"))
+    client.build_dataset("tr_visits", examples, service="tr_visits", label="y")
+    client.train("tr_visits", algorithm="linear_regression", model="tr_visits", alias="live")
+    visitors = [*random.choice(count, 500), *random.choice(np.flatnonzero(customers["age"] > 45), 100)]
+    days = pd.date_range(SERVED, periods=6, tz="UTC")
+    rows = pd.DataFrame({"tr_customer": np.repeat(visitors, 10), "event_time": days.repeat(1000)})
+    scores = serve(client, "tr_visits", "tr_visits", rows)
+    assert alerted(scores) == [5]
+    assert scores["effective_rows"].between(70, 135).all()
+    client.build_dataset("tr_visited", rows, service="tr_visits")
+    replayed = client.replay_drift(covey.Monitor("trial", "tr_visits", "1d"), dataset="tr_visited")
+    pd.testing.assert_frame_equal(by_day(replayed), scores)
