@@ -58,9 +58,11 @@ impl NumericShape {
         const DEVIATIONS: f64 = 10.0;
         /// For a feature without negative values, the factor below its minimum.
         const FACTOR: f64 = 5.0;
-        self.min < self.max
-            && ((value - self.mean).abs() > DEVIATIONS * self.standard_deviation
-                || (self.min >= 0.0 && FACTOR * value < self.min))
+        let is_tiny = value >= 0.0 && FACTOR * value < self.min;
+        // A count cannot become negative, but a temperature can.
+        let is_sentinel = (self.min == 0.0 && value < 0.0) || (self.min > 0.0 && value == -1.0);
+        let is_distant = (value - self.mean).abs() > DEVIATIONS * self.standard_deviation;
+        self.min < self.max && (is_tiny || is_sentinel || is_distant)
     }
 
     fn check(&self, name: &str) -> Result<()> {
