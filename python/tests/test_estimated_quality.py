@@ -31,6 +31,14 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
         yield client
 
 
+@pytest.fixture
+def browser(tmp_path: Path) -> Iterator[Browser]:
+    browser = Browser(tmp_path)
+    yield browser
+    browser.close()
+    assert not browser.errors
+
+
 def june(day: int) -> pd.Timestamp:
     return pd.Timestamp("2024-06-01", tz="UTC") + pd.Timedelta(days=day - 1)
 
@@ -233,7 +241,7 @@ def test_repeated_rows_do_not_narrow_an_interval(shop: covey.Client, cluster: st
     shop.apply(
         covey.Entity(name="buyer", join_keys={"buyer": "int64"}),
         covey.FeatureView(name="buyers", entity="buyer", columns=[covey.Column("age", "float64")]),
-        covey.FeatureService(name=cluster, features=["buyers:age"], request=request),
+        covey.FeatureService(name=cluster, views=["buyers"], request=request),
     )
     deploy(shop, cluster, service=cluster)
     number = np.arange(1200)
