@@ -15,7 +15,8 @@ from sklearn.metrics import roc_auc_score
 from .rates import rate, ratio
 from .scenarios import AUC_LOSS_LIMIT, ROLLOUT_DAYS_MAX, ROLLOUT_DAYS_MIN, Fold
 
-LOOKS_PER_DAY = 4
+# The days since a rollout's start at which it is checked. Each is 10% more than the last.
+LOOKS = np.geomspace(0.5, ROLLOUT_DAYS_MAX, 43)
 # The default of a rollout's `labels_min`.
 LABELS_MIN = 200
 
@@ -23,10 +24,9 @@ LABELS_MIN = 200
 def rollout_rates(driver: Path, rows: pd.DataFrame, trials: pd.DataFrame) -> dict[str, Any]:
     """The outcomes per kind of candidate, and each model's AUC over the whole period."""
     days = (rows["day"] + rows["ts"].dt.hour / 24).to_numpy()
-    looks = np.arange(ROLLOUT_DAYS_MAX * LOOKS_PER_DAY + 1) / LOOKS_PER_DAY
     plans = []
     for trial in trials.to_dict("records"):
-        start, *ends = np.unique(days.searchsorted(trial["day"] + looks)).tolist()
+        start, *ends = np.unique(days.searchsorted(trial["day"] + np.append(0, LOOKS))).tolist()
         plans.append({**trial, "start": start, "ends": [it for it in ends if it - start >= LABELS_MIN]})
     models = sorted({*trials["baseline"], *trials["candidate"]})
     request = {"rows": _rows(rows, models), "limit": AUC_LOSS_LIMIT, "days_min": ROLLOUT_DAYS_MIN}
