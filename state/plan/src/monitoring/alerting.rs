@@ -11,8 +11,8 @@ use covey_state::machine::validation::{
 };
 use covey_state::machine::version::ClusterVersion;
 use covey_state::monitoring::alerting::{
-    ACTIVE_ALERTS_MAX, AlertCommand, AlertInstance, AlertRule, AlertRuleState, AlertSignal, CopyKind,
-    LABELS_MAX, RECEIVERS_MAX, check_label_name,
+    ACTIVE_ALERTS_MAX, AlertCommand, AlertInstance, AlertRule, AlertRuleState, CopyKind, LABELS_MAX,
+    RECEIVERS_MAX, check_label_name,
 };
 use covey_state::time_span::{DAY, MINUTE};
 use covey_state::topology::Cluster;
