@@ -83,10 +83,18 @@ impl Partition {
         let squares = sum_of_squares(&self.sums(terms.iter().map(|term| term - mean)));
         let degrees = self.effective - 1.0;
         let variance = squares * self.effective / degrees - counted;
-        if variance > errors * counted * (2.0 / degrees).sqrt() {
+        if variance > counted * (chance_ratio(errors, degrees) - 1.0).max(0.0) {
             Excess { variance, degrees }
         } else {
             Excess::NONE
         }
     }
+}
+
+/// The ratio of clustered to plain variance that independent rows exceed as rarely as a normal value exceeds `z`. It is a
+/// chi-squared quantile per degree of freedom, by the Wilson-Hilferty approximation.
+fn chance_ratio(z: f64, degrees: f64) -> f64 {
+    let variance = 2.0 / (9.0 * degrees);
+    let root = 1.0 - variance + z * variance.sqrt();
+    root * root * root
 }
