@@ -318,6 +318,15 @@ def test_a_pipeline_run_shows_its_gate(browser: Browser, node: covey.Client, add
     assert_shows_comparison(browser, row, comparison, "+0.001")
 
 
+def test_a_broken_input_is_named(node: covey.Client, browser: Browser, address: str) -> None:
+    node.apply(replace(FRAUD, name="stuck"), covey.Monitor("stuck", "stuck", "1d"))
+    serve(node, "stuck", payments(500).assign(amount=0.5), LOCAL)
+    browser.open(f"{address}#/drift/stuck", "Check the data pipeline of amount.")
+    browser.wait_for("from 7 training windows")
+    assert "nearly all rows have one value" in browser.table("Features")["amount"]["result"]
+    assert browser.table("Alerts")[LOCAL]["broken inputs"] == "amount"
+
+
 def test_pages_show_what_a_limited_role_may_read(browser: Browser, node: covey.Client, address: str) -> None:
     grants = [covey.Grant(actions=["describe"], kinds=["deployment"])]
     node.apply(
@@ -336,12 +345,3 @@ def test_pages_show_what_a_limited_role_may_read(browser: Browser, node: covey.C
     browser.open(address, "")
     text = browser.sign_in(tokens["status"], "Rule stale-0")
     assert "Your role does not allow reading: drift alerts, monitors, sources, jobs." in text
-
-
-def test_a_broken_input_is_named(node: covey.Client, browser: Browser, address: str) -> None:
-    node.apply(replace(FRAUD, name="stuck"), covey.Monitor("stuck", "stuck", "1d"))
-    serve(node, "stuck", payments(500).assign(amount=0.5), LOCAL)
-    browser.open(f"{address}#/drift/stuck", "Check the data pipeline of amount.")
-    browser.wait_for("from 7 training windows")
-    assert "nearly all rows have one value" in browser.table("Features")["amount"]["result"]
-    assert browser.table("Alerts")[LOCAL]["broken inputs"] == "amount"

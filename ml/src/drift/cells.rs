@@ -6,6 +6,8 @@ use crate::profile::{FeatureShape, ReferenceProfile};
 
 /// The fewest values from which a statistic is computed.
 pub(super) const VALUES_MIN: u64 = 20;
+/// The change in the share of negative values that tells a shift from a factor.
+const SIGN_CHANGE_MIN: f64 = 0.2;
 
 /// The counts of one feature.
 #[derive(Debug, Clone)]
@@ -131,6 +133,16 @@ impl<'a> Cells<'a> {
             .map(bounds)
             .filter(|size| size.2 >= f64::MIN_POSITIVE)
             .collect()
+    }
+
+    /// Whether the values have grown by moving to one side of zero, as delays do in a storm. A factor would keep their signs.
+    pub(super) fn has_left_zero(&self, reference: &Cells<'_>) -> bool {
+        let negative = self
+            .edges
+            .map_or(0, |edges| edges.partition_point(|edge| *edge <= 0.0));
+        let share = |cells: &Cells<'_>| cells.share(cells.present[..negative].iter().sum());
+        self.median_size() > reference.median_size()
+            && (share(self) - share(reference)).abs() >= SIGN_CHANGE_MIN
     }
 
     fn median_size(&self) -> Option<(f64, f64)> {

@@ -13,6 +13,8 @@ use crate::profile::{FeatureProfile, FeatureShape, NumericShape, ReferenceProfil
 
 /// The number of synthetic rows.
 const ROWS: usize = 512;
+/// The fewest reference rows from which reliance is estimated.
+const RELIANCE_ROWS_MIN: u64 = 200;
 /// About one in this many arbitrary values is missing.
 const MISSING_RARITY: u64 = 30;
 /// Stands for all categories that a profile does not name.
@@ -41,13 +43,16 @@ pub fn effects(
 
 /// How much the model relies on each feature in `positions`: the root mean square change of the predictions when the feature
 /// takes arbitrary values, in standard deviations of the predictions. For classes and clusters, the square root of the fraction
-/// that change. `None` where `predict` fails or is constant.
+/// that change. `None` where `predict` fails or is constant, and if the reference is too small to show the values that matter.
 pub fn reliance(
     profile: &ReferenceProfile,
     positions: &[usize],
     output: Output,
     predict: impl Fn(&Frame) -> Option<Vec<f64>>,
 ) -> Vec<Option<f64>> {
+    if profile.reference.rows < RELIANCE_ROWS_MIN {
+        return vec![None; positions.len()];
+    }
     let arbitrary = |input: usize| {
         let mut cells = cells(profile.reference.features.get(input)?);
         cells.fill(1);

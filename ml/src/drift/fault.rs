@@ -41,13 +41,13 @@ pub(super) fn of_values(
     let (mode, last) = (current.mode(), current.present.len() - 1);
     let is_one_value = match counts {
         Counts::Numeric(_, before, now) => {
-            if current.share(now.far) - reference.share(before.far) >= FAR_SHARE_MIN
-                || is_rescaled(reference, current, range)
-            {
+            // With bins from a few rows, ordinary values are far too.
+            let far_min = FAR_SHARE_MIN + reference.share(before.far).sqrt();
+            if current.share(now.far) >= far_min || is_rescaled(reference, current, range) {
                 return Some(Fault::UnitChange);
             }
             // A trend or a new season also leaves the training range.
-            mode != 0 && mode != last
+            (mode != 0 && mode != last) || reference.share(reference.present[mode]) >= 1.0 - NEARLY_ALL
         }
         Counts::Categorical(counts) => mode != last || counts.current.distinct_new() == 1,
     };
@@ -71,7 +71,8 @@ fn is_rescaled(reference: &Cells<'_>, current: &Cells<'_>, range: &Range) -> boo
             between += current.present[cell];
         }
     }
-    current.scale_factor(reference) >= SCALE_FACTOR_MIN.max(margin * range.scale)
+    let has_factor = current.scale_factor(reference) >= SCALE_FACTOR_MIN.max(margin * range.scale);
+    (has_factor && !current.has_left_zero(reference))
         || (range.other_share < NEARLY_ALL
             && between >= VALUES_MIN
             && between as f64 >= NEARLY_ALL * nonzero as f64)

@@ -146,6 +146,9 @@ fn a_model_relies_only_on_the_inputs_that_it_reads() {
     };
     let found = reliance(&profile(&mut Random(74)), &[0, 1], Output::Number, predict);
     assert!(found[0].unwrap() > 1.0 && found[1] == Some(0.0), "{found:?}");
+    let few = frame(day(0, &mut Random(74))).slice(0..5).unwrap();
+    let small = ReferenceProfile::build(&NAMES.map(FeatureSpec::numeric), &few, &[0.5; 5]).unwrap();
+    assert_eq!(reliance(&small, &[1], Output::Number, predict), [None]);
 }
 
 /// With clusters of equal size, Kish's design effect is that size.
@@ -197,4 +200,19 @@ fn a_learned_baseline_leaves_out_incidents_and_lasting_changes() {
         learn(&[1.0, 1.0, 2.0, 2.0, 1.0, 1.0, 1.0]),
         Some((0..7).collect())
     );
+}
+
+#[test]
+fn a_shift_away_from_zero_is_no_unit_change() {
+    let random = &mut Random(77);
+    let profile = profile(random);
+    for (mean, spread, fault) in [(25.0, 4.0, None), (0.0, 60.0, Some(Fault::UnitChange))] {
+        let mut columns = day(0, random);
+        columns[0] = (0..ROWS).map(|_| mean + spread * random.normal()).collect();
+        let found = report(&profile, &counts(&profile, columns), Conditions::default());
+        assert_eq!(
+            (found.features[0].drifted, found.features[0].fault),
+            (true, fault)
+        );
+    }
 }
