@@ -145,8 +145,8 @@ def test_a_trained_model_is_calibrated_on_its_holdout(shop: covey.Client, fracti
     examples = pd.concat([orders(day, 4000) for day in range(1, 9)])[["size", "fraud", "event_time"]]
     sampling = covey.NegativeSampling(fraction) if fraction else None
     shop.build_dataset(name, examples, service=SERVICE, label="fraud", negative_sampling=sampling)
-    # Three trees are far from calibrated.
-    settings: dict[str, Any] = {"algorithm": "gradient_boosting", "parameters": {"n_estimators": 3}}
+    # Six trees are far from calibrated.
+    settings: dict[str, Any] = {"algorithm": "gradient_boosting", "parameters": {"n_estimators": 6}}
     trained = shop.train(name, model=name, holdout_fraction=0.5, **settings)
     deployment = covey.Deployment(name=name, model=name, version=1, log_predictions=True)
     shop.apply(deployment)
