@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import Cluster, run
+from launcher import Cluster, cli, run
 
 import covey
 from covey import Aggregate, Column, Entity, FeatureService, FeatureView, Selection
@@ -90,7 +90,10 @@ def test_an_ambiguous_id_needs_its_entity(cluster: Cluster) -> None:
     push_all()
     assert [ids(client, it) for it in views] == expected
     for key in ("payments.id=1", "*.id=3"):
-        assert cluster.cli("feature", "suppression", "remove", "--entity", key)["removed"] == 1
+        assert (
+            cli(cluster.nodes[0].endpoint, "feature", "suppression", "remove", "--entity", key)["removed"]
+            == 1
+        )
     push_all()
     assert [ids(client, it) for it in views] == [*[[1, 2, 3]] * 4, [1, 3]]
 
@@ -144,7 +147,9 @@ def test_other_versions_of_an_erased_event_follow_its_entity(cluster: Cluster) -
     assert [ids(client, it) for it in ("payments", "shops", "clicks")] == [[2], [2], [1]]
     cluster.cli("feature", "suppression", "remove", "--entity", "card=gone")
     client.push("payments", [{**event(1, "gone"), "created_time": minute(7)}, *later])
-    assert cluster.cli("sql", "select card from payments where id = 1") == [{"card": "other"}]
+    assert cli(cluster.nodes[0].endpoint, "sql", "select card from payments where id = 1") == [
+        {"card": "other"}
+    ]
 
 
 def test_predictions_without_the_key_are_found_through_their_events(cluster: Cluster) -> None:
@@ -169,7 +174,7 @@ def test_predictions_without_the_key_are_found_through_their_events(cluster: Clu
     assert any("`logged version 1`" in it for it in report.left)
     log = client.prediction_log("m")
     assert sorted(log["id"].to_pylist()) == ["2", "5", "kept"]
-    assert not [it for it in log.column_names if it.startswith("covey")]
+    assert not [it for it in log.arrow.column_names if it.startswith("covey")]
     with pytest.raises(covey.Error, match="erased"):
         client.predict("m", [event(3, "gone")], record="payments", request_id="gone")
     assert client.erase({"id": [4]}).erased["predictions", "m"] == 1
