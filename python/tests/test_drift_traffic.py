@@ -124,6 +124,7 @@ def test_a_replay_applies_other_settings_and_changes_nothing(shop: covey.Client,
         (covey.Monitor("trial", "tr_replayed", "36h"), "not a multiple of 1d"),
         (covey.Monitor("trial", "tr_replayed", "1s"), "1s is not a window"),
         (covey.Monitor("trial", "tr_replayed", "1d", drift_share=2), "drift_share"),
+        (covey.Monitor("trial", "tr_replayed", "1d", watch=["amuont"]), "`amuont` is not an input"),
     ]:
         with pytest.raises(covey.InvalidError, match=message):
             shop.replay_drift(monitor)

@@ -20,9 +20,12 @@ use covey_state::registry::VersionId;
 use super::counts::SegmentedCounts;
 use super::references::{Baseline, BaselineQuery, ProfiledVersion};
 
+/// A smaller reference shows almost no change, whatever `rows_min` is.
+const REFERENCE_ROWS_MIN: u64 = 20;
+
 /// The fewest training rows that are a reference, for a monitor's `rows_min`.
 pub(super) fn reference_rows_min(rows_min: u64) -> u64 {
-    rows_min.min(ROWS_MIN_DEFAULT)
+    rows_min.clamp(REFERENCE_ROWS_MIN, ROWS_MIN_DEFAULT)
 }
 
 /// The first windows of one version and length that have enough rows.

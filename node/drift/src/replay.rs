@@ -6,6 +6,7 @@ mod dataset;
 
 use std::ops::{ControlFlow, Range};
 
+use covey_ml::drift::score::PREDICTION;
 use covey_ml::profile::segments::Segmenter;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -54,10 +55,17 @@ pub fn replay<'a>(
         let windows = counted.as_ref().map_or(Windows::Merged(length), Windows::Counted);
         let mut evaluation = Evaluation::new(context, &references, name, Some(&monitor), windows);
         let (mut reports, mut scores) = (Vec::new(), 0);
+        let mut unknown = named_features(&monitor);
         loop {
             let page = read_page(context, caller, name, windows, period.clone()).await?;
             if page.is_empty() {
-                return Ok(reports);
+                return match unknown.first().filter(|_| !reports.is_empty()) {
+                    Some((field, name)) => Err(Failure::invalid(
+                        *field,
+                        format!("`{name}` is not an input of a replayed version"),
+                    )),
+                    None => Ok(reports),
+                };
             }
             for ((start, version), window) in page {
                 period.start = start.plus_micros(length);
@@ -67,11 +75,17 @@ pub fn replay<'a>(
                     Ok(None) | Err(Failure::NotFound { .. }) => continue,
                     Err(failure) => return Err(failure),
                 };
-                check_counted(
-                    &monitor_for_version(context, &monitor, &profiled),
-                    &profiled,
-                    &window,
-                )?;
+                let named = monitor_for_version(context, &monitor, &profiled);
+                check_counted(&named, &profiled, &window)?;
+                for (given, (_, name)) in named_features(&monitor).into_iter().zip(named_features(&named)) {
+                    let profile = &profiled.profile;
+                    if name == PREDICTION
+                        || profile.position(&name).is_some()
+                        || profile.vectors.contains(&name)
+                    {
+                        unknown.retain(|it| *it != given);
+                    }
+                }
                 let mut report = evaluation.evaluate(profiled, start, &window).await?;
                 report.scored_at = context.clock.now();
                 report.preliminary = Some(!is_over(start, length, report.scored_at));
@@ -112,6 +126,13 @@ fn parse(
         return Err(Failure::invalid("until", reason));
     }
     Ok((monitor, from..until))
+}
+
+/// The features that a monitor names, each after its field.
+fn named_features(monitor: &Monitor) -> Vec<(&'static str, String)> {
+    let watched = monitor.watch.iter().map(|name| ("watch", name.clone()));
+    let segments = monitor.segments.iter().map(|name| ("segments", name.clone()));
+    watched.chain(segments).collect()
 }
 
 /// The first windows of a period, with all versions of each.

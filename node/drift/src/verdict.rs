@@ -178,8 +178,8 @@ impl Comparison<'_> {
         self.counts.of(segment).map_or(0, |counts| counts.rows)
     }
 
-    /// The report of one segment, or of all rows: the features in signature order, then the prediction. A window with too few rows
-    /// has scores, but such a segment has none.
+    /// The report of one segment, or of all rows: the features in signature order, then the prediction. A window with too few rows,
+    /// or too few training rows, has scores, but such a segment has none.
     fn part(&self, segment: Option<&str>, thresholds: &Thresholds) -> covey_ml::Result<DriftReport> {
         let (status, reference) = (
             self.status(segment, thresholds.rows_min),
@@ -188,7 +188,7 @@ impl Comparison<'_> {
         let is_scored = match status {
             DriftStatus::Compared => true,
             DriftStatus::TooFewRows => segment.is_none(),
-            DriftStatus::NoReference => false,
+            DriftStatus::NoReference => segment.is_none() && self.baseline.period.is_none(),
         };
         let learned = self.baseline.learned.as_ref();
         let conditions = Conditions {
@@ -207,13 +207,13 @@ impl Comparison<'_> {
                     .chain([&scored.prediction])
                     .map(feature_score),
             );
-            drifted = scored.verdict == Verdict::Drifted;
+            drifted = status == DriftStatus::Compared && scored.verdict == Verdict::Drifted;
         }
         let rows = self.rows(segment);
         let repetition = conditions.repetition_in(rows);
-        let broken = scores
-            .iter()
-            .filter(|score| score.evidence.is_some_and(|it| it.fault.is_some()));
+        let broken = scores.iter().filter(|score| {
+            status == DriftStatus::Compared && score.evidence.is_some_and(|it| it.fault.is_some())
+        });
         let details = ReportDetails {
             window_micros: self.window_micros,
             status,

@@ -57,11 +57,7 @@ impl Replay {
             .reports;
         let listing = if self.features { per_feature(&reports, output) } else { per_window(&reports) };
         listing.print(output);
-        let alerts = reports.iter().filter(|report| would_alert(report)).count();
-        print_notice(&format!(
-            "{alerts} of {} windows would have alerted",
-            reports.len()
-        ));
+        print_notice(&summary(&reports));
         Ok(())
     }
 
@@ -103,6 +99,20 @@ impl Replay {
             }),
             ..v1::Monitor::default()
         }))
+    }
+}
+
+fn summary(reports: &[v1::DriftReport]) -> String {
+    if reports.is_empty() {
+        return "no rows in this period; choose another, or a training set with --dataset".to_owned();
+    }
+    let alerts = reports.iter().filter(|report| would_alert(report)).count();
+    let summary = format!("{alerts} of {} windows would have alerted", reports.len());
+    let is_undecided =
+        |report: &&v1::DriftReport| report.preliminary || !(report.drifted || report.status == "stable");
+    match reports.iter().filter(is_undecided).count() {
+        0 => summary,
+        undecided => format!("{summary}; {undecided} had no final result"),
     }
 }
 

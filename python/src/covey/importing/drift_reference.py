@@ -47,4 +47,4 @@ def _timestamps(values: Any) -> Any:
     except (TypeError, ValueError, pa.ArrowException):
         return None
     is_time = pa.types.is_timestamp(array.type) or pa.types.is_date(array.type)
-    return array.cast(TIMESTAMP, safe=False) if is_time else None
+    return array.cast(TIMESTAMP, safe=False) if is_time and array.null_count < len(array) else None
