@@ -178,6 +178,7 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
         "owner",
         "paused reason",
         "days min",
+        "skip faults",
     ]);
     for (position, pipeline) in reply.pipelines.iter().enumerate() {
         let owned = reply.owners.get(position).cloned().unwrap_or_default();
@@ -200,6 +201,7 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
             owned.owner.into(),
             owned.reason.into(),
             pipeline.gate_days_min.into(),
+            pipeline.skip_faults.into(),
         ]);
     }
     listing
