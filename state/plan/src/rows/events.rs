@@ -5,6 +5,7 @@
 
 pub(super) mod derived;
 mod kept;
+mod repeats;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +122,11 @@ pub(super) fn resolve_versions(
         && draft.version.supports(ClusterFeature::EventIdentity);
     let mut changes = EventChanges::default();
     let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
+    let repeated = if is_ordered || draft.version.lacks(ClusterFeature::EventIdentity) {
+        BTreeSet::new()
+    } else {
+        repeats::deletions(&pending, batch, incoming, identity, &positions)
+    };
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, Some(&positions)).unwrap_or(EntityKey(Vec::new()));
         let pending = pending
@@ -130,7 +136,7 @@ pub(super) fn resolve_versions(
         let (ordinal, created_time) = (row.ordinal, row.created_time);
         let has_created_time = incoming.marks.has_created_time(&row);
         let is_reported = reports_known && pending.event.current().is_some();
-        if pending.add_version(identity, row, has_created_time, is_deletion) {
+        if !repeated.contains(&ordinal) && pending.add_version(identity, row, has_created_time, is_deletion) {
             changes.known.corrected.extend(is_reported.then_some(ordinal));
             continue;
         }

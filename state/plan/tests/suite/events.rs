@@ -119,6 +119,20 @@ impl ReferenceModel {
             .max_by_key(|version| (version.created_time, version.position))
     }
 
+    /// Whether a deletion without a created time precedes a report that is already stored after a deletion.
+    fn repeats_deletion(&self, report: &EventReport, later: &[EventReport]) -> bool {
+        let mut versions = self.0.get(&report.payment).cloned().unwrap_or_default();
+        versions.sort_by_key(|version| (version.created_time, version.position));
+        let is_reported = |version: &Version| {
+            later.iter().any(|it| {
+                (it.payment, it.amount, it.late, it.deleted) == (report.payment, version.amount, None, false)
+                    && row(it).event_time == version.event_time
+            })
+        };
+        let mut recreated = versions.iter().skip_while(|version| !version.deleted);
+        report.deleted && report.late.is_none() && recreated.any(|it| !it.deleted && is_reported(it))
+    }
+
     fn apply(&mut self, report: &EventReport, row: &IncomingRow, position: (u64, u32)) -> bool {
         let versions = self.0.entry(report.payment).or_default();
         let same_time = |version: &Version| report.late.is_none() || version.created_time == row.created_time;
@@ -230,8 +244,9 @@ proptest! {
             let index = world.index + 1;
             let rows: Vec<IncomingRow> = part.iter().map(row).collect();
             let (mut present, mut superseded) = (0, BTreeMap::new());
-            for (ordinal, (telling, row)) in (0..).zip(part.iter().zip(&rows)) {
-                let is_known = !account.apply(telling, row, (index, ordinal));
+            let repeats: Vec<bool> = part.iter().enumerate().map(|(at, it)| account.repeats_deletion(it, &part[at..])).collect();
+            for ((ordinal, is_repeat), (telling, row)) in (0..).zip(&repeats).zip(part.iter().zip(&rows)) {
+                let is_known = *is_repeat || !account.apply(telling, row, (index, ordinal));
                 present += u32::from(is_known);
                 let current = ReferenceModel::current(&account.0[&telling.payment]).unwrap();
                 let is_current = !current.deleted && (current.event_time, current.amount) == (row.event_time, telling.amount);
