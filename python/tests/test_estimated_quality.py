@@ -162,6 +162,7 @@ def test_a_trained_model_is_calibrated_on_its_holdout(shop: covey.Client, fracti
     shop.train(name, model=name, **settings)
     shop.apply(replace(deployment, version=2))
     wait_for(lambda: shop.predict(name, rows[["size"]][:1]).version, lambda version: version == 2)
+    serve(shop, name, orders(8, 4000), label=True)
     serve(shop, name, orders(12, 200))
     assert "`holdout_fraction`" in report(shop, name, 12)["auc"]["estimate_note"]
 
@@ -179,6 +180,16 @@ def test_incomplete_or_immature_labels_do_not_calibrate(shop: covey.Client) -> N
     shop.label("partial", earlier["id"], earlier["fraud"])
     shop.apply(replace(deployment, labels=covey.LabelPolicy(maturity="10d", default=0)))
     assert report(shop, "partial", today)["auc"]["estimate"] is None
+
+
+def test_a_day_with_a_broken_input_does_not_calibrate(shop: covey.Client) -> None:
+    deploy(shop, "repaired")
+    shop.apply(covey.Monitor(name="repaired", deployment="repaired", window="1d"))
+    serve(shop, "repaired", orders(1, 1000), label=True)
+    serve(shop, "repaired", orders(2, 700).assign(size=2.0), label=True)
+    serve(shop, "repaired", orders(3, 200))
+    wait_for(lambda: len(shop.drift_alerts("repaired")), bool)
+    assert report(shop, "repaired", 3)["auc"]["calibration_labels"] == 1000
 
 
 def test_a_regression_model_says_why_it_has_no_estimate(shop: covey.Client) -> None:

@@ -8,9 +8,9 @@ use covey_registry::registry::reference;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::Command;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::jobs::job::Job;
+use covey_state::{ClusterFeature, Command};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 
 use super::checkpoint::DecodedCheckpoint;
@@ -290,7 +290,13 @@ impl ClaimedJob {
             profile = reference::complete(context, &self.dataset, spec, &trained.artifact, trained.profile.clone()) => profile?,
             () = self.claim.revoked() => return Ok(()),
         };
-        if let Some(report) = &mut report {
+        let estimates = context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::EstimatedQuality);
+        if let Some(report) = report.as_mut().filter(|_| estimates) {
+            report.training_period = evaluate::span(context, &self.dataset).await?;
             report.holdout_scores = holdout_scores;
         }
         let metadata = TrainingMetadata {

@@ -54,6 +54,7 @@ pub(super) async fn report(
         report: Report::new(model, &sums, names, trainer.curve()),
         warnings,
         holdout_scores: None,
+        training_period: None,
     }))
 }
 

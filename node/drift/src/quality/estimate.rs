@@ -31,8 +31,16 @@ pub(super) struct Estimator(Result<Calibration, String>);
 /// The labels that may calibrate the versions of a span.
 pub(super) struct CalibrationSources {
     days: Vec<Arc<LabeledDay>>,
-    /// The held-out scores of each version, if it has any.
-    holdouts: BTreeMap<VersionId, Arc<Option<LabeledScores>>>,
+    /// A version that is not readable has no entry.
+    training: BTreeMap<VersionId, Arc<Training>>,
+}
+
+/// What a version's report says about its training set. An imported version has neither field.
+#[derive(Default)]
+struct Training {
+    holdout: Option<LabeledScores>,
+    /// The first and last event time, in microseconds.
+    period: Option<(i64, i64)>,
 }
 
 struct Calibration {
@@ -56,36 +64,42 @@ impl CalibrationSources {
         days: Vec<Arc<LabeledDay>>,
     ) -> Self {
         let versions: Vec<VersionId> = span.tasks.keys().cloned().collect();
-        let mut holdouts = BTreeMap::new();
+        let mut training = BTreeMap::new();
         for version in versions {
-            let scores = holdout(context, caller, &version)
-                .await
-                .unwrap_or_else(|failure| {
-                    tracing::warn!(%version, error = chain(&failure), "held-out scores not readable");
+            match read_training(context, caller, &version).await {
+                Ok(found) => drop(training.insert(version, found)),
+                Err(failure) => {
+                    tracing::warn!(%version, error = chain(&failure), "model report not readable");
                     span.valid_until = Timestamp::MIN;
-                    Arc::new(None)
-                });
-            holdouts.insert(version, scores);
+                }
+            }
         }
-        Self { days, holdouts }
+        Self { days, training }
     }
 
     /// Fits the calibration of a version.
     pub(super) fn estimator(&self, version: &VersionId, task: Option<&ModelTask>) -> Estimator {
-        if let Some(reason) = task.map_or(Some("the version is deleted or not readable"), not_estimable) {
+        let (Some(task), Some(training)) = (task, self.training.get(version)) else {
+            return Estimator(Err("the version is deleted or not readable".to_owned()));
+        };
+        if let Some(reason) = not_estimable(task) {
             return Estimator(Err(reason.to_owned()));
         }
-        let live = LabeledScores::concat(self.days.iter().filter_map(|day| day.versions.get(version)));
-        let (source, labeled) = match self.holdouts.get(version).map(|scores| &**scores) {
-            Some(Some(holdout)) if live.events() < holdout.events().min(LIVE_EVENTS_ENOUGH) => {
-                ("holdout", holdout)
-            }
+        let unseen = self.days.iter().filter(|day| {
+            training
+                .period
+                .is_none_or(|(first, last)| day.span.end.micros() <= first || last < day.span.start.micros())
+        });
+        let live = LabeledScores::concat(unseen.filter_map(|day| day.versions.get(version)));
+        let (source, labeled) = match &training.holdout {
+            Some(holdout) if live.events() < holdout.events().min(LIVE_EVENTS_ENOUGH) => ("holdout", holdout),
             Some(_) | None => ("labels", &live),
         };
         if labeled.events() < CALIBRATION_EVENTS_MIN {
             return Estimator(Err(format!(
                 "the scores are not calibrated: that needs {CALIBRATION_EVENTS_MIN} labels of each class, from training with \
-                `holdout_fraction`, or from earlier mature days on which {LABELED_PERCENT_MIN}% of this version's predictions have a label"
+                `holdout_fraction`, or from earlier mature days on which {LABELED_PERCENT_MIN}% of this version's predictions have a label, \
+                outside its training period and without a broken input"
             )));
         }
         let (fitted, labels) = (Calibrator::fit(labeled), labeled.rows());
@@ -148,24 +162,27 @@ fn missing(reason: String) -> v1::EstimatedMetric {
     }
 }
 
-/// The held-out scores of a version, from the cache if possible.
-async fn holdout(
+/// Reads a version's report, from the cache if possible.
+async fn read_training(
     context: &Context,
     caller: &Caller,
     version: &VersionId,
-) -> Result<Arc<Option<LabeledScores>>, Failure> {
+) -> Result<Arc<Training>, Failure> {
     let stored = match registry::version(context, caller, &version.model, version.number).await {
         Ok(stored) => stored,
-        Err(Failure::NotFound { .. }) => return Ok(Arc::new(None)),
+        Err(Failure::NotFound { .. }) => return Ok(Arc::new(Training::default())),
         Err(failure) => return Err(failure),
     };
     let key = format!("holdout/{version}/{:?}", stored.spec.lineage.job);
-    if let Some(cached) = context.results.get::<Option<LabeledScores>>(&key) {
+    if let Some(cached) = context.results.get::<Training>(&key) {
         return Ok(cached);
     }
-    let scores = report::holdout_scores(context, &stored).await?;
-    let bytes = scores.as_ref().map_or(0, LabeledScores::memory_bytes);
-    let scores = Arc::new(scores);
-    context.results.insert(key, Arc::clone(&scores), bytes);
-    Ok(scores)
+    let found = report::read(context, &stored).await?;
+    let training = Arc::new(found.map_or_else(Training::default, |it| Training {
+        holdout: it.holdout_scores,
+        period: it.training_period,
+    }));
+    let bytes = training.holdout.as_ref().map_or(0, LabeledScores::memory_bytes);
+    context.results.insert(key, Arc::clone(&training), bytes);
+    Ok(training)
 }

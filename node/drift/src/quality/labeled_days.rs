@@ -8,9 +8,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use covey_ml::quality::{LabeledScores, Sample};
+use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::Timestamp;
 use covey_state::registry::VersionId;
 use covey_state::serving::labels::ClassIndex;
 use tokio::time::Instant;
@@ -21,6 +23,7 @@ use super::settings::Plan;
 use super::spans::{LogState, Span};
 use super::validity::{Freshness, Validity};
 use crate::model_task::ModelTask;
+use crate::{listing, window_micros_of};
 
 /// The percentage of a day's predictions that must have a label.
 pub(super) const LABELED_PERCENT_MIN: u64 = 90;
@@ -40,14 +43,15 @@ pub(super) struct LabeledDays {
 
 /// The versions whose labels are complete on one day.
 pub(super) struct LabeledDay {
+    pub(super) span: Span,
     pub(super) versions: BTreeMap<VersionId, LabeledScores>,
-    /// A hash of `versions`.
+    /// A hash of `span` and `versions`.
     pub(super) fingerprint: u64,
     validity: Validity,
 }
 
 impl LabeledDays {
-    /// Lists the days. A plan without estimates has none.
+    /// Lists the days, except those with a broken input, whose scores meant something else. A plan without estimates has none.
     pub(super) async fn list(
         context: &Context,
         caller: &Caller,
@@ -61,6 +65,9 @@ impl LabeledDays {
                 if daily.is_mature(day.start) && (has_defaults || state.may_have_labels(day)) {
                     days.push((day, None));
                 }
+            }
+            for (from, until) in faulty_windows(context, caller, &plan.deployment).await? {
+                days.retain(|(day, _)| !day.overlaps(from, until));
             }
         }
         Ok(Self { plan: daily, days })
@@ -95,6 +102,23 @@ impl LabeledDays {
     }
 }
 
+/// The start and end of each window for which a drift alert names a broken input.
+async fn faulty_windows(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+) -> Result<Vec<(Timestamp, Timestamp)>, Failure> {
+    let request = v1::ListDriftRequest {
+        deployment: deployment.to_owned(),
+        ..v1::ListDriftRequest::default()
+    };
+    let alerts = listing::alerts(context, caller, &request).await?;
+    let length = window_micros_of(&context.control.current(), deployment);
+    let faulty = alerts.iter().filter(|alert| !alert.faults.is_empty());
+    let starts = faulty.map(|alert| Timestamp::from_micros(alert.window_start_micros));
+    Ok(starts.map(|start| (start, start.plus_micros(length))).collect())
+}
+
 /// One day, from the cache if possible.
 async fn read(
     context: &Context,
@@ -116,8 +140,9 @@ async fn read(
     let versions = context.compute.run(move || complete_versions(&rows)).await;
     let bytes: usize = versions.values().map(LabeledScores::memory_bytes).sum();
     let mut hasher = DefaultHasher::new();
-    format!("{versions:?}").hash(&mut hasher);
+    format!("{span:?}{versions:?}").hash(&mut hasher);
     let day = Arc::new(LabeledDay {
+        span,
         versions,
         fingerprint: hasher.finish(),
         validity: Validity::new(state, started, valid_until, is_empty),

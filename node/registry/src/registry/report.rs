@@ -30,6 +30,9 @@ pub struct ModelReport {
     /// The scores and labels of a binary classifier's test rows, which calibrate its estimated quality.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holdout_scores: Option<LabeledScores>,
+    /// The first and last event time of the training set, in microseconds. Live labels from then do not calibrate the version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub training_period: Option<(i64, i64)>,
 }
 
 /// The data and settings of a training run.
@@ -73,19 +76,8 @@ pub fn load<'a>(
     })
 }
 
-/// The scores and labels of a version's test rows, if Covey trained it and stored them.
-pub fn holdout_scores<'a>(
-    context: &'a Context,
-    version: &'a ModelVersion,
-) -> BoxFuture<'a, Result<Option<LabeledScores>, Failure>> {
-    Box::pin(async move {
-        Ok(read(context, version)
-            .await?
-            .and_then(|report| report.holdout_scores))
-    })
-}
-
-async fn read(context: &Context, version: &ModelVersion) -> Result<Option<ModelReport>, Failure> {
+/// The report file of a version, if it has one.
+pub async fn read(context: &Context, version: &ModelVersion) -> Result<Option<ModelReport>, Failure> {
     let file = version
         .spec
         .artifacts
