@@ -91,6 +91,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
         }
         Err(PlanError::Fault(fault)) => return Err(fault),
     };
+    erase::note_unscoped(&mut draft, &before);
     let clock = requests::record_outcome(&mut draft, before, request, &outcome)?;
     Ok(Decision {
         outcome,

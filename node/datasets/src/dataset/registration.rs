@@ -134,21 +134,15 @@ pub async fn is_erased_since(
     log_indexes: &BTreeMap<GroupId, u64>,
     views: &BTreeMap<String, u32>,
 ) -> Result<bool, Failure> {
-    let mut keys = vec![Key::Clock];
-    let has_notices = ctx
-        .control
-        .current()
-        .version()
-        .supports(ClusterFeature::StoredStreams);
-    if has_notices {
-        let projects: BTreeSet<&str> = views
-            .keys()
-            .map(String::as_str)
-            .chain([name])
-            .map(project_of)
-            .collect();
-        keys.extend(projects.into_iter().map(Key::last_erasure));
-    }
+    let projects: BTreeSet<&str> = views
+        .keys()
+        .map(String::as_str)
+        .chain([name])
+        .map(project_of)
+        .collect();
+    // The empty name has a group's last erasure before cluster version 4.
+    let mut keys = vec![Key::Clock, Key::last_erasure("")];
+    keys.extend(projects.into_iter().map(Key::last_erasure));
     let mut reads = Vec::new();
     for group in log_indexes.keys() {
         reads.push(
@@ -156,11 +150,14 @@ pub async fn is_erased_since(
                 .get_many(caller, *group, keys.clone(), Consistency::Linearizable),
         );
     }
-    let (mut is_erased, mut is_reached) = (false, !has_notices);
+    let (mut is_erased, mut is_reached) = (false, false);
     for (records, index) in try_join_all(reads).await?.into_iter().zip(log_indexes.values()) {
         for record in records.into_iter().flatten() {
             match record {
-                Record::Clock(clock) => is_erased |= clock.erased > *index,
+                Record::Clock(clock) => {
+                    is_erased |= clock.erased > *index;
+                    is_reached |= clock.erased > *index && clock.version.lacks(ClusterFeature::StoredStreams);
+                }
                 notice => is_reached |= u64::try_from(notice).is_ok_and(|at| at > *index),
             }
         }

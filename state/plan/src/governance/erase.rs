@@ -11,9 +11,11 @@ use covey_state::id::{Timestamp, ViewId};
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite};
 use covey_state::jobs::job::Job;
 use covey_state::key::Key;
+use covey_state::machine::clock::GroupClock;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::request::RequestId;
 use covey_state::machine::validation::{check_limit, ensure, wrong_state};
+use covey_state::machine::version::ClusterFeature;
 use covey_state::monitoring::monitor::{DriftSummary, Outcome};
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::record::{CachedResponse, Record};
@@ -248,4 +250,12 @@ where
     let count = found.len();
     found.into_iter().for_each(|key| draft.delete(key));
     Ok(count)
+}
+
+/// When a group reaches cluster version 4, records its last erasure under the empty project name: it may have concerned any project.
+pub(crate) fn note_unscoped(draft: &mut Draft<'_>, before: &GroupClock) {
+    let notices = ClusterFeature::StoredStreams;
+    if before.erased > 0 && before.version.lacks(notices) && draft.version.supports(notices) {
+        draft.put(Key::last_erasure(""), before.erased);
+    }
 }

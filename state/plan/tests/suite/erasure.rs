@@ -12,7 +12,7 @@ use covey_state::monitoring::monitor::FlushSource;
 use covey_state::monitoring::prediction_log::ServedBatch;
 use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::time_span::{DAY, HOUR};
-use covey_state::{Command, Key, Record, Timestamp, Value};
+use covey_state::{ClusterVersion, Command, Key, Record, Timestamp, Value};
 
 use crate::suite::world::{START, TestGroup, is_envelope};
 use crate::suite::{prediction_log, samples};
@@ -48,6 +48,18 @@ fn rows_erasure(card: &str) -> Erasure {
     Erasure::Rows {
         view: samples::VIEW,
         entity: EntityKey::text(card),
+    }
+}
+
+#[test]
+fn only_an_erasure_before_cluster_version_4_counts_for_every_project() {
+    let mut world = TestGroup::at_version(ClusterVersion::V3, samples::catalog());
+    erase(&mut world, rows_erasure("c1"));
+    let index = world.index;
+    world.version = Some(ClusterVersion::V4);
+    for card in ["c2", "c3"] {
+        erase(&mut world, rows_erasure(card));
+        assert_eq!(world.get(&Key::last_erasure("")), Some(Record::Number(index)));
     }
 }
 
