@@ -171,7 +171,7 @@ impl Push {
         let mut tally = Tally::new(reader.files.skipped(), self.strict);
         let counter = (!self.count_again && !self.replace).then(DuplicateCounter::default);
         // A producer's sequence numbers must mean the same rows in every release.
-        let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && !reader.is_stream;
+        let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && reader.views.is_empty();
         let batcher = may_rearrange.then(|| SpillingBatcher::new(reader.keys.clone()));
         let mut events = pages::start(reader, counter, batcher);
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
@@ -249,7 +249,7 @@ impl Push {
             files: Files::find(&self.file).await?,
             columns,
             keys,
-            is_stream: !views.is_empty() || view.stores_stream(),
+            is_stored_stream: view.stores_stream(),
             views,
             identities: versions::identities(&catalog, &self.view),
             view: self.view.clone(),

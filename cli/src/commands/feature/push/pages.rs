@@ -11,6 +11,7 @@ use covey_files::{
 };
 use covey_proto::convert::table;
 use covey_proto::v1;
+use covey_state::row::DELETED;
 use covey_state::{DataType, Value};
 use tokio::sync::mpsc;
 
@@ -90,6 +91,9 @@ struct PageSink {
     sender: mpsc::Sender<Result<PageEvent, CliError>>,
     views: StreamViews,
     versions: VersionTracker,
+    /// Whether the rows are sent in their own order, in which the views of a stored stream can append them. It ends with the first batch
+    /// that can delete, because a node recognizes a repeated deletion only by the event's other rows in the same request.
+    keeps_order: bool,
     counter: Option<DuplicateCounter>,
 }
 
@@ -108,10 +112,11 @@ impl PageSink {
         while let Some(mut event) = batches.blocking_recv() {
             let rows = event.as_mut().ok().and_then(take_rows);
             self.send(event.map(PageEvent::Read))?;
-            match (rows, &mut batcher) {
-                (Some(rows), Some(batcher)) => batcher.add(rows, self)?,
-                (Some(rows), None) => self.release(Released::Unchanged(rows))?,
-                (None, _) => {}
+            let Some(rows) = rows else { continue };
+            self.keeps_order &= rows.batch.column(DELETED).is_none();
+            match &mut batcher {
+                Some(batcher) if !self.keeps_order => batcher.add(rows, self)?,
+                Some(_) | None => self.release(Released::Unchanged(rows))?,
             }
         }
         batcher.map_or(Ok(()), |batcher| batcher.finish(self))
@@ -148,7 +153,7 @@ pub(super) fn start(
     counter: Option<DuplicateCounter>,
     batcher: Option<SpillingBatcher<BatchOrigin>>,
 ) -> mpsc::Receiver<Result<PageEvent, CliError>> {
-    let views = reader.views.clone();
+    let (views, keeps_order) = (reader.views.clone(), reader.is_stored_stream);
     let versions = VersionTracker::new(reader.identities.clone());
     let ((sender, receiver), batches) = (mpsc::channel(QUEUED_EVENTS_MAX), reader.start());
     tokio::task::spawn_blocking(move || {
@@ -156,6 +161,7 @@ pub(super) fn start(
             sender,
             views,
             versions,
+            keeps_order,
             counter,
         };
         // The receiver must not take a crash of this thread for the end of the input.

@@ -35,8 +35,7 @@ pub(super) struct Reader {
     /// The join keys of the view.
     pub(super) keys: Vec<String>,
     pub(super) views: StreamViews,
-    /// Whether the rows go to a stream, stored or not. Its views have different entities, so the rows are not grouped.
-    pub(super) is_stream: bool,
+    pub(super) is_stored_stream: bool,
     pub(super) identities: Identities,
     pub(super) view: String,
     /// The event time for files that have none.
