@@ -78,7 +78,6 @@ impl Dependence {
         } else {
             later_half(times)
         };
-        let labels = (!is_late.is_empty() && !is_late.contains(&true)).then_some(labels);
         let mut keys: Vec<EntityKey> = (0..width)
             .filter_map(|key| {
                 EntityKey::new(

@@ -263,3 +263,22 @@ fn queries_are_clustered_by_the_entities_that_their_rows_share() {
     // The standard error of 15 zeros and 15 ones.
     assert!((comparison.standard_error - 0.5 / 29.0_f64.sqrt()).abs() < 1e-12);
 }
+
+#[test]
+fn a_few_returning_entities_with_fixed_labels_are_one_observation_each() {
+    let entities: Vec<u64> = (0..600).map(|row| 1 + row % 15).collect();
+    let times: Vec<i64> = (0..600).collect();
+    let labels: Vec<f64> = entities.iter().map(|entity| *entity as f64).collect();
+    let candidate = Sample {
+        entities: &entities,
+        times: &times,
+        ..Sample::new(Output::Number, &labels, &labels)
+    };
+    let baseline = Sample {
+        predictions: &[0.0; ROWS],
+        ..candidate
+    };
+    let comparison = criterion("mae", 0.1, 0).paired(&candidate, &baseline).unwrap();
+    // The numbers from 1 to 15 have a variance of 20.
+    assert!((comparison.standard_error - (20.0_f64 / 15.0).sqrt()).abs() < 1e-9);
+}

@@ -37,11 +37,14 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
         request = {"taste": "float64", "weather": "float64"}
         client.apply(
             covey.Entity(name="customer", join_keys={"customer": "int64"}),
-            covey.FeatureView(name="orders", entity="customer", columns=columns),
+            covey.Entity(name="order", join_keys={"order_id": "int64"}),
+            covey.FeatureView(
+                name="orders", entity="order", columns=[*columns, covey.Column("customer", "int64")]
+            ),
             covey.FeatureView(name="profiles", entity="customer", columns=[covey.Column("one", "float64")]),
             covey.FeatureService(name="spend", views=["profiles"], request=request),
         )
-        client.push("orders", ROWS.drop(columns="one"))
+        client.push("orders", ROWS.drop(columns="one").assign(order_id=range(len(ROWS))))
         profiles = ROWS[["customer", "one"]].head(CUSTOMERS)
         client.push("profiles", profiles.assign(event_time=START - pd.Timedelta(days=1)))
         spine = covey.Spine(view="orders", since="2026-01-01", until="2026-01-15")

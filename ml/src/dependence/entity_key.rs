@@ -13,23 +13,25 @@ pub(super) struct EntityKey {
     pub(super) entities: Partition,
     /// Whether both halves of the sample have the same entities, so that waiting brings no new ones.
     pub(super) is_closed: bool,
+    /// Whether each entity always has the same label, which makes it one observation.
+    has_fixed_labels: bool,
 }
 
 impl EntityKey {
-    /// `None` if no row has an entity. `is_late` tells the halves of the sample apart, and may be empty. A sample without halves
-    /// passes its `labels`.
+    /// `None` if no row has an entity. `is_late` tells the halves of the sample apart, or else the `labels` do. Both may be empty.
     pub(super) fn new(
         values: impl Iterator<Item = u64> + Clone,
         is_late: &[bool],
-        labels: Option<&[f64]>,
+        labels: &[f64],
     ) -> Option<Self> {
         if values.clone().all(|value| value == NO_ENTITY) {
             return None;
         }
         let distinct = |(row, value): (usize, u64)| (value, if value == NO_ENTITY { row } else { 0 });
         let entities = Partition::by(values.enumerate().map(distinct));
-        let changed = labels.map(|labels| entities.differs_from_first(labels));
-        let is_late = changed.as_deref().unwrap_or(is_late);
+        let changed = entities.differs_from_first(labels);
+        let is_one_batch = !is_late.is_empty() && !is_late.contains(&true);
+        let is_late = if is_one_batch { changed.as_slice() } else { is_late };
         let rows_in =
             |half: bool| entities.sums(is_late.iter().map(|late| f64::from(u8::from(*late == half))));
         let halves = rows_in(false).into_iter().zip(rows_in(true));
@@ -40,12 +42,13 @@ impl EntityKey {
         Some(Self {
             entities,
             is_closed: returning > CLOSED_SHARE * is_late.len() as f64,
+            has_fixed_labels: !labels.is_empty() && !changed.contains(&true),
         })
     }
 
     /// Whether the key names a few fixed parts of the traffic, such as three airports. Future traffic has the same parts, so their
     /// differences are not sampling noise.
     pub(super) const fn is_segment(&self) -> bool {
-        self.is_closed && self.entities.count() <= SEGMENTS_MAX
+        self.is_closed && !self.has_fixed_labels && self.entities.count() <= SEGMENTS_MAX
     }
 }

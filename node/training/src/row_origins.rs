@@ -6,7 +6,8 @@ use covey_ml::dependence::NO_ENTITY;
 use covey_ml::{ColumnValues, Frame};
 use covey_runtime::control::ControlState;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::ClusterFeature;
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::serving::comparison::entity_columns;
 
 /// The origins of the rows that were added so far. The default collects nothing.
@@ -60,6 +61,19 @@ impl RowOrigins {
                     ColumnValues::Text(strings) => strings.at(row).map_or(NO_ENTITY, hash),
                 }));
         }
+    }
+}
+
+/// Makes a set with the spine and service of `like` keep the service's join keys. A view spine only brings its own, which may be an
+/// event ID.
+pub(crate) fn keep_join_keys(spec: &mut DatasetSpec, catalog: &ControlState, like: &DatasetManifest) {
+    if matches!(spec.spine, Spine::View { .. })
+        && catalog.version().supports(ClusterFeature::Fingerprints)
+        && let Ok(plan) = ServicePlan::from_catalog(catalog, like.pinned_service())
+    {
+        let keys = entity_columns(plan.request_keys().map(|key| key.name.clone()));
+        spec.keep
+            .extend(keys.into_iter().filter(|name| !like.columns.contains(name)));
     }
 }
 

@@ -23,6 +23,7 @@ use tokio::time::Duration;
 use super::{PredictStep, deterministic_caller, gate, leakage, ranges};
 use crate::custom_jobs;
 use crate::evaluate::score_rows;
+use crate::row_origins::keep_join_keys;
 
 /// How often the state of a running training job is checked.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -195,7 +196,8 @@ impl RunExecutor {
         let caller = self.caller(run, "hold-out set");
         let (name, version) = (&run.pipeline.dataset, Some(dataset_version));
         let training = covey_datasets::dataset::manifest(&self.context, &caller, name, version).await?;
-        let spec = ranges::holdout(&run.pipeline, &training.spec)?;
+        let mut spec = ranges::holdout(&run.pipeline, &training.spec)?;
+        keep_join_keys(&mut spec, &self.context.control.current(), &training);
         let access = RunAccess::authorize(&self.authorizer, &run.pipeline, Some(&spec)).await?;
         let (holdout, warnings) = self.build_set(&access, caller, spec).await?;
         // Both versions are compared on the same sample, and a feature that is not logged cannot favor the candidate.
