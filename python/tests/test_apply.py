@@ -208,3 +208,18 @@ def test_both_clients_apply_through_every_node_of_a_rolling_upgrade(tmp_path: Pa
             assert run("plan", "-f", files, on=node.endpoint).stdout.count("unchanged") == 6
         with old.connect() as client, pytest.raises(covey.UnsupportedError, match="covey apply"):
             client.apply(files)
+
+
+def test_a_change_that_must_be_atomic_names_the_python_argument(client: covey.Client) -> None:
+    def definitions(window: str) -> list[covey.Definition]:
+        windows = [covey.Aggregate("size", "sum", window)]
+        return [
+            covey.Entity("crate", {"crate": "string"}),
+            covey.FeatureView("crates", "crate", {"size": "int64"}, aggregates=windows),
+            covey.FeatureService("crates", views={"crates": [f"size_sum_{window}"]}),
+        ]
+
+    client.apply(*definitions("1d"))
+    with pytest.raises(covey.InvalidError, match="`atomic=True`"):
+        client.apply(*definitions("2d"))
+    client.apply(*definitions("2d"), atomic=True)

@@ -131,6 +131,36 @@ def test_rules_change_only_when_valid_ones_are_given(payments: covey.Events) -> 
     assert "reasons" not in model.deploy(rules={}).score(PAYMENT).columns
 
 
+def test_deploy_names_the_arguments_that_it_removes(payments: covey.Events) -> None:
+    model, is_large = weak_model(payments), payments["amount"] > 90
+    model.deploy(outputs={"large": is_large})
+    with pytest.warns(UserWarning, match="loses its `outputs`:"):
+        model.deploy(rules={"LARGE": is_large})
+    model.deploy(rules={}, item="card_id", where=is_large)
+    with pytest.raises(covey.InvalidError, match="need `candidates` or `item`"):
+        model.deploy(where=~is_large)
+    with pytest.warns(UserWarning, match="loses its `where`:"):
+        model.deploy(item="card_id")
+
+
+def test_a_label_that_a_later_one_overrides_is_reported(payments: covey.Events) -> None:
+    endpoint, label = weak_model(payments).deploy(), not history().fraud[0]
+    endpoint.label([0], label, time="2026-02-02")
+    with pytest.warns(UserWarning, match="`payment_id` 0, keep a value"):
+        endpoint.label([0], not label, time="2026-02-01")
+    assert payments.history()["fraud"][0].as_py() == label
+    with pytest.raises(covey.InvalidError, match="that column's name"):
+        endpoint.label([0, 1], time=history().ts[:2])
+
+
+def test_scores_of_two_versions_are_not_attributed_to_one(payments: covey.Events) -> None:
+    data = payments.training_set([payments.by("card_id").count("1d")], label="fraud")
+    data.train(parameters=SMALL).deploy(rollout=covey.Rollout([(0.5, "1h")]))
+    scores = data.train("naive_bayes").deploy().score({"card_id": [f"c{it}" for it in range(60)]})
+    assert len(scores["answered_by"].unique()) == 2
+    assert repr(scores).endswith("[60 rows]")
+
+
 def test_recording_and_labeling_again_changes_nothing(payments: covey.Events) -> None:
     rules = {"REPEAT": payments.by("merchant_id").count("1m") > 0}
     endpoint = weak_model(payments).deploy(rules=rules)

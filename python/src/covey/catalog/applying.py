@@ -100,7 +100,10 @@ def error_of(failure: wire.ApplyFailure) -> Error:
 
 
 def _with_correction(error: Error, definitions: Sequence[Declared]) -> Error:
-    """Adds what to write, if an aggregate was rejected for a common mistake."""
+    """Adds what to write, if a definition was rejected for a common mistake."""
+    if "`covey apply --atomic`" in error.reason:
+        reason = error.reason.replace("`covey apply --atomic`", "`atomic=True`")
+        return type(error)(reason, error.next_step, error.code)
     views = [each for each in documents.flattened(definitions) if isinstance(each, FeatureView)]
     for view in [each for each in views if f"`{each.name}`" in error.reason] or views:
         for position, aggregate in enumerate(view.aggregates):

@@ -76,6 +76,8 @@ class Predictions(Frame):
         self.explanations = Frame(explanations)
 
     def _summary(self) -> str:
+        if "answered_by" in self.columns or not self.model:
+            return f"[{len(self)} rows]"
         return f"[{len(self)} rows, by {self.model} version {self.version}]"
 
 

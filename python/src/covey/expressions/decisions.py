@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from ..definitions import Nearest, Output, Retrieval
 from ..errors import ArgumentTypeError, InvalidError
+from ..wire import serving_pb2
 from .columns import Field, Neighbors
 from .compiler import Compiler, Target
 from .expression import Expression, expression, prediction, reasons, require
@@ -29,6 +30,17 @@ class Decisions:
     def is_given(self) -> bool:
         """Whether they replace those of an existing deployment."""
         return any(it is not None for it in vars(self).values())
+
+    def omitted(self, stored: serving_pb2.DeploymentSpec, quantiles: Collection[str]) -> list[str]:
+        """The arguments that a deployment has, and loses because only others are given."""
+        in_use = {
+            "rules": any(it.rules for it in stored.outputs),
+            "outputs": any(not it.rules and it.name not in quantiles for it in stored.outputs),
+            "candidates": bool(stored.retrieval.sources),
+            "where": bool(stored.retrieval.filter),
+            "exclude": bool(stored.retrieval.exclude),
+        }
+        return [it for it, is_used in in_use.items() if is_used and self.is_given and vars(self)[it] is None]
 
     def compile_outputs(self, compiler: Compiler) -> list[Output]:
         """The reason codes, followed by the other outputs."""
@@ -58,6 +70,9 @@ class Decisions:
                 sources.append(Nearest(view=view, column=column, query=query, count=each.count))
             else:
                 sources.append(compiler.reference("candidates", require("candidates", each, ("list",))))
+        if not items and self.candidates is None:
+            next_step = "pass all of them in one call, even if the endpoint exists"
+            raise InvalidError("`where` and `exclude` need `candidates` or `item`", next_step)
         if len(items) != 1:
             reason = f"a recommendation needs one `item` column, and has {sorted(items)}"
             raise InvalidError(reason, "pass `item`, and search only tables that are joined on it")

@@ -73,6 +73,9 @@ def deploy(
         **{"log_predictions": True, **settings},
     ).wire()
     if stored:
+        quantiles = [it.input.removeprefix(_STEP_PREFIX) for it in stored.spec.ensemble.steps]
+        if lost := "`, `".join(decisions.omitted(stored.spec, quantiles)):
+            warn(f"`{name}` loses its `{lost}`: pass all rules, outputs and retrieval arguments in one call")
         replaced = ["alias", *(field for it in settings for field in _SETTINGS[it])]
         replaced += ["outputs", "retrieval", "rules_service", "rules_revision"] if decisions.is_given else []
         spec = _updated(stored.spec, spec, replaced)

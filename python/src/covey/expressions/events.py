@@ -16,7 +16,7 @@ from ..catalog.declared import EVENT_TIME
 from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError
 from ..frame import Frame
 from ..suggestions import search
-from ..values.arguments import listed
+from ..values.arguments import is_scalar, listed
 from ..values.columns import TIMESTAMP
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from . import building, reading, storing, versions
@@ -207,6 +207,10 @@ class Events(Source):
             times = reading.converted(self.client, rows, {time: TIMESTAMP})
             reading.require_values("time", times, time)
             return np.minimum(versions.micros(times[time]), versions.now())
+        if not is_scalar(time):
+            raise InvalidError(
+                "`time` has several values", "add them to the rows, and pass that column's name"
+            )
         at = versions.now() if time is None else min(timestamp_micros("time", time), versions.now())
         return np.full(len(rows), at, np.int64)
 

@@ -132,7 +132,7 @@ def update(events: Events, rows: pa.Table, known: Times) -> None:
     if len(unknown := rows[events.id].filter(~is_stored)):
         warn(
             f"{len(unknown)} events, such as `{events.id}` {unknown[0]}, are not in `{events.name}`, so "
-            "training sets lack them; store them, or score them with `record=True`"
+            "training sets lack them; unless they were erased, store them, or score them with `record=True`"
         )
     first = pa.table({events.time: times})
     if events.arrived is not None and rows.num_rows:
@@ -140,4 +140,10 @@ def update(events: Events, rows: pa.Table, known: Times) -> None:
     at = micros(times.drop_null())
     # Follows all rewrites of the event's first version.
     since = np.maximum(known[is_stored], arrivals(events, first.filter(is_stored)) + versions.REWRITES_MAX)
-    versions.write(events, rows.filter(is_stored), at, since)
+    rows = rows.filter(is_stored)
+    versions.write(events, rows, at, since)
+    if rows.num_rows and (kept := versions.Stored(events, rows).differs(rows, if_unreadable=False)).any():
+        warn(
+            f"{kept.sum()} events, such as `{events.id}` {rows[events.id].filter(kept)[0]}, keep a value "
+            "that became known later, which training sets use; to replace it, pass a later `time`"
+        )
