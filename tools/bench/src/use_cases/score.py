@@ -252,11 +252,16 @@ def load_seconds(binary: Path, directory: Path, history: pd.DataFrame, layout: L
 
 def measure_loading(binary: Path, work: Path, history: pd.DataFrame) -> dict[str, float]:
     """Compares one push to a stored stream with a push to each of three views, in alternating rounds."""
-    layouts = {"stream_load_stored": Layout.STORED_STREAM, "stream_load_separate": Layout.SEPARATE_WITH_IDS}
-    seconds: dict[str, list[float]] = {name: [] for name in layouts}
+    setups = {
+        "stream_load_stored": (binary, Layout.STORED_STREAM),
+        "stream_load_separate": (binary, Layout.SEPARATE_WITH_IDS),
+    }
+    if baseline := os.environ.get("COVEY_BASELINE"):
+        setups["stream_load_baseline"] = (Path(baseline), Layout.SEPARATE_WITH_IDS)
+    seconds: dict[str, list[float]] = {name: [] for name in setups}
     for _ in range(LOAD_ROUNDS):
-        for name, layout in layouts.items():
-            seconds[name].append(load_seconds(binary, work / name, history, layout))
+        for name, (each, layout) in setups.items():
+            seconds[name].append(load_seconds(each, work / name, history, layout))
             log(f"{name}: loaded {len(history)} payments in {seconds[name][-1]:.2f} s")
     results = {f"{name}_seconds": statistics.median(each) for name, each in seconds.items()}
     ratio = results["stream_load_stored_seconds"] / results["stream_load_separate_seconds"]
