@@ -150,7 +150,7 @@ def test_a_label_that_a_later_one_overrides_is_reported(payments: covey.Events) 
         endpoint.label([0], not label, time="2026-02-01")
     assert payments.history()["fraud"][0].as_py() == label
     with pytest.raises(covey.InvalidError, match="that column's name"):
-        endpoint.label([0, 1], time=history().ts[:2])
+        endpoint.label([0, 1], time=history().ts[:2])  # type: ignore[arg-type]
 
 
 def test_scores_of_two_versions_are_not_attributed_to_one(payments: covey.Events) -> None:
