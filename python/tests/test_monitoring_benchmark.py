@@ -14,12 +14,12 @@ import covey
 def test_rolling_features_see_only_values_known_before_the_event() -> None:
     random = np.random.default_rng(0)
     events = pd.DataFrame(random.integers(8, size=(200, 3)), columns=["key", "value", "delay"])
-    events["ts"] = pd.to_datetime(random.integers(100, size=200), unit="h")
+    events["ts"] = pd.to_datetime(3600 * random.integers(100, size=200), unit="s")
     events["known"] = events["ts"] + pd.to_timedelta(events["delay"], unit="h")
     query = """SELECT count(b.value), avg(b.value) FROM events a LEFT JOIN events b
         ON a.key = b.key AND b.known < a.ts AND b.known >= a.ts - INTERVAL 9 HOUR
         GROUP BY a.id ORDER BY a.id"""
-    expected = duckdb.from_df(events.reset_index(names="id")).query("events", query).df()
+    expected = duckdb.connect().register("events", events.reset_index(names="id")).execute(query).df()
     np.testing.assert_allclose(
         np.column_stack(traffic.rolling(events, "key", "value", "known", "9h")), expected
     )

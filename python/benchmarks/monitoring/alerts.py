@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable
 from typing import Any
 
@@ -45,7 +46,9 @@ def replay(client: covey.Client, name: str, fold: Fold, rows: pd.DataFrame) -> p
     client.apply(covey.Deployment(name=name, model=name, alias="live"))
     monitor, results = covey.Monitor(name=name, deployment=name, window="1d"), []
     for _, each in rows.groupby("fault"):
-        client.build_dataset(name, requests(each), service=name, progress=False)
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", f"feature `{name}__unused` is null")
+            client.build_dataset(name, requests(each), service=name, progress=False)
         found = client.replay_drift(monitor, dataset=name).to_pandas()
         found["is_fault"] = found["fault"].fillna("").astype(bool)
         verdicts = found.groupby("window").agg(
