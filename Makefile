@@ -97,7 +97,6 @@ reference: build ## regenerate the CLI, configuration and metrics references, an
 bench: release ## run every benchmark in a release build; prints tables and writes bench-results/*.json
 	@deploy/prerequisites.sh --bench
 	@$(RELEASE) bench --all --output-dir bench-results
-	@$(MAKE) --no-print-directory monitoring-bench
 
 # The recorded binary of release 0.2.0, which the compatibility tests also use.
 RECORDED_RELEASE = $(wildcard ../shared/compat/338050b/covey.zst)
