@@ -194,7 +194,7 @@ async fn compute(
     let (started, calibration) = (Instant::now(), fingerprints(&days));
     let mut rows = rows::read(context, caller, plan, state, span).await?;
     let sources = if plan.estimates {
-        Some(CalibrationSources::load(context, caller, &mut rows, days).await)
+        Some(CalibrationSources::load(context, caller, &mut rows, days).await?)
     } else {
         None
     };

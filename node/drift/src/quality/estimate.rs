@@ -11,8 +11,7 @@ use covey_proto::v1;
 use covey_registry::registry::{self, report};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_state::Timestamp;
+use covey_runtime::error::Failure;
 use covey_state::registry::VersionId;
 
 use super::labeled_days::{LABELED_PERCENT_MIN, LabeledDay};
@@ -31,7 +30,6 @@ pub(super) struct Estimator(Result<Calibration, String>);
 /// The labels that may calibrate the versions of a span.
 pub(super) struct CalibrationSources {
     days: Vec<Arc<LabeledDay>>,
-    /// A version that is not readable has no entry.
     training: BTreeMap<VersionId, Arc<Training>>,
 }
 
@@ -56,31 +54,29 @@ pub fn not_estimable(task: &ModelTask) -> Option<&'static str> {
 }
 
 impl CalibrationSources {
-    /// Adds the holdouts of a span's versions to the labeled days before it. If one is not readable, the span is not cached.
+    /// Adds the holdouts of a span's versions to the labeled days before it.
     pub(super) async fn load(
         context: &Context,
         caller: &Caller,
         span: &mut SpanRows,
         days: Vec<Arc<LabeledDay>>,
-    ) -> Self {
+    ) -> Result<Self, Failure> {
+        if let Some(failure) = span.task_failure.take() {
+            return Err(failure);
+        }
         let versions: Vec<VersionId> = span.tasks.keys().cloned().collect();
         let mut training = BTreeMap::new();
         for version in versions {
-            match read_training(context, caller, &version).await {
-                Ok(found) => drop(training.insert(version, found)),
-                Err(failure) => {
-                    tracing::warn!(%version, error = chain(&failure), "model report not readable");
-                    span.valid_until = Timestamp::MIN;
-                }
-            }
+            let found = read_training(context, caller, &version).await?;
+            training.insert(version, found);
         }
-        Self { days, training }
+        Ok(Self { days, training })
     }
 
     /// Fits the calibration of a version.
     pub(super) fn estimator(&self, version: &VersionId, task: Option<&ModelTask>) -> Estimator {
         let (Some(task), Some(training)) = (task, self.training.get(version)) else {
-            return Estimator(Err("the version is deleted or not readable".to_owned()));
+            return Estimator(Err("the version was deleted".to_owned()));
         };
         if let Some(reason) = not_estimable(task) {
             return Estimator(Err(reason.to_owned()));

@@ -135,7 +135,10 @@ async fn read(
         return Ok(cached);
     }
     let started = Instant::now();
-    let rows = rows::read(context, caller, plan, state, span).await?;
+    let mut rows = rows::read(context, caller, plan, state, span).await?;
+    if let Some(failure) = rows.task_failure.take() {
+        return Err(failure);
+    }
     let (valid_until, is_empty) = (rows.valid_until, rows.windows.is_empty());
     let versions = context.compute.run(move || complete_versions(&rows)).await;
     let bytes: usize = versions.values().map(LabeledScores::memory_bytes).sum();

@@ -56,6 +56,8 @@ pub(super) struct SpanRows {
     pub(super) tasks: BTreeMap<VersionId, Option<Arc<ModelTask>>>,
     /// When the rows change without a write: a default label becomes due, or a prediction expires.
     pub(super) valid_until: Timestamp,
+    /// Why a task could not be read. Estimates fail with it, because a missing calibration would raise an alert.
+    pub(super) task_failure: Option<Failure>,
     /// The ID of each labeled prediction, until the windows are sorted.
     ids: BTreeMap<(Timestamp, VersionId), Vec<String>>,
     /// Holds the memory until the metrics are computed.
@@ -112,6 +114,7 @@ pub(super) async fn read(
         windows: BTreeMap::new(),
         tasks: BTreeMap::new(),
         valid_until: Timestamp::MAX,
+        task_failure: None,
         ids: BTreeMap::new(),
         memory: context
             .memory
@@ -152,6 +155,7 @@ pub(super) async fn read(
             Ok(task) => task,
             Err(failure) => {
                 tracing::warn!(%version, error = chain(&failure), "model not readable; inferring its task");
+                rows.task_failure = Some(failure);
                 rows.valid_until = Timestamp::MIN;
                 None
             }
