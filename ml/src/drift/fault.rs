@@ -10,6 +10,8 @@ use super::reference::Counts;
 
 /// The share of values far beyond the training range that shows a unit change.
 const FAR_SHARE_MIN: f64 = 0.2;
+/// In a window that alerts anyway, this share shows one that began late in it.
+const ONSET_SHARE_MIN: f64 = 0.02;
 /// The smallest factor of a unit change that stays near the training range.
 const SCALE_FACTOR_MIN: f64 = 5.0;
 /// It is also this multiple of the largest ordinary factor, or its square for an input with calm windows, such as rainfall.
@@ -40,10 +42,8 @@ pub(super) fn of_values(
     }
     let (mode, last) = (current.mode(), current.present.len() - 1);
     let is_one_value = match counts {
-        Counts::Numeric(_, before, now) => {
-            // With bins from a few rows, ordinary values are far too.
-            let far_min = FAR_SHARE_MIN + reference.share(before.far).sqrt();
-            if current.share(now.far) >= far_min || is_rescaled(reference, current, range) {
+        Counts::Numeric(..) => {
+            if far_excess(counts) >= FAR_SHARE_MIN || is_rescaled(reference, current, range) {
                 return Some(Fault::UnitChange);
             }
             // A trend or a new season also leaves the training range.
@@ -55,6 +55,20 @@ pub(super) fn of_values(
     let usual = usual.max(reference.share(reference.present[mode]));
     let rest = 1.0 - current.share(current.present[mode]);
     (is_one_value && rest < (1.0 - NEARLY_ALL) * (1.0 - usual)).then_some(Fault::StuckValue)
+}
+
+/// Whether enough values are far outside the training range for the start of a unit change.
+pub(super) fn has_onset(counts: &Counts<'_>) -> bool {
+    far_excess(counts) >= ONSET_SHARE_MIN
+}
+
+/// The share of far values, less an allowance for those of the reference. With bins from a few rows, ordinary values are far too.
+fn far_excess(counts: &Counts<'_>) -> f64 {
+    let Counts::Numeric(_, before, now) = counts else {
+        return 0.0;
+    };
+    let (reference, current) = Cells::pair(counts);
+    current.share(now.far) - reference.share(before.far).sqrt()
 }
 
 /// Whether the median has another magnitude, or the values are between those of training, as when counts become fractions.

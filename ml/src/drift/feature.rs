@@ -91,6 +91,7 @@ impl<'a> Rule<'a> {
             fault: None,
             is_usual: false,
             is_large_shift: false,
+            has_far_values: fault::has_onset(counts),
         };
         let adjusted = if self.repetition == (1.0, 1.0) {
             self.adjust(drift.clone(), counts, &table, tested)

@@ -102,6 +102,7 @@ impl Conditions<'_> {
     fn weigh(&self, mut drift: FeatureDrift) -> FeatureDrift {
         if let Some(reliance) = self.reliance.and_then(|known| known.get(&drift.feature)) {
             drift.fault = drift.fault.filter(|_| *reliance >= USED_RELIANCE);
+            drift.has_far_values &= *reliance >= USED_RELIANCE;
             drift.is_large_shift &= *reliance >= IMPORTANT_RELIANCE;
         }
         drift
@@ -145,6 +146,8 @@ pub struct FeatureDrift {
     pub is_usual: bool,
     /// Whether it is far outside its measured range, and important to the model.
     pub is_large_shift: bool,
+    /// Whether the model uses it, and some values are far outside the training range.
+    pub has_far_values: bool,
 }
 
 impl FeatureDrift {
@@ -239,7 +242,7 @@ pub fn assess(
     let scored = monitored
         .iter()
         .filter_map(|feature| most_changed(feature, &inputs, rule, conditions.noise));
-    let features: Vec<FeatureDrift> = scored.map(|(_, drift)| conditions.weigh(drift)).collect();
+    let mut features: Vec<FeatureDrift> = scored.map(|(_, drift)| conditions.weigh(drift)).collect();
     rule.weight = prediction_weight;
     rule.range = conditions.noise.and_then(|noise| noise.range(inputs.len()));
     let (prediction, is_held_out) = score_prediction(profile, reference, counts, &outputs, rule);
@@ -265,6 +268,12 @@ pub fn assess(
     } else {
         Verdict::Stable
     };
+    // Too few far values to raise an alert still explain one, so that the first window of a fault starts no retraining.
+    for drift in &mut features {
+        if is_drifted && drift.drifted && drift.has_far_values {
+            drift.fault = drift.fault.or(Some(Fault::UnitChange));
+        }
+    }
     Ok(DriftReport {
         rows: counts.rows,
         features,

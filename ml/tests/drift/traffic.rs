@@ -92,7 +92,11 @@ fn ordinary_days_are_within_the_range_but_still_reach_explicit_thresholds() {
 #[test]
 fn a_broken_or_far_shifted_input_alerts_only_if_the_model_uses_it() {
     type Change = fn(usize, f64) -> f64;
-    let changes: [(Change, Option<Fault>); 5] = [
+    let changes: [(Change, Option<Fault>); 6] = [
+        (
+            |row, amount| if row < ROWS / 6 { amount * 100.0 } else { amount },
+            Some(Fault::UnitChange),
+        ),
         (|_, amount| amount * 100.0, Some(Fault::UnitChange)),
         (|_, amount| amount / 100.0, Some(Fault::UnitChange)),
         (|_, _| 20.0, Some(Fault::StuckValue)),
