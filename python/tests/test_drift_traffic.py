@@ -11,6 +11,7 @@ from lightgbm import LGBMRegressor
 from manual import Shell
 
 import covey
+from covey.frame import Frame
 
 INPUTS = ["temperature", "amount", "unused"]
 ROWS = 400
@@ -77,7 +78,7 @@ def serve(client: covey.Client, name: str, model: str, rows: pd.DataFrame, **set
     return by_day(client.drift(name, flush=True))
 
 
-def by_day(result: covey.Frame) -> pd.DataFrame:
+def by_day(result: Frame) -> pd.DataFrame:
     scores: pd.DataFrame = result.to_pandas()
     return scores.assign(day=(scores["window"] - pd.Timestamp(SERVED, tz="UTC")).dt.days)
 

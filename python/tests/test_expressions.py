@@ -56,7 +56,7 @@ def test_numpy_functions_and_scalars_build_expressions(client: covey.Client) -> 
     for feature, expected in zip(built, features(sales().amount), strict=True):
         assert data[feature.name].to_pylist() == pytest.approx(list(expected))
     with pytest.raises(covey.Error, match=r"numpy\.sin"):
-        np.sin(events["amount"])
+        np.sin(built[0])
 
 
 def test_a_date_column_is_a_time_at_midnight(client: covey.Client) -> None:

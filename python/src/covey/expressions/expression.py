@@ -63,19 +63,17 @@ class Expression(Guided):
     code: str
     operands: tuple[Expression, ...] = field(default=(), kw_only=True)
 
-    def __array_ufunc__(
-        self, function: np.ufunc, method: str, *operands: Any, **options: object
-    ) -> Expression:
+    def __array_ufunc__(self, ufunc: np.ufunc, method: str, *operands: Any, **options: object) -> Expression:
         """Translates a NumPy function, or an operator with a NumPy scalar on its left."""
-        name = function.__name__ if method == "__call__" and not options else ""
+        name = ufunc.__name__ if method == "__call__" and not options else ""
         if name in _NUMPY_OPERATORS:
             # NumPy passes the scalar of a comparison as an array without dimensions.
-            left, right = (it[()] if isinstance(it, np.ndarray) else it for it in operands)
-            return _binary(_NUMPY_OPERATORS[name], left, right)
+            scalars: list[Any] = [it[()] if isinstance(it, np.ndarray) else it for it in operands]
+            return _binary(_NUMPY_OPERATORS[name], *scalars)
         if name in _NUMPY_FUNCTIONS:
             return _NUMPY_FUNCTIONS[name](self)
         next_step = f"use operators, the methods of an expression, or NumPy's {', '.join(_NUMPY_FUNCTIONS)}"
-        raise ArgumentTypeError(f"this call of `numpy.{function.__name__}` cannot take `{self}`", next_step)
+        raise ArgumentTypeError(f"this call of `numpy.{ufunc.__name__}` cannot take `{self}`", next_step)
 
     def alias(self: E, name: str) -> E:
         """The same values under another name."""
