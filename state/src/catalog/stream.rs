@@ -5,17 +5,28 @@
 
 use std::collections::BTreeSet;
 
-use crate::access::project::project_of;
+use crate::access::project::{local_name, project_of};
 use crate::catalog::{Column, Entity, FeatureView, InstalledView};
 use crate::entity::{EntityKey, JoinKey};
 use crate::machine::rejection::Rejection;
 use crate::machine::validation::ensure;
 use crate::row::DELETED;
-use crate::rows::suppression::{QUALIFIER_END, qualified_names};
 use crate::value::{DataType, Value};
 
 /// The maximum number of views per stream.
 pub const STREAM_VIEWS_MAX: usize = 32;
+
+/// Follows the entity in [`qualified_names`]. No column name has it. Exported suppression lists depend on it, so it must never change.
+pub const QUALIFIER_END: char = '\u{1f}';
+
+/// The names under which a suppression entry applies to one entity, and not to others with the same join keys.
+pub fn qualified_names(entity: &str, names: &[String]) -> Vec<String> {
+    let entity = local_name(entity);
+    names
+        .iter()
+        .map(|name| format!("{entity}{QUALIFIER_END}{name}"))
+        .collect()
+}
 
 /// Where the rows of a view have a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

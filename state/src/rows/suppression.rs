@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::access::project::{Succession, local_name, project_of};
+use crate::access::project::{Succession, project_of};
 use crate::catalog::InstalledView;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
@@ -33,6 +33,7 @@ use crate::value::Value;
 pub use self::file::{ListFile, ParseListError};
 pub use self::hash::HashKey;
 pub use self::scope::{SNAPSHOTS_MAX, SuppressionScope, snapshot_hash};
+pub use crate::catalog::stream::{QUALIFIER_END, qualified_names};
 
 /// Maximum number of entries in one command.
 pub const SUPPRESSION_BATCH_MAX: usize = 10_000;
@@ -192,18 +193,6 @@ impl ListFile {
 
 /// The key at which a scan of the entries begins.
 pub const FIRST_ENTRY: Key = Key::Suppression(Digest::new([0; 32]));
-
-/// Follows the entity in [`qualified_names`]. No column name has it. Exported lists depend on it, so it must never change.
-pub const QUALIFIER_END: char = '\u{1f}';
-
-/// The names under which an entry applies to one entity, and not to others with the same join keys.
-pub fn qualified_names(entity: &str, names: &[String]) -> Vec<String> {
-    let entity = local_name(entity);
-    names
-        .iter()
-        .map(|name| format!("{entity}{QUALIFIER_END}{name}"))
-        .collect()
-}
 
 fn scope_of(view: &InstalledView) -> SuppressionScope<'_> {
     let floor = match view.succession {
