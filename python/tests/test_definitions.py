@@ -80,7 +80,7 @@ PAYMENTS: list[covey.Definition] = [
         algorithm="logistic_regression",
         parameters={"c": 0.5},
         holdout="7d",
-        gate=covey.Gate("auc", 0.002),
+        gate=covey.Gate("auc", 0.002, days_min=7),
         cooldown="14d",
         schedule=covey.Schedule("0 3 * * mon", "Europe/Berlin"),
     ),

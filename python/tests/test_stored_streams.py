@@ -171,12 +171,12 @@ def test_a_deletion_needs_only_the_id(cluster: Cluster) -> None:
 
 def test_a_recreated_event_survives_a_repeated_push(cluster: Cluster) -> None:
     client, first = cluster.client, event(1, "k0", "k1", 10)
-    declare(client, "twice", *KINDS)
+    declare(client, "recreated", *KINDS)
     rows = pa.Table.from_pylist([first, first | {"deleted": True}, first | {"amount": 7}])
     rows = rows.drop_columns("created_time")
     for pushed, accepted, total in [(rows, 3, 7), (rows, 0, 7), (rows[1:2], 1, 0)]:
-        assert client.push("twice", pushed).accepted == accepted
-        assert totals(client, "twice", "card") == [total, 0, 0, 0, 0]
+        assert client.push("recreated", pushed).accepted == accepted
+        assert totals(client, "recreated", "card") == [total, 0, 0, 0, 0]
 
 
 def test_a_partial_push_moves_an_event_with_its_other_values(cluster: Cluster) -> None:
