@@ -125,7 +125,7 @@ impl AliasMove<'_> {
         let is_member =
             || Deployment::try_from(spec.clone()).is_ok_and(|it| it.follows(self.model, self.alias));
         let lag = if is_primary {
-            self.rollout_lag(&name, deployment.rollout.as_ref())
+            self.rollout_lag(&name, deployment)
                 .or_else(|| first_lag(&deployment.replicas, |it| self.primary_lag(it)))
         } else if spec.ensemble.is_some() && is_member() {
             first_lag(&deployment.replicas, |it| self.member_lag(it))
@@ -135,15 +135,21 @@ impl AliasMove<'_> {
         Some((name, lag?))
     }
 
-    fn rollout_lag(self, name: &str, status: Option<&v1::RolloutStatus>) -> Option<Lag> {
-        let status = status.filter(|it| it.stable > 0)?;
+    fn rollout_lag(self, name: &str, deployment: &v1::Deployment) -> Option<Lag> {
+        let status = deployment.rollout.as_ref().filter(|it| it.stable > 0)?;
         if status.refused == self.version {
             return Some(Lag::Stopped(rollback_reason(name, status)));
         }
         if status.candidate == self.version {
+            // A node splits its traffic shortly after the step is in the log, and reports a fault until then.
+            let fault = status.evidence.as_ref().map_or("", |it| it.fault.as_str());
+            let all_respond = deployment.replicas.iter().all(|it| it.state != "unreachable");
             // Nodes check a candidate against the current requests while they load it.
             return Some(match status.stage.as_str() {
                 "loading" => Lag::Pending(format!("its rollout is loading it: {}", status.waits_for)),
+                _ if all_respond && !fault.is_empty() => {
+                    Lag::Pending(format!("its rollout waits for {fault}"))
+                }
                 _ => Lag::RollingOut,
             });
         }

@@ -53,8 +53,12 @@ def rollout(deployment: DeploymentName, action: Action | None = None, *, reason:
 
 
 def _wait_for_action(name: str, action: Action, status: serving.RolloutStatus) -> Plan[serving.RolloutStatus]:
-    """Waits until a retried rollout has started, or the replicas serve the stable version."""
+    """Waits until a retried rollout or the next step has started, or the stable version serves."""
     deadline = time.monotonic() + (yield from effects.timeout())
+    while action == "promote" and status.candidate:
+        if not (pending := pending_step((yield from find_deployment(name)))):
+            break
+        yield from pause(deadline, pending)
     while not status.candidate:
         found = yield from find_deployment(name)
         if action == "retry" and found.spec.HasField("rollout"):
@@ -86,6 +90,18 @@ def pending_replica(deployment: serving.Deployment, version: int) -> str:
             raise StateError(replica.error, "fix the reported problem, or use another version")
         pending = f"node {replica.node} reports: {replica.error or 'still loading'}"
     return pending
+
+
+def pending_step(deployment: serving.Deployment) -> str:
+    """Describes why a rollout's candidate does not have its share of the traffic yet, if it does not."""
+    status = deployment.rollout
+    if status.stage == "loading":
+        # Nodes check a candidate against the current requests while they load it.
+        return f"its rollout is loading it: {status.waits_for}"
+    # A node splits its traffic shortly after the step is in the log, and reports a fault until then.
+    if status.evidence.fault and all(it.state != "unreachable" for it in deployment.replicas):
+        return f"its rollout waits for {status.evidence.fault}"
+    return ""
 
 
 def pause(deadline: float, pending: str) -> Plan[None]:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from ..calls.references import ModelName
 from ..catalog.declared import invalidate_schemas
-from ..deployments.rollouts import find_deployment, pause, pending_replica
+from ..deployments.rollouts import find_deployment, pause, pending_replica, pending_step
 from ..errors import Error, InvalidError, StateError, warn
 from ..frame import Frame
 from ..presentation.records import to_frame, to_record
@@ -170,8 +170,7 @@ def _pending(deployment: serving.Deployment, version: int) -> str:
     """Describes the remaining work, if any. Raises if the version cannot take over."""
     status, has_rollout = deployment.rollout, deployment.spec.HasField("rollout")
     if status.candidate == version:
-        # Nodes check a candidate against the current requests while they load it.
-        return f"its rollout is loading it: {status.waits_for}" if status.stage == "loading" else ""
+        return pending_step(deployment)
     if status.refused == version:
         reasons = [each.reason for each in status.history if each.version == version]
         action = "retry" if has_rollout else "promote"
