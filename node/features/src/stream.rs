@@ -180,11 +180,17 @@ async fn derive_with(
     let mut pending = if projections.is_empty() { Vec::new() } else { work.ids.to_vec() };
     while !pending.is_empty() {
         let events = read_some(ctx, caller, stream, &mut pending).await?;
-        let mut proposals = Vec::new();
+        let mut commands = Vec::new();
         for projection in &projections {
-            for (group, rows) in projection.commands(catalog, &events, work.dropped)? {
-                proposals.push(propose(ctx, caller, group, StreamCommand::Derive(Box::new(rows))));
-            }
+            commands.extend(projection.commands(catalog, &events, work.dropped)?);
+        }
+        // Adjacent proposals to a group share a replication round, and so a sync.
+        for concurrent in commands.chunks_mut(COMMANDS_IN_FLIGHT_MAX) {
+            concurrent.sort_by_key(|(group, _)| *group);
+        }
+        let mut proposals = Vec::new();
+        for (group, rows) in commands {
+            proposals.push(propose(ctx, caller, group, StreamCommand::Derive(Box::new(rows))));
         }
         let mut results = futures::stream::iter(proposals).buffer_unordered(COMMANDS_IN_FLIGHT_MAX);
         while let Some((group, index)) = results.try_next().await? {
