@@ -6,22 +6,21 @@ mod derived;
 mod grants;
 mod letters;
 pub(crate) mod pushes;
+mod scans;
 mod vectors;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-use covey_auth::PiiPolicy;
 use covey_auth::work::ChangeAccess;
 use covey_datasets::dataset;
-use covey_features::scan::{Scan, ScanScope};
 use covey_features::{catalog, load, nearest, profile, push};
 use covey_http::admission::{ErrorFilter, Guard};
-use covey_http::arrow_table::{self, Inference, TableDecoder, TableFormat};
+use covey_http::arrow_table::{Inference, TableDecoder, TableFormat};
 use covey_http::masking;
 use covey_ingest::dead_letters;
 use covey_ops::erasure;
-use covey_proto::convert::{required, table, try_convert_all};
+use covey_proto::convert::{required, try_convert_all};
 use covey_proto::online::others::features_server::{Features, FeaturesServer};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -32,7 +31,7 @@ use covey_state::governance::lifecycle::Declarations;
 use covey_state::governance::lineage::Owner;
 use covey_state::jobs::dataset::{DatasetSpec, Spine};
 use covey_state::rows::suppression::ListFile;
-use covey_state::{DataType, Digest, Timestamp, Value, ViewId};
+use covey_state::{Digest, ViewId};
 use futures::{Stream, StreamExt, stream};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -321,10 +320,10 @@ impl Features for FeaturesApi {
     ) -> Result<Response<Self::ReadRowsStream>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let format = if request.get_ref().arrow { TableFormat::Arrow } else { TableFormat::Columns };
-        let scan = scan(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
+        let scan = scans::begin(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
         let schema = scan.columns();
         let replies = scan.tables().map(move |columns| {
-            let rows = Some(encode_page(format, &schema, columns?)?);
+            let rows = Some(scans::encode_page(format, &schema, columns?)?);
             Ok(v1::ReadRowsReply { rows })
         });
         Ok(Response::new(Box::pin(replies)))
@@ -520,59 +519,6 @@ impl Features for FeaturesApi {
             rewrite_datasets: request.get_ref().rewrite_datasets,
         };
         self.erase(request.map(|it| it.entities), options).await
-    }
-}
-
-/// Starts a scan of a view, masking PII that the caller may not read.
-pub async fn scan(
-    ctx: &Context,
-    caller: &Caller,
-    request: v1::ReadRowsRequest,
-    pii_policy: &PiiPolicy,
-) -> Result<Scan, Failure> {
-    let extent = if request.history { ScanScope::History } else { ScanScope::Newest };
-    let from = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
-    let until = request
-        .until_micros
-        .map_or(Timestamp::MAX, Timestamp::from_micros);
-    let is_wanted =
-        |column: &str| request.columns.is_empty() || request.columns.iter().any(|name| name == column);
-    // The policy audits every PII column that it allows, so it sees only the selected ones.
-    let is_hidden = |column: &str| !is_wanted(column) || pii_policy.hides_in_view(&request.view, column);
-    let mut scan = Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await?;
-    if !request.columns.is_empty() {
-        let known = scan.columns();
-        if let Some(name) = request
-            .columns
-            .iter()
-            .find(|name| known.iter().all(|it| it.0 != **name))
-        {
-            return Err(Failure::invalid(
-                "columns",
-                format!("the view has no column `{name}`"),
-            ));
-        }
-        scan.retain_columns(is_wanted);
-    }
-    if request.versions {
-        scan.add_versions().await?;
-    }
-    Ok(scan)
-}
-
-fn encode_page(
-    format: TableFormat,
-    schema: &[(String, DataType)],
-    columns: Vec<Vec<Value>>,
-) -> Result<v1::Table, Failure> {
-    let schema = schema.iter().cloned();
-    match format {
-        TableFormat::Columns => Ok(table::to_wire(schema.map(|(name, _)| name).collect(), columns)),
-        TableFormat::Arrow => arrow_table::pack(
-            schema
-                .zip(columns)
-                .map(|((name, data_type), values)| (name, Some(data_type), values)),
-        ),
     }
 }
 
