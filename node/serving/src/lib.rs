@@ -72,6 +72,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::supervisor;
 use covey_state::catalog::Removable;
+use covey_state::machine::output::CommandOutput;
 use covey_state::serving::approval::DeploymentChange;
 use covey_state::serving::deployment::{Deployment, DeploymentRecord};
 use covey_state::{Command, GroupId, NodeId};
@@ -143,9 +144,8 @@ pub async fn apply(
             .groups
             .propose_unique(caller, GroupId::CONTROL, Command::PutDeployment(spec))
             .await
-            .map(drop)
     });
-    readers::exclusively(context, caller, &name, commit).await?;
+    let committed = readers::exclusively(context, caller, &name, commit).await?;
     let declared = |record: &DeploymentRecord| record.spec == desired;
     let applied = |catalog: &ControlState| catalog.deployments.get(&name).is_some_and(declared);
     let catalog = wait_for_propagation(context, caller, applied).await?;
@@ -154,7 +154,12 @@ pub async fn apply(
         // Record the stable version now, or an alias move right after this call would bypass the rollout.
         rollout::check_rollout(context, record).await;
     }
-    Ok(record.clone())
+    let mut record = record.clone();
+    if let CommandOutput::Number(revision) = committed.response {
+        // Placing the replicas makes another revision, which may already be in the catalog.
+        record.revision = revision;
+    }
+    Ok(record)
 }
 
 /// Removes a deployment.
