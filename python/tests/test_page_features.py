@@ -352,10 +352,6 @@ def test_traffic_survives_restarts_but_not_the_deployment(page: Page, node: Node
     saved = node.directory / "traffic"
     predict(2)
     check(7)
-    # A catalog change saves the traffic before the interval ends.
-    call_api(
-        page.address, "Features/ApplyCatalog", {"services": [{"name": "new", "views": [{"view": "cards"}]}]}
-    )
     # The protobuf encoding of 14 rows for version 1.
     wait_until(lambda: b"\x08\x01\x10\x0e" in saved.read_bytes())
     node.kill()

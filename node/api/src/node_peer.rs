@@ -270,9 +270,12 @@ impl NodePeer for NodePeerApi {
 
     async fn report(
         &self,
-        _: Request<node_v1::ReportRequest>,
+        request: Request<node_v1::ReportRequest>,
     ) -> Result<Response<node_v1::ReportReply>, Status> {
-        let deployments = covey_serving::report(&self.context).await.unwrap_or_default();
+        let filter = request.into_inner().deployments;
+        let deployments = covey_serving::report(&self.context, filter.as_ref())
+            .await
+            .unwrap_or_default();
         Ok(Response::new(node_v1::ReportReply {
             deployments,
             ..report::local_report(&self.context)

@@ -92,6 +92,16 @@ impl FlushQueue {
         }
     }
 
+    /// Whether a flush would send nothing. A failed flush leaves its tally in the backlog.
+    pub(super) fn is_idle(&self) -> bool {
+        self.backlog.is_empty()
+            && self
+                .tallies
+                .of(&self.deployment)
+                .iter()
+                .all(|tally| tally.is_empty())
+    }
+
     /// Sends everything that has been counted until now, and returns the number of counted rows.
     pub(super) async fn flush(&mut self) -> Result<u64, Failure> {
         let result = self.send_all().await;

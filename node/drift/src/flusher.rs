@@ -33,7 +33,7 @@ pub(super) enum Message {
 /// A deployment's queue. The task that holds the lock flushes it, and waiting tasks get it in order.
 type SharedQueue = Arc<tokio::sync::Mutex<FlushQueue>>;
 
-/// The queues of all deployments. They outlive the actor, because sequence numbers must not be reused.
+/// The queues of the deployments that have served rows. They outlive the actor, because sequence numbers must not be reused.
 pub(super) struct Queues {
     context: Context,
     tallies: Tallies,
@@ -76,7 +76,9 @@ impl Actor for Flusher {
             Message::FlushAll => {
                 // A queue that is being flushed is skipped: tasks would pile up behind a group that does not respond.
                 for queue in state.queues.select(None) {
-                    if let Ok(mut queue) = queue.try_lock_owned() {
+                    if let Ok(mut queue) = queue.try_lock_owned()
+                        && !queue.is_idle()
+                    {
                         state
                             .tasks
                             .spawn(async move { warn_if_failed(queue.flush().await) });
@@ -116,8 +118,7 @@ impl Queues {
     /// The queue of one deployment, or all without a name. Also reports the rows that tallies have dropped.
     fn select(&self, only: Option<&str>) -> Vec<SharedQueue> {
         let mut queues = self.lock();
-        for (name, tally) in self.tallies.all() {
-            let lost = tally.take_lost();
+        for (name, lost) in self.tallies.take_active() {
             if lost > 0 {
                 tracing::error!(
                     deployment = name,

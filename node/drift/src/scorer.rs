@@ -15,6 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::pipeline_trigger;
+use covey_runtime::record_watch::{RecordChange, RecordWatch};
 use covey_state::monitoring::monitor::{Alert, DriftReport, DriftSummary, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::{ClusterFeature, Command, Key, Record, Timestamp};
@@ -49,6 +50,9 @@ pub(super) struct ScorerState {
     context: Context,
     /// One for each deployment whose group this node leads.
     trackers: BTreeMap<String, FlushTracker>,
+    /// The deployments that are not polled until their summary changes.
+    idle: BTreeMap<String, RecordChange>,
+    summaries: RecordWatch,
     references: References,
 }
 
@@ -67,6 +71,8 @@ impl Actor for Scorer {
     ) -> Result<ScorerState, ActorProcessingErr> {
         cast!(myself, Message::Poll)?;
         Ok(ScorerState {
+            summaries: RecordWatch::new(context.groups.clone(), POLL_INTERVAL),
+            idle: BTreeMap::new(),
             context,
             trackers: BTreeMap::new(),
             references: References::default(),
@@ -109,15 +115,27 @@ struct ScoreSummary {
 }
 
 impl ScorerState {
-    async fn poll(&mut self) {
-        let context = self.context.clone();
-        let groups = &context.groups;
-        for name in context.control.current().deployments.keys() {
-            if !groups.leads(groups.group_of_name(name)) {
+    /// The deployments whose group this node leads, and that are not idle.
+    fn due(&mut self) -> Vec<String> {
+        let (catalog, groups) = (self.context.control.current(), &self.context.groups);
+        let is_led = |name: &str| groups.leads(groups.group_of_name(name));
+        self.idle
+            .retain(|name, change| !change.has_occurred() && catalog.deployments.contains_key(name));
+        let mut due = Vec::new();
+        for name in catalog.deployments.keys() {
+            if !is_led(name) {
                 self.trackers.remove(name);
-                continue;
+                self.idle.remove(name);
+            } else if !self.idle.contains_key(name) {
+                due.push(name.clone());
             }
-            if let Err(error) = self.poll_deployment(name).await {
+        }
+        due
+    }
+
+    async fn poll(&mut self) {
+        for name in self.due() {
+            if let Err(error) = self.poll_deployment(&name).await {
                 tracing::warn!(
                     deployment = name,
                     error = chain(&error),
@@ -128,12 +146,26 @@ impl ScorerState {
     }
 
     async fn poll_deployment(&mut self, name: &str) -> Result<(), Failure> {
-        let (flush_state, now) = (self.flush_state(name).await?, Instant::now());
+        let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
+        let (group, key) = (groups.group_of_name(name), Key::DriftSummary(name.to_owned()));
+        // The leader's own state has every verdict that this actor has written.
+        let stored = groups
+            .get(&caller, group, key.clone(), Consistency::Local)
+            .await?;
+        let flush_state = match &stored {
+            Some(Record::DriftSummary(flush_state)) => *flush_state,
+            _ => DriftSummary::default(),
+        };
+        let now = Instant::now();
         let tracker = self
             .trackers
             .entry(name.to_owned())
             .or_insert_with(|| FlushTracker::new(now));
         let Some(due) = tracker.observe(&flush_state, now) else {
+            if tracker.is_idle() {
+                self.idle
+                    .insert(name.to_owned(), self.summaries.changed(group, key, stored));
+            }
             return Ok(());
         };
         let scored = self.score(name, due).await?;
@@ -141,16 +173,6 @@ impl ScorerState {
             tracker.suspend();
         }
         Ok(())
-    }
-
-    async fn flush_state(&self, name: &str) -> Result<DriftSummary, Failure> {
-        let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
-        let (group, key) = (groups.group_of_name(name), Key::DriftSummary(name.to_owned()));
-        // The leader's own state has every verdict that this actor has written.
-        match groups.get(&caller, group, key, Consistency::Local).await? {
-            Some(Record::DriftSummary(flush_state)) => Ok(flush_state),
-            _ => Ok(DriftSummary::default()),
-        }
     }
 
     /// A page of windows with unscored rows after `last`, oldest first, and the start of the next page.

@@ -2,7 +2,8 @@
 //!
 //! Invariant: the counters of a deployment that has left this node are kept until they have been flushed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Tally;
 
@@ -12,38 +13,66 @@ pub struct Tallies {
     open: Arc<Mutex<NamedTallies>>,
 }
 
-/// Tallies with their deployments.
-type NamedTallies = Vec<(String, Arc<Tally>)>;
+/// Tallies by deployment.
+type NamedTallies = BTreeMap<String, Vec<Arc<Tally>>>;
 
 impl Tallies {
     /// Creates the tally of a deployment that is starting on this node.
     pub fn open(&self, deployment: &str) -> Arc<Tally> {
         let tally: Arc<Tally> = Arc::default();
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.push((deployment.to_owned(), Arc::clone(&tally)));
+        self.lock()
+            .entry(deployment.to_owned())
+            .or_default()
+            .push(Arc::clone(&tally));
         tally
     }
 
     /// Any tally of a deployment, which need not have a replica on this node.
     pub fn shared(&self, deployment: &str) -> Arc<Tally> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let existing = open.iter().find(|(name, _)| name == deployment);
-        let existing = existing.map(|(_, tally)| Arc::clone(tally));
-        drop(open);
+        let existing = self.lock().get(deployment).and_then(|all| all.first().cloned());
         existing.unwrap_or_else(|| self.open(deployment))
     }
 
     /// The tallies of one deployment.
     pub(super) fn of(&self, deployment: &str) -> Vec<Arc<Tally>> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let named = open.iter().filter(|(name, _)| name == deployment);
-        named.map(|(_, tally)| Arc::clone(tally)).collect()
+        self.lock().get(deployment).cloned().unwrap_or_default()
     }
 
-    /// Every tally with its deployment. Removes those that are empty and that no replica uses any more.
-    pub(super) fn all(&self) -> NamedTallies {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|(_, tally)| !tally.is_empty() || Arc::strong_count(tally) > 1);
-        open.clone()
+    /// The deployments that have rows to flush or have lost some, with the number lost since the last call. Removes the tallies that
+    /// are empty and that no replica uses any more.
+    pub(super) fn take_active(&self) -> BTreeMap<String, u64> {
+        let mut active = BTreeMap::<String, u64>::new();
+        self.lock().retain(|name, tallies| {
+            tallies.retain(|tally| {
+                // Read first, because a request may add rows until it drops its reference.
+                let is_used = Arc::strong_count(tally) > 1;
+                let (has_rows, lost) = (!tally.is_empty(), tally.take_lost());
+                if has_rows || lost > 0 {
+                    *active.entry(name.clone()).or_default() += lost;
+                }
+                is_used || has_rows
+            });
+            !tallies.is_empty()
+        });
+        active
+    }
+
+    fn lock(&self) -> MutexGuard<'_, NamedTallies> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_tally_is_not_flushed_and_is_kept_only_while_it_is_used() {
+        let tallies = Tallies::default();
+        let used = tallies.open("used");
+        tallies.open("closed");
+        assert!(tallies.take_active().is_empty());
+        assert!(Arc::ptr_eq(&tallies.shared("used"), &used));
+        assert!(tallies.of("closed").is_empty());
     }
 }

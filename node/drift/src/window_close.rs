@@ -78,6 +78,11 @@ impl FlushTracker {
         Some(Due::Before(if is_idle { Timestamp::MAX } else { self.settled }))
     }
 
+    /// Whether observing the last summary again would have no effect, at any later time.
+    pub(super) fn is_idle(&self) -> bool {
+        self.next_check.is_none() && self.settled == self.newest.0
+    }
+
     /// Suspends checks until more counters arrive, because no window is open.
     pub(super) const fn suspend(&mut self) {
         self.next_check = None;
@@ -96,6 +101,20 @@ mod tests {
             newest: Timestamp::from_micros(newest),
             ..DriftSummary::default()
         }
+    }
+
+    #[test]
+    fn tracker_is_idle_only_without_open_or_unsettled_windows() {
+        let started = Instant::now();
+        let at = |seconds| started + Duration::from_secs(seconds);
+        let mut tracker = FlushTracker::new(started);
+        tracker.observe(&book(1, 10), at(0));
+        tracker.suspend();
+        assert!(!tracker.is_idle());
+        tracker.observe(&book(1, 10), at(5));
+        assert!(tracker.is_idle());
+        assert_eq!(tracker.observe(&book(1, 10), at(1_000)), None);
+        assert!(tracker.observe(&book(2, 10), at(1_001)).is_some() && !tracker.is_idle());
     }
 
     #[test]

@@ -2,12 +2,13 @@
 //!
 //! Invariant: each group stores its own position, so a new leader resumes without repeating work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::catalog::backfill::BackfillProgress;
@@ -39,20 +40,24 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
         loop {
             task.tick().await;
             let catalog = ctx.control.current();
-            if catalog.version().lacks(ClusterFeature::Revisions) {
+            if catalog.version().lacks(ClusterFeature::Revisions) || !ctx.groups.leads(GroupId::CONTROL) {
                 continue;
             }
-            checked.retain(|id, _| catalog.views.values().any(|view| view.id == *id));
-            for walks in [&mut backfills, &mut conversions] {
-                walks.retain(|(id, version, _), _| {
-                    let mut views = catalog.views.values();
-                    views.any(|view| view.id == *id && view.schema_version == *version)
-                });
+            let views = unfinished(&catalog, &checked);
+            if checked.len() > catalog.views.len() {
+                let existing: BTreeSet<ViewId> = catalog.views.values().map(|view| view.id).collect();
+                checked.retain(|id, _| existing.contains(id));
             }
-            for (name, view) in &catalog.views {
-                if view.phase != Phase::Active || !ctx.groups.leads(GroupId::CONTROL) {
-                    continue;
+            drop(catalog);
+            let versions: BTreeSet<_> = views.iter().map(|view| (view.id, view.schema_version)).collect();
+            for walks in [&mut backfills, &mut conversions] {
+                walks.retain(|(id, version, _), _| versions.contains(&(*id, *version)));
+            }
+            for view in &views {
+                if !ctx.groups.leads(GroupId::CONTROL) {
+                    break;
                 }
+                let name = &view.definition.name;
                 let outcome = match view.backfill() {
                     Some(progress) => take_turn(&ctx, view, progress, &mut backfills).await,
                     None => reorganize(&ctx, view, &mut checked, &mut conversions).await,
@@ -64,6 +69,15 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
             }
         }
     })
+}
+
+/// The active views that have a backfill, or groups that have not been checked.
+fn unfinished(catalog: &ControlState, checked: &Checked) -> Vec<InstalledView> {
+    let has_work = |view: &&InstalledView| {
+        let is_checked = checked.get(&view.id) == Some(&(view.schema_version, view.span.groups));
+        view.phase == Phase::Active && (view.backfill().is_some() || !is_checked)
+    };
+    catalog.views.values().filter(has_work).cloned().collect()
 }
 
 /// Takes a turn of a backfill that no feature waits for: a conversion, or one after the retention was shortened.

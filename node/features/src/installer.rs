@@ -36,12 +36,8 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
 
 /// `backfilling` has the derived views whose schemas are in their groups. Their [backfill](crate::stream::backfill) activates them.
 async fn install_all(ctx: &Context, task: &mut Periodic, backfilling: &mut BTreeSet<(ViewId, u32)>) {
-    let (catalog, previous) = (ctx.control.current(), std::mem::take(backfilling));
-    for view in catalog
-        .views
-        .values()
-        .filter(|view| view.phase == Phase::Installing)
-    {
+    let (views, previous) = (installing(ctx), std::mem::take(backfilling));
+    for view in &views {
         let id = (view.id, view.schema_version);
         let mut result = if previous.contains(&id) { Ok(()) } else { install_schema(ctx, view).await };
         if result.is_ok() && view.is_derived() {
@@ -55,6 +51,15 @@ async fn install_all(ctx: &Context, task: &mut Periodic, backfilling: &mut BTree
             tracing::warn!(view = %view.definition.name, version = view.schema_version, %failure, "schema is not installed yet");
         }
     }
+}
+
+fn installing(ctx: &Context) -> Vec<InstalledView> {
+    let catalog = ctx.control.current();
+    let views = catalog
+        .views
+        .values()
+        .filter(|view| view.phase == Phase::Installing);
+    views.cloned().collect()
 }
 
 /// Proposes a view's schema to its groups.

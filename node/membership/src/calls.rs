@@ -63,7 +63,9 @@ impl PeerCalls for NodeCalls {
 
     async fn report(&self, node: NodeId, limit: Duration) -> Option<PeerReport> {
         let caller = Caller::internal("membership").with_deadline(Instant::now() + limit);
-        let request = caller.request(node_v1::ReportRequest {});
+        let request = caller.request(node_v1::ReportRequest {
+            deployments: Some(node_v1::DeploymentFilter::default()),
+        });
         let mut peer = self.context.peers.node_peer(node).ok()?;
         let reply = timeout(limit, peer.report(request))
             .await

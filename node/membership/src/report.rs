@@ -270,7 +270,9 @@ async fn fetch_report(
     limit: Duration,
 ) -> Option<(NodeId, node_v1::ReportReply)> {
     let mut peer = context.peers.node_peer(node).ok()?;
-    let request = caller.request(node_v1::ReportRequest {});
+    let request = caller.request(node_v1::ReportRequest {
+        deployments: Some(node_v1::DeploymentFilter::default()),
+    });
     let started = Instant::now();
     let reply = tokio::time::timeout(limit, peer.report(request))
         .await

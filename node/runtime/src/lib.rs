@@ -30,6 +30,7 @@ pub mod peers;
 pub mod periodic;
 pub mod pipeline_trigger;
 pub mod recent_log;
+pub mod record_watch;
 pub mod revisions;
 pub mod rows;
 pub mod running_jobs;

@@ -5,7 +5,7 @@
 //! that has not responded for a few seconds, loses its replicas to other nodes. Replicas run only in the regions of their
 //! project's home.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
@@ -46,6 +46,10 @@ pub(super) struct DriverState {
     context: Context,
     last_response: BTreeMap<NodeId, (Instant, PlacementCost)>,
     loads: Autoscaler,
+    /// The catalog index and the live nodes for which no placement had to change. Load only decides where new replicas go.
+    settled: Option<(u64, Vec<NodeId>)>,
+    /// The deployments that have a gauge of their desired replicas.
+    exported: BTreeSet<String>,
 }
 
 impl Actor for Driver {
@@ -59,10 +63,13 @@ impl Actor for Driver {
         context: Context,
     ) -> Result<DriverState, ActorProcessingErr> {
         cast!(myself, CheckPlacements)?;
+        context.metrics.serving.desired_replicas.reset();
         Ok(DriverState {
             context,
             last_response: BTreeMap::new(),
             loads: Autoscaler::default(),
+            settled: None,
+            exported: BTreeSet::new(),
         })
     }
 
@@ -73,12 +80,12 @@ impl Actor for Driver {
         state: &mut DriverState,
     ) -> Result<(), ActorProcessingErr> {
         let control = state.context.control.clone();
-        let checked = control.current();
+        let checked = control.current().deployments.len();
         state.check().await;
         // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
         // The wait is outside the actor, so that it does not delay stopping.
         tokio::spawn(async move {
-            next_check(&control, &checked).await;
+            next_check(&control, checked).await;
             // An error means that the driver has stopped.
             drop(myself.cast(CheckPlacements));
         });
@@ -86,48 +93,58 @@ impl Actor for Driver {
     }
 }
 
-/// Completes after [`POLL_INTERVAL`], or earlier if there is a deployment that `checked` does not have.
-async fn next_check(control: &ControlWatch, checked: &ControlState) {
+/// Completes after [`POLL_INTERVAL`], or earlier if there are more than `checked` deployments.
+async fn next_check(control: &ControlWatch, checked: usize) {
     let deadline = Instant::now() + POLL_INTERVAL;
     // sleep: limits the rate of checks.
     sleep(CHECK_INTERVAL_MIN).await;
-    let has_new = |catalog: &ControlState| {
-        catalog
-            .deployments
-            .keys()
-            .any(|name| !checked.deployments.contains_key(name))
-    };
+    let has_new = |catalog: &ControlState| catalog.deployments.len() > checked;
     // An error means that the interval has passed, or that the node is stopping.
     drop(control.wait_for(has_new, deadline).await);
 }
 
 impl DriverState {
     async fn check(&mut self) {
-        let desired_replicas = &self.context.metrics.serving.desired_replicas;
-        desired_replicas.reset();
+        let catalog = self.context.control.current();
         if !self.context.groups.leads(GroupId::CONTROL) {
+            self.context.metrics.serving.desired_replicas.reset();
+            self.exported.clear();
             self.last_response.clear();
             self.loads.clear();
+            self.settled = None;
             return;
         }
-        let catalog = self.context.control.current();
+        if self
+            .settled
+            .as_ref()
+            .is_none_or(|(index, _)| *index != catalog.index)
+        {
+            self.export_desired_replicas(&catalog);
+        }
         if catalog.deployments.is_empty() {
             return;
-        }
-        for (name, record) in &catalog.deployments {
-            let gauge = desired_replicas.with_label_values(&[name]);
-            gauge.set(record.replicas().into());
         }
         let reports = self.poll_nodes(&catalog).await;
         self.loads.retain(|name| catalog.deployments.contains_key(name));
         for (name, record) in &catalog.deployments {
+            if record.spec.scaling.is_none() {
+                continue;
+            }
             let change = self.loads.decide(record, &reports, self.context.clock.now());
             if let Some(change) = change {
                 tracing::info!(deployment = name, ?change, "scaling replicas to the load");
                 self.propose(name, Command::Scale(name.clone(), change)).await;
             }
         }
-        for (name, expected, placement) in placement_changes(&catalog, &self.live_nodes(&catalog)) {
+        let live = self.live_nodes(&catalog);
+        let inputs = (catalog.index, live.keys().copied().collect::<Vec<_>>());
+        if self.settled.as_ref() == Some(&inputs) {
+            return;
+        }
+        let changes = placement_changes(&catalog, &live);
+        self.settled = changes.is_empty().then_some(inputs);
+        drop(catalog);
+        for (name, expected, placement) in changes {
             tracing::info!(deployment = name, ?placement, "placing replicas");
             let command = Command::PlaceDeployment {
                 name: name.clone(),
@@ -138,10 +155,29 @@ impl DriverState {
         }
     }
 
-    /// Asks every active node for its report, and records which of them respond.
+    fn export_desired_replicas(&mut self, catalog: &ControlState) {
+        let gauges = &self.context.metrics.serving.desired_replicas;
+        for (name, record) in &catalog.deployments {
+            gauges.with_label_values(&[name]).set(record.replicas().into());
+        }
+        if !self.exported.iter().eq(catalog.deployments.keys()) {
+            let existing: BTreeSet<String> = catalog.deployments.keys().cloned().collect();
+            for name in self.exported.difference(&existing) {
+                drop(gauges.remove_label_values(&[name]));
+            }
+            self.exported = existing;
+        }
+    }
+
+    /// Requests every active node's report on autoscaled and busy deployments, and records which of them respond.
     async fn poll_nodes(&mut self, catalog: &ControlState) -> Reports {
         let context = &self.context;
-        let requests = active(catalog).map(async |node| (node, fetch_report(context, node).await));
+        let filter = &node_v1::DeploymentFilter {
+            names: autoscaled(catalog),
+            with_busy: true,
+        };
+        let requests =
+            active(catalog).map(|node| async move { (node, fetch_report(context, node, filter).await) });
         let responses: Vec<_> = join_all(requests).await;
         let now = Instant::now();
         for (node, response) in &responses {
@@ -180,7 +216,11 @@ impl DriverState {
 }
 
 /// The report of a node; `None` if it does not respond.
-async fn fetch_report(context: &Context, node: NodeId) -> Option<node_v1::ReportReply> {
+async fn fetch_report(
+    context: &Context,
+    node: NodeId,
+    filter: &node_v1::DeploymentFilter,
+) -> Option<node_v1::ReportReply> {
     if node == context.groups.node() {
         let machine = node_v1::Machine {
             memory_bytes: context.config.memory.0,
@@ -188,13 +228,15 @@ async fn fetch_report(context: &Context, node: NodeId) -> Option<node_v1::Report
             ..node_v1::Machine::default()
         };
         return Some(node_v1::ReportReply {
-            deployments: super::report(context).await.unwrap_or_default(),
+            deployments: super::report(context, Some(filter)).await.unwrap_or_default(),
             machine: Some(machine),
             ..node_v1::ReportReply::default()
         });
     }
     let mut peer = context.peers.node_peer(node).ok()?;
-    let mut request = tonic::Request::new(node_v1::ReportRequest {});
+    let mut request = tonic::Request::new(node_v1::ReportRequest {
+        deployments: Some(filter.clone()),
+    });
     request.set_timeout(REPORT_TIMEOUT);
     let response = timeout(REPORT_TIMEOUT, peer.report(request)).await.ok()?.ok()?;
     Some(response.into_inner())
@@ -212,6 +254,14 @@ fn node_load(report: &node_v1::ReportReply, node: &Node) -> PlacementCost {
         in_flight: loads.map(|load| load.in_flight).sum(),
         replicas: 0,
     }
+}
+
+fn autoscaled(catalog: &ControlState) -> Vec<String> {
+    let records = catalog
+        .deployments
+        .values()
+        .filter(|it| it.spec.scaling.is_some());
+    records.map(|it| it.spec.name.clone()).collect()
 }
 
 fn active(catalog: &ControlState) -> impl Iterator<Item = NodeId> {
@@ -251,13 +301,13 @@ fn placement_changes(catalog: &ControlState, live: &Eligible) -> Vec<(String, u6
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use covey_state::Timestamp;
     use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 
     use super::*;
 
-    fn record(name: &str, replicas: u32, placement: &[u64]) -> (String, DeploymentRecord) {
+    pub(crate) fn record(name: &str, replicas: u32, placement: &[u64]) -> (String, DeploymentRecord) {
         let spec = Deployment {
             name: name.to_owned(),
             model: "m".to_owned(),

@@ -4,6 +4,8 @@
 //! Invariants: while a version is loading, or if it fails to load, the previous one keeps serving, even after a restart. A
 //! version that cannot serve is retried with backoff. If the alias is deleted, its last version keeps serving. The follower never
 //! reverts to an earlier move of an alias, even if a lagging replica reports one.
+//!
+//! A follower whose target is serving has no timer. In every other state, it polls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +16,15 @@ use covey_registry::{readers, registry};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::registry::{ModelVersion, VersionId};
+use covey_runtime::record_watch::{RecordChange, RecordWatch};
+use covey_state::registry::{AliasMove, ModelVersion, VersionId};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
 use covey_state::serving::ensemble::Member;
 use covey_state::serving::rollout::RolloutChange;
 use covey_state::{ClusterFeature, Key, Record, Timestamp};
-use futures::future::OptionFuture;
+use futures::future::{Either, OptionFuture};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::loaded;
@@ -29,8 +33,8 @@ use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::{default_service, ensemble, health, rollback, takeover};
 
 /// The minimum time between two checks of the target, which bounds their cost while the model's group is busy.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// The target is resolved again after this time, even if this node has seen no new log entries.
+pub(super) const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// A target that is not serving is resolved again after this time, even if this node has seen no new log entries.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The delays after a version fails to load.
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -46,6 +50,7 @@ pub(super) struct CheckTarget;
 pub(super) struct FollowerArgs {
     pub(super) context: Context,
     pub(super) replica_table: ReplicaTable,
+    pub(super) aliases: RecordWatch,
     pub(super) local: Arc<ServedDeployment>,
 }
 
@@ -54,6 +59,10 @@ pub(super) struct FollowerState {
     args: FollowerArgs,
     /// The specification, the applied index and the time of the last successful check.
     last_check: Option<(Deployment, Option<u64>, Instant)>,
+    /// Set by a check that finds the target serving.
+    idle: Option<Idle>,
+    /// The wait for the next check, which ends with the actor.
+    wait: JoinSet<()>,
     alias: AliasTracker,
     /// The deployment's default service.
     service: Option<DefaultService>,
@@ -64,6 +73,12 @@ pub(super) struct FollowerState {
     failed: Option<FailedVersion>,
     /// The previous version, which could not serve either.
     failed_previous: Option<FailedVersion>,
+}
+
+/// A follower that has nothing to do until its entry in the replica table changes.
+struct Idle {
+    /// Also ends that state; `None` if the target is a version.
+    alias_move: Option<RecordChange>,
 }
 
 /// The alias that a deployment follows, with the time of its latest known move.
@@ -92,6 +107,8 @@ impl Actor for Follower {
         Ok(FollowerState {
             args,
             last_check: None,
+            idle: None,
+            wait: JoinSet::new(),
             alias: AliasTracker::default(),
             service: None,
             loaded_service: None,
@@ -109,8 +126,12 @@ impl Actor for Follower {
     ) -> Result<(), ActorProcessingErr> {
         state.check().await;
         // The wait is outside the actor, so that it does not delay stopping.
-        let due = state.next_check();
-        tokio::spawn(async move {
+        let due = match state.idle.take() {
+            Some(idle) => Either::Left(state.next_change(idle)),
+            None => Either::Right(state.next_check()),
+        };
+        state.wait = JoinSet::new();
+        state.wait.spawn(async move {
             due.await;
             // An error means that the follower has stopped.
             drop(myself.cast(CheckTarget));
@@ -151,7 +172,36 @@ impl FailedVersion {
 }
 
 impl FollowerState {
-    /// Completes when the target may have changed. Polling instead would let idle deployments delay the requests of others.
+    /// Completes when the target or the serving version may have changed.
+    fn next_change(&mut self, idle: Idle) -> impl Future<Output = ()> + Send + use<> {
+        self.last_check = None;
+        let (now, spec_changed) = (Instant::now(), Arc::clone(&self.args.local.spec_changed));
+        let alias_move = OptionFuture::from(idle.alias_move.map(RecordChange::occurred));
+        async move {
+            tokio::select! {
+                Some(()) = alias_move => {}
+                () = spec_changed.notified() => {}
+            }
+            // sleep: limits the rate of checks.
+            sleep_until(now + CHECK_INTERVAL_MIN).await;
+        }
+    }
+
+    /// What to wait for while the target is serving; `None` if it was resolved from an alias's history, which is not watched.
+    fn watch(&self, spec: &Deployment, seen: Option<AliasMove>) -> Option<Idle> {
+        let Target::Alias(alias) = &spec.target else {
+            return Some(Idle { alias_move: None });
+        };
+        let group = self.args.context.groups.group_of_name(&spec.model);
+        let (key, seen) = (
+            Key::Alias(spec.model.clone(), alias.clone()),
+            Record::AliasMove(seen?),
+        );
+        let alias_move = Some(self.args.aliases.changed(group, key, Some(seen)));
+        Some(Idle { alias_move })
+    }
+
+    /// Completes when a follower that is not idle should check again.
     fn next_check(&self) -> impl Future<Output = ()> + Send + use<> {
         let (now, groups) = (Instant::now(), &self.args.context.groups);
         let spec_changed = Arc::clone(&self.args.local.spec_changed);
@@ -219,6 +269,7 @@ impl FollowerState {
             .map(|loaded| (loaded.version.model.clone(), loaded.version.number));
         if serving == Some((spec.model.clone(), target.number)) && self.service == self.loaded_service {
             local.set_error(target.note);
+            self.idle = self.watch(spec, target.alias);
             return Ok(());
         }
         let id = VersionId {
@@ -297,6 +348,7 @@ impl FollowerState {
                     number: *number,
                     previous: None,
                     note: String::new(),
+                    alias: None,
                 }));
             }
         };
@@ -446,6 +498,8 @@ struct TargetVersion {
     previous: Option<u64>,
     /// A note shown in the replica status.
     note: String,
+    /// The alias record, if it alone determines the other fields.
+    alias: Option<AliasMove>,
 }
 
 /// The version to which an alias points according to the nearest replica of its group, and the time of that move. For a deleted
@@ -461,12 +515,14 @@ async fn resolve_alias(
     if let Some(Record::AliasMove(last)) = context.groups.get(caller, group, key, Consistency::Local).await?
         && let Some(number) = last.version
     {
+        let moved_at = last.at;
         let target = TargetVersion {
             number,
             previous: last.previous,
             note: String::new(),
+            alias: Some(last),
         };
-        return Ok((target, last.at));
+        return Ok((target, moved_at));
     }
     let last = registry::alias_history(context, caller, model, alias)
         .await?
@@ -483,6 +539,7 @@ async fn resolve_alias(
         number,
         previous: None,
         note,
+        alias: None,
     };
     Ok((target, last.at))
 }

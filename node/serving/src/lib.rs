@@ -57,6 +57,7 @@ mod traffic;
 mod validation;
 mod vector_tensors;
 mod warm_up;
+mod worklist;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -275,8 +276,13 @@ pub async fn predict_local(
 }
 
 /// The state of the replicas on this node, for `NodePeer.Report`.
-pub async fn report(context: &Context) -> Result<Vec<node_v1::DeploymentReplicas>, Failure> {
-    Ok(replica_table(context).await?.report(context.groups.node()))
+pub async fn report(
+    context: &Context,
+    filter: Option<&node_v1::DeploymentFilter>,
+) -> Result<Vec<node_v1::DeploymentReplicas>, Failure> {
+    Ok(replica_table(context)
+        .await?
+        .report(context.groups.node(), filter))
 }
 
 /// The replica table of this node, which exists as long as the node runs.
@@ -300,7 +306,11 @@ async fn fetch_reports(context: &Context, caller: &Caller, records: &[Deployment
         .collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let fetch = |node| async move { (node, fetch_report(context, caller, node).await) };
+    let filter = &node_v1::DeploymentFilter {
+        names: records.iter().map(|record| record.spec.name.clone()).collect(),
+        with_busy: false,
+    };
+    let fetch = |node| async move { (node, fetch_report(context, caller, node, filter).await) };
     join_all(nodes.into_iter().map(fetch)).await.into_iter().collect()
 }
 
@@ -308,13 +318,16 @@ async fn fetch_report(
     context: &Context,
     caller: &Caller,
     node: NodeId,
+    filter: &node_v1::DeploymentFilter,
 ) -> Option<Vec<node_v1::DeploymentReplicas>> {
     if node == context.groups.node() {
-        return report(context).await.ok();
+        return report(context, Some(filter)).await.ok();
     }
     let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
     let mut peer = context.peers.node_peer(node).ok()?;
-    let call = peer.report(caller.request(node_v1::ReportRequest {}));
+    let call = peer.report(caller.request(node_v1::ReportRequest {
+        deployments: Some(filter.clone()),
+    }));
     let reply = tokio::time::timeout_at(caller.deadline, call).await.ok()?.ok()?;
     Some(reply.into_inner().deployments)
 }

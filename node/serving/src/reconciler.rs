@@ -2,6 +2,9 @@
 //!
 //! Invariants: the number of replicas that run, or wait for their restart, equals the placement. After repeated failures a
 //! replica is restarted with exponential backoff, up to a limit.
+//!
+//! A pass visits a deployment only if its record has changed, a request or a version switch has marked it, an actor has exited, or the
+//! previous visit did not leave it *settled*. A settled deployment depends on nothing but those events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +13,11 @@ use std::time::Duration;
 
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::record_watch::RecordWatch;
 use covey_state::serving::deployment::{DefaultService, DeploymentRecord};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent, cast};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::ensemble::{self, deployment_of};
@@ -19,9 +25,10 @@ use super::follower::{self, Follower};
 use super::replica::{self, Replica};
 use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::replica_table::{ReplicaTable, ServedDeployment};
+use super::worklist::Worklist;
 use super::{default_service, rollout};
 
-/// How often the catalog is compared with the running replicas; without changes this costs almost nothing.
+/// The pause between two passes.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// The delays before restarts of a replica.
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(30));
@@ -42,6 +49,9 @@ pub(super) enum Message {
 pub(super) struct ReconcilerState {
     context: Context,
     replica_table: ReplicaTable,
+    catalogs: watch::Receiver<Arc<ControlState>>,
+    worklist: Worklist,
+    aliases: RecordWatch,
     children: BTreeMap<ActorId, Child>,
     followers: BTreeMap<String, ActorCell>,
     /// The failures of each replica slot, by its address in memory, which does not change while the deployment has the slot.
@@ -76,7 +86,12 @@ impl Actor for Reconciler {
             .into_iter()
             .for_each(|(name, _)| replica_table.close(&name));
         cast!(myself, Message::Reconcile)?;
+        let mut catalogs = context.control.changes();
+        catalogs.mark_changed();
         Ok(ReconcilerState {
+            catalogs,
+            worklist: Worklist::default(),
+            aliases: RecordWatch::new(context.groups.clone(), follower::CHECK_INTERVAL_MIN),
             context,
             replica_table,
             children: BTreeMap::new(),
@@ -129,23 +144,52 @@ impl Actor for Reconciler {
 
 impl ReconcilerState {
     async fn reconcile(&mut self, myself: &ActorCell) {
-        let catalog = self.context.control.current();
-        let others = ensemble::records(&catalog, &self.replica_table);
-        for (name, _) in self.replica_table.deployments() {
-            let record = catalog.deployments.get(&name).or_else(|| others.get(&name));
-            if record.is_none_or(|record| self.desired_replicas(record) == 0) {
-                self.close(&name);
+        let (has_changed, catalog) = {
+            let latest = self.catalogs.borrow_and_update();
+            (latest.has_changed(), Arc::clone(&latest))
+        };
+        if has_changed {
+            self.worklist.observe(&catalog);
+        }
+        let mut due = self.worklist.take();
+        due.extend(self.replica_table.take_marked());
+        for name in due {
+            if !self.visit(myself, &catalog, &name).await {
+                self.worklist.add(name);
             }
         }
-        for (name, record) in others.iter().chain(&catalog.deployments) {
-            self.context.metrics.serving.init_deployment(deployment_of(name));
-            let desired = self.desired_replicas(record);
-            if desired > 0 {
-                let declared = catalog.deployments.get(deployment_of(name));
-                let service = declared.and_then(|declared| default_service::of(&catalog, declared));
-                self.reconcile_deployment(myself, record, service, desired).await;
+    }
+
+    /// Reconciles all entries of a deployment, and returns whether it is settled.
+    async fn visit(&mut self, myself: &ActorCell, catalog: &ControlState, name: &str) -> bool {
+        let declared = catalog.deployments.get(name);
+        if declared.is_some() {
+            self.context.metrics.serving.init_deployment(name);
+        }
+        let desired = declared.map_or(0, |record| self.desired_replicas(record));
+        let Some(record) = declared.filter(|_| desired > 0) else {
+            for (entry, _) in self.replica_table.entries_of(name) {
+                self.close(&entry);
+            }
+            return true;
+        };
+        let others = ensemble::records(record, &self.replica_table);
+        for (entry, local) in self.replica_table.entries_of(name) {
+            local.unmark();
+            if entry != name && !others.contains_key(&entry) {
+                self.close(&entry);
             }
         }
+        let service = default_service::of(catalog, record);
+        let mut is_settled = record.candidate().is_none();
+        for other in others.values() {
+            is_settled &= self
+                .reconcile_entry(myself, other, service.clone(), desired)
+                .await;
+        }
+        is_settled &= self.reconcile_entry(myself, record, service, desired).await;
+        // New routing may have made entries obsolete.
+        is_settled && ensemble::records(record, &self.replica_table) == others
     }
 
     /// The number of replicas of a deployment that belong on this node.
@@ -154,13 +198,14 @@ impl ReconcilerState {
         record.placement.iter().filter(|placed| **placed == node).count()
     }
 
-    async fn reconcile_deployment(
+    /// Returns whether the entry is settled.
+    async fn reconcile_entry(
         &mut self,
         myself: &ActorCell,
         record: &DeploymentRecord,
         service: Option<DefaultService>,
         desired: usize,
-    ) {
+    ) -> bool {
         let name = &record.spec.name;
         let local = self
             .replica_table
@@ -186,8 +231,7 @@ impl ReconcilerState {
                 self.start_replica(myself, name, &local, replica_slot).await;
             }
         }
-        local.update_pending_gauge();
-        let waiting = i64::from(local.waiting());
+        let waiting = i64::from(local.update_pending_gauge());
         self.context
             .metrics
             .serving
@@ -198,12 +242,14 @@ impl ReconcilerState {
         restarts.with_label_values(&[name]).inc_by(local.count_failures());
         let workers = local.workers().map(|it| (it.ready, it.down.len()));
         self.context.metrics.serving.set_workers(name, workers);
+        waiting == 0 && self.followers.contains_key(name) && is_steady(&local)
     }
 
     async fn start_follower(&mut self, myself: &ActorCell, name: &str, local: &Arc<ServedDeployment>) {
         let args = follower::FollowerArgs {
             context: self.context.clone(),
             replica_table: self.replica_table.clone(),
+            aliases: self.aliases.clone(),
             local: Arc::clone(local),
         };
         match Actor::spawn_linked(None, Follower, args, myself.clone()).await {
@@ -257,6 +303,9 @@ impl ReconcilerState {
     }
 
     fn on_child_exit(&mut self, actor: ActorId, reason: &str) {
+        if self.children.contains_key(&actor) {
+            self.worklist.add_all();
+        }
         match self.children.remove(&actor) {
             // If the deployment was removed and added again, it has another follower by now, which must stay.
             Some(Child::Follower(name)) => self
@@ -319,6 +368,19 @@ impl ReconcilerState {
         self.context.metrics.serving.set_workers(name, None);
         tracing::info!(deployment = name, "deployment stopped on this node");
     }
+}
+
+/// Whether an entry waits for no restart and no routing change, and has no external process whose health must be sampled.
+fn is_steady(local: &ServedDeployment) -> bool {
+    let (_, _, pending_reason) = local.routing.report();
+    pending_reason.is_empty()
+        && local
+            .loaded()
+            .is_none_or(|loaded| loaded.model.external().is_none())
+        && local
+            .replica_slots()
+            .iter()
+            .all(|slot| matches!(slot.status(), SlotStatus::Running(_)))
 }
 
 /// Identifies a replica slot of this node.

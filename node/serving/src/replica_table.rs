@@ -1,7 +1,7 @@
 //! The deployments on this node with their replicas and states. The reconciler and its actors write the table; every request
 //! reads it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -45,6 +45,7 @@ struct Inner {
     traffic: Traffic,
     rollouts: super::rollout::SharedState,
     retired: Retired,
+    marked: Marked,
     /// When a request last found no replica of a deployment on any node.
     missed: Mutex<BTreeMap<String, Instant>>,
 }
@@ -54,6 +55,9 @@ pub(super) type ServingVersion = (Arc<LoadedVersion>, Arc<Meter>);
 
 /// Versions that no deployment serves any more, but that may still have requests in flight.
 type Retired = Arc<Mutex<Vec<Arc<LoadedVersion>>>>;
+
+/// The deployments that have had a request or a version switch since the reconciler visited them.
+type Marked = Arc<Mutex<BTreeSet<String>>>;
 
 /// A deployment on this node.
 pub(super) struct ServedDeployment {
@@ -67,9 +71,10 @@ pub(super) struct ServedDeployment {
     pub(super) outputs: OutputCache,
     /// What a new version must be able to serve.
     pub(super) recent: RecentRequests,
-    /// Wakes the follower when the specification or its default service changes.
+    /// Wakes the follower when the specification, its default service or the serving version changes.
     pub(super) spec_changed: Arc<Notify>,
     retired: Retired,
+    marked: Marked,
     state: Mutex<DeploymentState>,
     next: AtomicUsize,
 }
@@ -82,6 +87,8 @@ struct DeploymentState {
     loaded: Option<ServingVersion>,
     error: String,
     replica_slots: Vec<Arc<ReplicaSlot>>,
+    /// Whether a visit of the reconciler is already due, so that requests need not take the lock of [`Marked`].
+    is_marked: bool,
 }
 
 /// Why no replica of a deployment accepts a request.
@@ -137,6 +144,37 @@ impl ReplicaTable {
             .collect()
     }
 
+    /// The entries of a deployment and of its additional models.
+    pub(super) fn entries_of(&self, deployment: &str) -> Vec<(String, Arc<ServedDeployment>)> {
+        let (all, prefix) = (lock(&self.inner.deployments), format!("{deployment}/"));
+        let others = all
+            .range(prefix.clone()..)
+            .take_while(|(name, _)| name.starts_with(&prefix));
+        let entries = all.get_key_value(deployment).into_iter().chain(others);
+        entries
+            .map(|(name, local)| (name.clone(), Arc::clone(local)))
+            .collect()
+    }
+
+    /// Removes and returns the marked deployments. The caller must [unmark](ServedDeployment::unmark) or close their entries.
+    pub(super) fn take_marked(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *lock(&self.inner.marked))
+    }
+
+    fn select(&self, filter: &node_v1::DeploymentFilter) -> Vec<(String, Arc<ServedDeployment>)> {
+        let mut selected: BTreeMap<_, _> = filter
+            .names
+            .iter()
+            .flat_map(|name| self.entries_of(name))
+            .collect();
+        if filter.with_busy {
+            let all = lock(&self.inner.deployments);
+            let busy = all.iter().filter(|(_, local)| local.waiting() > 0);
+            selected.extend(busy.map(|(name, local)| (name.clone(), Arc::clone(local))));
+        }
+        selected.into_iter().collect()
+    }
+
     /// A version that a deployment on this node serves.
     pub(super) fn version(&self, version: &ModelVersion) -> Option<Arc<LoadedVersion>> {
         let deployments = self.deployments().into_iter();
@@ -154,8 +192,7 @@ impl ReplicaTable {
     pub(super) fn open(&self, spec: Deployment) -> Arc<ServedDeployment> {
         let name = spec.name.clone();
         let tally = self.inner.tallies.open(deployment_of(&name));
-        let retired = Arc::clone(&self.inner.retired);
-        let local = Arc::new(ServedDeployment::new(spec, tally, retired));
+        let local = Arc::new(ServedDeployment::new(spec, tally, &self.inner));
         lock(&self.inner.deployments).insert(name, Arc::clone(&local));
         local
     }
@@ -177,8 +214,12 @@ impl ReplicaTable {
         unused.collect()
     }
 
-    /// The state of every replica on this node, by deployment.
-    pub fn report(&self, node: NodeId) -> Vec<node_v1::DeploymentReplicas> {
+    /// The state of the replicas on this node, by deployment. Without a filter, that of all.
+    pub fn report(
+        &self,
+        node: NodeId,
+        filter: Option<&node_v1::DeploymentFilter>,
+    ) -> Vec<node_v1::DeploymentReplicas> {
         let report = |(deployment, local): (String, Arc<ServedDeployment>)| {
             let loaded = local.loaded();
             let model = loaded.as_ref().map(|loaded| &loaded.model);
@@ -194,7 +235,8 @@ impl ReplicaTable {
         let mut missed = lock(&self.inner.missed);
         missed.retain(|name, at| at.elapsed() < MISS_TTL && self.local(name).is_none());
         let missed = missed.keys().cloned().map(scaling::miss_report);
-        self.deployments().into_iter().map(report).chain(missed).collect()
+        let selected = filter.map_or_else(|| self.deployments(), |filter| self.select(filter));
+        selected.into_iter().map(report).chain(missed).collect()
     }
 
     /// The counts and durations of the versions that are served on this node, by deployment.
@@ -209,7 +251,7 @@ impl ReplicaTable {
 }
 
 impl ServedDeployment {
-    fn new(spec: Deployment, tally: Arc<Tally>, retired: Retired) -> Self {
+    fn new(spec: Deployment, tally: Arc<Tally>, table: &Inner) -> Self {
         let routing = ModelRouting::new(&spec);
         let state = DeploymentState {
             spec,
@@ -218,6 +260,7 @@ impl ServedDeployment {
             loaded: None,
             error: String::new(),
             replica_slots: Vec::new(),
+            is_marked: false,
         };
         Self {
             tally,
@@ -226,10 +269,23 @@ impl ServedDeployment {
             outputs: OutputCache::default(),
             recent: RecentRequests::default(),
             spec_changed: Arc::default(),
-            retired,
+            retired: Arc::clone(&table.retired),
+            marked: Arc::clone(&table.marked),
             state: Mutex::new(state),
             next: AtomicUsize::new(0),
         }
+    }
+
+    /// Requests a visit of the reconciler.
+    fn mark(&self, state: &mut DeploymentState) {
+        if !std::mem::replace(&mut state.is_marked, true) {
+            lock(&self.marked).insert(deployment_of(&state.spec.name).to_owned());
+        }
+    }
+
+    /// Begins a visit of the reconciler. It sees all earlier requests and switches, and a later one marks the deployment again.
+    pub(super) fn unmark(&self) {
+        lock(&self.state).is_marked = false;
     }
 
     pub(super) fn spec(&self) -> Deployment {
@@ -271,7 +327,9 @@ impl ServedDeployment {
         let mut state = lock(&self.state);
         let previous = state.loaded.replace((loaded, Arc::new(meter)));
         state.error.clear();
+        self.mark(&mut state);
         drop(state);
+        self.spec_changed.notify_one();
         self.retire(previous);
     }
 
@@ -339,12 +397,13 @@ impl ServedDeployment {
             .sum()
     }
 
-    /// Updates the pending request gauge.
-    pub(super) fn update_pending_gauge(&self) {
+    /// Updates the pending request gauge, and returns its value.
+    pub(super) fn update_pending_gauge(&self) -> u32 {
         let waiting = self.waiting();
         if let Some((_, meter)) = &lock(&self.state).loaded {
             meter.set_pending(waiting);
         }
+        waiting
     }
 
     /// Acquires a queue slot, round-robin across replicas, and returns it with the serving version. `capacity` maps the queue limit
@@ -354,7 +413,8 @@ impl ServedDeployment {
         capacity: impl Fn(u32) -> u32,
     ) -> Result<(ServingVersion, SlotReservation), AdmissionError> {
         let start = self.next.fetch_add(1, Ordering::Relaxed);
-        let state = lock(&self.state);
+        let mut state = lock(&self.state);
+        self.mark(&mut state);
         let not_ready = || AdmissionError::NotReady(state.error.clone());
         let served = state.loaded.as_ref().ok_or_else(not_ready)?;
         let (limit, count) = (capacity(state.spec.queue_limit), state.replica_slots.len());

@@ -84,14 +84,6 @@ impl Call<'_> {
         while !self.is_over() {
             let next = self.pending.front().copied();
             let done = &self.objects[..self.objects.len() - self.pending.len()];
-            let is_later = |object: &Object| object.kind() > Kind::FeatureService;
-            let views = done.iter().filter(|(_, it)| it.kind() == Kind::FeatureView);
-            let views: Vec<&str> = views.map(|(_, it)| it.name()).collect();
-            let ends_catalog =
-                next.is_none_or(|(_, it)| is_later(it)) && !done.iter().any(|(_, it)| is_later(it));
-            if ends_catalog && !views.is_empty() && !self.request.atomic {
-                topology::await_views(&self.client, &views, self.deadline).await?;
-            }
             let Some((position, object)) = next else {
                 return self.finish().await;
             };
@@ -125,7 +117,8 @@ impl Call<'_> {
         self.reply.applied.extend(applied);
     }
 
-    /// Declares catalog objects of one kind, which do not refer to each other, or all of them atomically.
+    /// Declares catalog objects of one kind, which do not refer to each other, or all of them atomically. The views are active
+    /// when it returns.
     async fn declare_catalog(&mut self, kind: Kind) -> Result<(), Status> {
         let atomic = self.request.atomic;
         // An older server would ignore the flag, so first call an RPC that came with it.

@@ -1,6 +1,5 @@
-//! Waits until namespaces and views exist in their groups.
+//! Waits until namespaces exist in their groups.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use covey_client::Client;
@@ -76,31 +75,6 @@ pub(crate) async fn declare_namespace(
     Ok(moved
         .err()
         .map(|status| format!("{}; see `covey namespace show {name}`", status.message())))
-}
-
-/// Waits until every data group has installed the views.
-pub(crate) async fn await_views(client: &Client, views: &[&str], deadline: Instant) -> Result<(), Status> {
-    let remaining = || async {
-        let catalog = client
-            .features()
-            .get_catalog(v1::GetCatalogRequest::default())
-            .await?
-            .into_inner();
-        let active = catalog.views.into_iter().filter(|view| view.active);
-        let active: BTreeSet<String> = active.filter_map(|view| Some(view.definition?.name)).collect();
-        Ok(
-            match views.iter().filter(|name| !active.contains(**name)).count() {
-                0 => String::new(),
-                count => format!("{count} views are being installed"),
-            },
-        )
-    };
-    wait(
-        "waiting for every group to install the views",
-        deadline,
-        remaining,
-    )
-    .await
 }
 
 /// Polls until `pending` returns an empty description. Temporary unavailability is not an error.

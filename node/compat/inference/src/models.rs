@@ -7,6 +7,7 @@ use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::convert::inference::repository;
 use covey_proto::convert::inference::request::version;
 use covey_proto::inference::{ModelStatistics, RepositoryIndexResponse};
+use covey_proto::node::v1::DeploymentFilter;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
@@ -53,7 +54,14 @@ impl InferenceApi {
             replica.state == "ready" && requested.is_none_or(|requested| requested == replica.version)
         };
         // Query other nodes only if needed, because an unreachable node delays the response.
-        let local = self.replicas().await?.report(self.context.groups.node());
+        let filter = DeploymentFilter {
+            names: vec![name.to_owned()],
+            with_busy: false,
+        };
+        let local = self
+            .replicas()
+            .await?
+            .report(self.context.groups.node(), Some(&filter));
         let mut local = local.iter().filter(|report| report.deployment == name);
         if local.any(|report| report.replicas.iter().any(is_ready)) {
             return Ok(true);

@@ -34,11 +34,10 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
         loop {
             task.tick().await;
             let catalog = ctx.control.current();
-            for (name, view) in catalog
-                .views
-                .iter()
-                .filter(|_| ctx.groups.leads(GroupId::CONTROL))
-            {
+            for (name, view) in &catalog.views {
+                if view.loads.is_empty() || !ctx.groups.leads(GroupId::CONTROL) {
+                    continue;
+                }
                 if let Err(failure) = clean_up_view(&ctx, view).await {
                     task.fail();
                     tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");

@@ -12,12 +12,14 @@ use covey_proto::v1;
 use covey_proto::v1::durations::Range;
 use covey_proto::v1::traffic_history::Hour;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_state::Digest;
 use covey_state::time_span::{DAY, HOUR};
 use futures::future::BoxFuture;
 use prost::Message as _;
 use tokio::fs;
 use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 /// The file in the data directory. It is not encrypted, so it has hashes instead of names.
 const FILE: &str = "traffic";
@@ -33,18 +35,29 @@ struct Ledger {
     saved: Option<StoredTraffic>,
     /// The counters of this process that have been added, by deployment.
     added: BTreeMap<String, v1::DeploymentActivity>,
+    /// The model of each deployment at the last update, or when it was created after that.
+    models: BTreeMap<String, String>,
 }
 
-/// Saves the traffic periodically, and when a deployment may have been removed.
+/// Saves the traffic periodically, and when a deployment is removed or gets another model.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut task = context
             .periodic("traffic history", SAVE_INTERVAL)
             .on_change(&context.control);
+        let mut due = Instant::now();
         loop {
             task.tick().await;
-            if !save(&context).await {
+            let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
+            let is_outdated = ledger.observe(&context.control.current());
+            drop(ledger);
+            if !is_outdated && Instant::now() < due {
+                task.postpone(due.saturating_duration_since(Instant::now()));
+            } else if !save(&context).await {
                 task.fail();
+                due = Instant::now();
+            } else if context.control.is_caught_up() {
+                due = Instant::now() + SAVE_INTERVAL;
             }
         }
     })
@@ -98,6 +111,23 @@ async fn replace(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
 }
 
 impl Ledger {
+    /// Records new deployments. Returns whether one was removed, created again or given another model, which needs an update.
+    fn observe(&mut self, catalog: &ControlState) -> bool {
+        let (mut known, mut created) = (self.models.iter().peekable(), Vec::new());
+        let mut is_outdated = false;
+        for (name, record) in &catalog.deployments {
+            if let Some((_, model)) = known.next_if(|(next, _)| *next == name) {
+                is_outdated |= *model != record.spec.model;
+            } else if !self.models.contains_key(name) {
+                is_outdated |= self.added.contains_key(name);
+                created.push((name.clone(), record.spec.model.clone()));
+            }
+        }
+        is_outdated |= known.next().is_some();
+        self.models.extend(created);
+        is_outdated
+    }
+
     /// Adds the traffic since the last update.
     fn update(&mut self, context: &Context) {
         let (is_caught_up, catalog) = (context.control.is_caught_up(), context.control.current());
@@ -106,10 +136,15 @@ impl Ledger {
             let existing: BTreeSet<String> = catalog.deployments.keys().map(|name| hash(name)).collect();
             self.current.deployments.retain(|key, _| existing.contains(key));
         }
+        let models = catalog
+            .deployments
+            .iter()
+            .map(|(name, it)| (name.clone(), it.spec.model.clone()));
+        let earlier_models = std::mem::replace(&mut self.models, models.collect());
         if catalog.deployments.is_empty() && self.added.is_empty() {
             return;
         }
-        for now in context.metrics.activity().deployments {
+        for now in context.metrics.traffic() {
             let before = self
                 .added
                 .insert(now.deployment.clone(), now.clone())
@@ -122,8 +157,9 @@ impl Ledger {
             add(history, &before, &now, context.clock.now().micros());
             let model_hash = hash(&record.spec.model);
             if entry.model_hash.is_empty() {
-                entry.model_hash = model_hash;
-            } else if is_caught_up && entry.model_hash != model_hash {
+                entry.model_hash = hash(earlier_models.get(&now.deployment).unwrap_or(&record.spec.model));
+            }
+            if is_caught_up && entry.model_hash != model_hash {
                 // The numbers are those of another model's versions.
                 history.version_rows.clear();
                 entry.model_hash = model_hash;

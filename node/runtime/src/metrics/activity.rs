@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_proto::v1;
 use covey_proto::v1::durations::Range;
+use prometheus::core::Collector as _;
 use prometheus::proto::{Histogram, Metric, MetricFamily};
 
 use super::Metrics;
@@ -35,6 +36,16 @@ impl Metrics {
     /// The client activity on this node since it started.
     pub fn activity(&self) -> ActivitySummary {
         ActivitySummary::from_families(&self.registry.gather())
+    }
+
+    /// The deployments of [`Self::activity`] without queue depths and compute times, which needs only a few metrics.
+    pub fn traffic(&self) -> Vec<v1::DeploymentActivity> {
+        let serving = &self.serving;
+        let mut families = serving.seconds.collect();
+        for counter in [&serving.failed, &serving.rejected, &serving.predictions] {
+            families.extend(counter.collect());
+        }
+        ActivitySummary::from_families(&families).deployments
     }
 }
 

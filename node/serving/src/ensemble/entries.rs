@@ -39,45 +39,43 @@ pub(crate) fn find_deployment<'a>(catalog: &'a ControlState, name: &str) -> Opti
     exists.then_some(record)
 }
 
-/// The additional entries that this node should have, each as a deployment of its model. Includes those of an ensemble or rollout
-/// candidate that is still serving.
+/// The additional entries that this node should have for a deployment, each as a deployment of its model. Includes those of an ensemble
+/// or rollout candidate that is still serving.
 pub(crate) fn records(
-    catalog: &ControlState,
+    record: &DeploymentRecord,
     replica_table: &ReplicaTable,
 ) -> BTreeMap<String, DeploymentRecord> {
     let mut records = BTreeMap::new();
-    for record in catalog.deployments.values() {
-        let local = replica_table.local(&record.spec.name);
-        let routing = local.as_ref().map(|local| &local.routing);
-        let active = routing.and_then(ModelRouting::ensemble);
-        let specs = [Some(&record.spec), active.as_deref().map(|active| &active.spec)];
-        let candidates = routing
-            .and_then(ModelRouting::split)
-            .map(|split| split.member.clone());
-        let candidates = [record.candidate(), candidates];
-        let candidates = candidates.iter().flatten();
-        let candidates = candidates.map(|member| (member_entry(&record.spec.name, member), member));
-        for (entry, member) in specs
-            .into_iter()
-            .flatten()
-            .flat_map(additional_models)
-            .chain(candidates)
-        {
-            let spec = Deployment {
-                name: entry.clone(),
-                model: member.model.clone(),
-                target: member.target.clone(),
-                ensemble: None,
-                rollout: None,
-                ..record.spec.clone()
-            };
-            let record = DeploymentRecord {
-                spec,
-                progress: None,
-                ..record.clone()
-            };
-            records.insert(entry, record);
-        }
+    let local = replica_table.local(&record.spec.name);
+    let routing = local.as_ref().map(|local| &local.routing);
+    let active = routing.and_then(ModelRouting::ensemble);
+    let specs = [Some(&record.spec), active.as_deref().map(|active| &active.spec)];
+    let candidates = routing
+        .and_then(ModelRouting::split)
+        .map(|split| split.member.clone());
+    let candidates = [record.candidate(), candidates];
+    let candidates = candidates.iter().flatten();
+    let candidates = candidates.map(|member| (member_entry(&record.spec.name, member), member));
+    for (entry, member) in specs
+        .into_iter()
+        .flatten()
+        .flat_map(additional_models)
+        .chain(candidates)
+    {
+        let spec = Deployment {
+            name: entry.clone(),
+            model: member.model.clone(),
+            target: member.target.clone(),
+            ensemble: None,
+            rollout: None,
+            ..record.spec.clone()
+        };
+        let record = DeploymentRecord {
+            spec,
+            progress: None,
+            ..record.clone()
+        };
+        records.insert(entry, record);
     }
     records
 }

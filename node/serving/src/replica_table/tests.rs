@@ -1,4 +1,4 @@
-//! Tests that a version is freed once it is no longer served.
+//! Tests the lifetime of versions, marks and reports.
 
 use covey_runtime::metrics::Metrics;
 use covey_state::serving::deployment::Target;
@@ -48,4 +48,46 @@ fn version_is_freed_after_its_last_request() {
     table.close("live");
     drop((local, table.take_unused()));
     assert!(weak[1].upgrade().is_none());
+}
+
+fn open(table: &ReplicaTable, name: &str) -> Arc<ServedDeployment> {
+    table.open(Deployment {
+        name: name.to_owned(),
+        ..live()
+    })
+}
+
+#[test]
+fn switches_and_requests_mark_only_their_deployment() {
+    let table = ReplicaTable::new(Tallies::default());
+    let (member, _idle) = (open(&table, "live/m/3"), open(&table, "idle"));
+    let marked = || Vec::from_iter(table.take_marked());
+    assert!(marked().is_empty());
+    let meter = Metrics::new().unwrap().inference.meter("live", 3);
+    member.switch(Arc::new(load_model(REGRESSION)), meter);
+    assert_eq!(marked(), ["live"]);
+    member.unmark();
+    assert!(marked().is_empty());
+    assert!(member.try_acquire(|limit| limit).is_err(), "it has no replica");
+    assert_eq!(marked(), ["live"]);
+}
+
+#[test]
+fn filtered_report_has_only_named_and_busy_deployments() {
+    let table = ReplicaTable::new(Tallies::default());
+    let [busy, ..] = ["busy", "live", "live-2", "live/m/3", "live0"].map(|name| open(&table, name));
+    busy.resize(1);
+    let _permit = busy.replica_slots()[0].admission.try_acquire(1);
+    let reported = |with_busy| -> Vec<String> {
+        let names = vec!["live".to_owned()];
+        let filter = node_v1::DeploymentFilter { names, with_busy };
+        table
+            .report(NodeId::new(1), Some(&filter))
+            .into_iter()
+            .map(|it| it.deployment)
+            .collect()
+    };
+    assert_eq!(reported(false), ["live", "live/m/3"]);
+    assert_eq!(reported(true), ["busy", "live", "live/m/3"]);
+    assert_eq!(table.report(NodeId::new(1), None).len(), 5);
 }

@@ -2,8 +2,10 @@
 //!
 //! Invariant: it needs no state between checks, so a new leader continues where this one stopped.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_cluster::Consistency;
 use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -12,7 +14,7 @@ use covey_state::serving::deployment::{DeploymentRecord, Target};
 use covey_state::serving::rollout::{
     ActiveRollout, Evidence, ManualAction, Progress, RolloutChange, Verdict, evaluate, legacy,
 };
-use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, Rejection, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -23,6 +25,7 @@ use crate::fetch_reports;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for checking one rollout.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const ALIASES_PER_READ_MAX: usize = 256;
 
 /// Checks all rollouts while this node leads the control group.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
@@ -31,14 +34,61 @@ pub fn run(context: Context) -> BoxFuture<'static, ()> {
         loop {
             task.tick().await;
             if context.groups.leads(GroupId::CONTROL) {
-                let catalog = context.control.current();
-                let deployments = catalog.deployments.values();
-                for record in deployments.filter(|it| it.spec.rollout.is_some() || it.progress.is_some()) {
-                    check_rollout(&context, record).await;
-                }
+                check_all(&context).await;
             }
         }
     })
+}
+
+/// Checks the deployments that have or may need a rollout. The aliases of those without one are read together.
+async fn check_all(context: &Context) {
+    let catalog = context.control.current();
+    let mut waiting: BTreeMap<GroupId, Vec<(Key, &DeploymentRecord)>> = BTreeMap::new();
+    for record in catalog.deployments.values() {
+        let spec = &record.spec;
+        if let (Some(progress), Target::Alias(alias)) = (&record.progress, &spec.target)
+            && progress.current.is_none()
+        {
+            let key = Key::Alias(spec.model.clone(), alias.clone());
+            let group = context.groups.group_of_name(&spec.model);
+            waiting.entry(group).or_default().push((key, record));
+        } else if spec.rollout.is_some() || record.progress.is_some() {
+            check_rollout(context, record).await;
+        }
+    }
+    for (group, waiting) in waiting {
+        for page in waiting.chunks(ALIASES_PER_READ_MAX) {
+            if let Err(error) = check_moved(context, group, page).await {
+                tracing::warn!(%group, error = chain(&error), "cannot read the aliases of rollouts");
+            }
+        }
+    }
+}
+
+/// Checks the deployments whose alias points to a new version.
+async fn check_moved(
+    context: &Context,
+    group: GroupId,
+    waiting: &[(Key, &DeploymentRecord)],
+) -> Result<(), Failure> {
+    let caller = Caller::internal("rollout").with_deadline(Instant::now() + CHECK_TIMEOUT);
+    let keys: Vec<Key> = waiting.iter().map(|(key, _)| key.clone()).collect();
+    let aliases = context
+        .groups
+        .get_many(&caller, group, keys, Consistency::Linearizable)
+        .await?;
+    for (position, alias) in aliases.into_iter().enumerate() {
+        let record = waiting[position].1;
+        if let (Some(Record::AliasMove(last)), Some(progress)) = (&alias, &record.progress)
+            && last
+                .version
+                .is_some_and(|version| progress.is_settled_on(version))
+        {
+            continue;
+        }
+        check_rollout(context, record).await;
+    }
+    Ok(())
 }
 
 /// Proposes the next change of a rollout, if one is due.
