@@ -9,6 +9,7 @@
 mod batch;
 mod compaction;
 mod control_feed;
+mod derived;
 mod export;
 mod group;
 mod group_locks;
@@ -55,6 +56,7 @@ use row_feed::RowFeeds;
 use scan_hints::ScanHints;
 
 pub use batch::GroupBatch;
+pub use derived::DerivedFiles;
 pub use export::{Export, SnapshotFile, SnapshotManifest};
 pub use group::GroupState;
 pub use hot_reader::HotReader;
@@ -114,6 +116,7 @@ struct Shared {
     expired: Arc<RetentionFilter>,
     hot: Arc<HotCache>,
     row_feeds: RowFeeds,
+    derived: DerivedFiles,
     control_feed: ControlFeed,
     /// Scan hints for each group's writer.
     scan_hints: Mutex<BTreeMap<GroupId, Arc<Mutex<ScanHints>>>>,
@@ -152,6 +155,11 @@ impl StateDb {
     /// A feed of the changes to a view's current rows. The writer calls `notify` after each change, so it must not block.
     pub fn row_feed(&self, view: ViewId, notify: Box<dyn Fn() + Send + Sync>) -> Arc<RowFeed> {
         self.0.row_feeds.add(view, notify)
+    }
+
+    /// The files that are derived from the rows.
+    pub fn derived(&self) -> &DerivedFiles {
+        &self.0.derived
     }
 
     /// The groups that have applied anything, in ascending order.
@@ -226,6 +234,7 @@ impl Shared {
             db: Arc::new(db),
             hot: Arc::new(HotCache::new(config.hot_bytes)),
             row_feeds: RowFeeds::default(),
+            derived: DerivedFiles::new(staging.with_file_name("derived"), config.encryption.clone()),
             control_feed: ControlFeed::default(),
             config,
             staging,

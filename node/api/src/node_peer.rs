@@ -169,6 +169,14 @@ impl NodePeer for NodePeerApi {
         Ok(Response::new(reply))
     }
 
+    async fn read_vector_index(
+        &self,
+        request: Request<node_v1::ReadVectorIndexRequest>,
+    ) -> Result<Response<node_v1::ReadVectorIndexReply>, Status> {
+        let page = covey_vectors::read_stored(&self.context, request.into_inner()).await?;
+        Ok(Response::new(page))
+    }
+
     async fn train(
         &self,
         request: Request<node_v1::TrainRequest>,

@@ -33,6 +33,8 @@ pub(super) struct Graph {
     reused: AtomicUsize,
     /// The value of `removed` at the last [`Self::inspect`].
     inspected: AtomicUsize,
+    /// The number of insertions and removals since the graph was saved or restored.
+    unsaved: AtomicUsize,
 }
 
 impl Graph {
@@ -58,13 +60,74 @@ impl Graph {
             removed: AtomicUsize::new(0),
             reused: AtomicUsize::new(0),
             inspected: AtomicUsize::new(0),
+            unsaved: AtomicUsize::new(0),
         })
     }
 
     /// The memory of one node.
     pub(super) fn node_bytes(spec: &Spec) -> usize {
-        let number_bytes = if is_quantized(spec) { 1 } else { 4 };
-        NODE_BYTES + 2 * spec.connectivity * size_of::<u32>() + spec.dimension * number_bytes
+        NODE_BYTES + 2 * spec.connectivity * size_of::<u32>() + Self::vector_bytes(spec)
+    }
+
+    /// The size of a node's vector.
+    pub(super) fn vector_bytes(spec: &Spec) -> usize {
+        spec.dimension * if is_quantized(spec) { 1 } else { 4 }
+    }
+
+    pub(super) fn contains(&self, slot: usize) -> bool {
+        self.index.contains(slot as u64)
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.index.size()
+    }
+
+    /// The number of removed nodes that were not reused.
+    pub(super) fn tombstones(&self) -> usize {
+        self.removed.load(Ordering::Relaxed) - self.reused()
+    }
+
+    pub(super) fn nodes(&self) -> usize {
+        self.rows() + self.tombstones()
+    }
+
+    pub(super) fn reused(&self) -> usize {
+        self.reused.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn unsaved(&self) -> usize {
+        self.unsaved.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn mark_saved(&self) {
+        self.unsaved.store(0, Ordering::Relaxed);
+    }
+
+    /// USearch's serialization. Only searches may run concurrently.
+    pub(super) fn serialize(&self) -> Option<Vec<u8>> {
+        let mut bytes = vec![0_u8; self.index.serialized_length()];
+        self.index.save_to_buffer(&mut bytes).ok()?;
+        Some(bytes)
+    }
+
+    /// Appends a vector in the form that it has in the serialization.
+    pub(super) fn serialize_vector(&self, vector: &Vector, bytes: &mut Vec<u8>) {
+        if self.is_quantized {
+            bytes.extend(quantize(vector).into_iter().map(i8::cast_unsigned));
+        } else if self.similarity == Similarity::Cosine {
+            bytes.extend(self.numbers(vector).into_iter().flat_map(f32::to_le_bytes));
+        } else {
+            bytes.extend_from_slice(vector.as_bytes());
+        }
+    }
+
+    /// Fills an empty graph from a serialization. If its tombstones remain, the first inspection rebuilds it.
+    pub(super) fn deserialize(self, bytes: &[u8], tombstones: usize, reused: usize) -> Option<Self> {
+        self.index.load_from_buffer(bytes).ok()?;
+        self.reused.store(reused, Ordering::Relaxed);
+        self.removed.store(reused + tombstones, Ordering::Relaxed);
+        self.inspect();
+        Some(self)
     }
 
     /// Allows this many nodes, and this many concurrent searches and insertions.
@@ -87,6 +150,7 @@ impl Graph {
             self.index.add(slot as u64, &self.numbers(vector))
         };
         added.map_err(failure)?;
+        self.unsaved.fetch_add(1, Ordering::Relaxed);
         let removed = self.removed.load(Ordering::Relaxed);
         let reuse = |reused: usize| (reused < removed).then_some(reused + 1);
         // An error means that there was no node to reuse.
@@ -100,6 +164,7 @@ impl Graph {
     pub(super) fn remove(&self, slot: usize) -> Result<(), Failure> {
         let count = self.index.remove(slot as u64).map_err(failure)?;
         self.removed.fetch_add(count, Ordering::Relaxed);
+        self.unsaved.fetch_add(count, Ordering::Relaxed);
         Ok(())
     }
 
@@ -107,8 +172,16 @@ impl Graph {
     /// reuse has left many outdated links, which lower recall.
     pub(super) fn inspect(&self) -> bool {
         let removed = self.removed.load(Ordering::Relaxed);
-        let reused = self.reused.load(Ordering::Relaxed);
-        reused < self.inspected.swap(removed, Ordering::Relaxed) || reused > self.index.size() / 2
+        self.reused() < self.inspected.swap(removed, Ordering::Relaxed) || self.has_outdated_links()
+    }
+
+    /// Whether an inspection can ask for a rebuild without further changes.
+    pub(super) fn needs_inspection(&self) -> bool {
+        self.tombstones() > 0 || self.has_outdated_links()
+    }
+
+    fn has_outdated_links(&self) -> bool {
+        self.reused() > self.rows() / 2
     }
 
     /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.

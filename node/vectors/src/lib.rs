@@ -1,4 +1,4 @@
-//! Approximate nearest neighbor indexes. A node derives one per declared index from all of its replicas, in memory only.
+//! Approximate nearest neighbor indexes. A node derives one per declared index from all of its replicas, and stores its links.
 //!
 //! A changed row passes through three stages: the store's *row feed* lists its key, the index's *table* holds a copy of its vector and
 //! filter columns, and the HNSW *graph* links that vector to its neighbors. A search reads listed rows from the store, scans the
@@ -10,7 +10,9 @@
 //! Invariant: a search sees every change that was applied before it began, whatever its stage, and scores are exact.
 
 mod graph;
+mod graph_file;
 mod maintenance;
+mod persistence;
 mod selection;
 mod table;
 mod table_search;
@@ -41,6 +43,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 pub use maintenance::run;
+pub use persistence::read_stored;
 
 use covey_features::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest, unsettled};
 use covey_features::nearest::filter::Source;

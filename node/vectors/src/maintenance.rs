@@ -26,6 +26,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::persistence::{self, Persistence};
 use super::table::{Generation, Table, Update};
 use super::{Index, IndexState, Indexes, Progress, Spec};
 
@@ -34,7 +35,7 @@ const OWNER: LeaseOwner<'static> = LeaseOwner {
     caller: "(vector indexes)",
     request: u128::MAX,
 };
-const INDEXING: Purpose = Purpose {
+pub(super) const INDEXING: Purpose = Purpose {
     what: "holding this node's vector indexes",
     hint: "raise --memory, or list fewer `filter_columns`",
 };
@@ -51,21 +52,30 @@ const SPARE_THREADS: usize = 4;
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(600));
 /// The time between inspections of a graph. A rebuild begins at the second one after a vector was removed.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(30 * 60);
+/// How long an index without scheduled work waits for a change.
+const IDLE_WAIT: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// Maintains the indexes that the catalog declares.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (mut changes, mut tasks) = (ctx.control.changes(), JoinSet::new());
         let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
+        let mut stored: Option<Vec<Spec>> = None;
         Indexes::of(&ctx).clear();
         let search: index::Search =
             |ctx, caller, query, groups| Box::pin(crate::search(ctx, caller, query, groups));
         index::register(&ctx, search, crate::state);
         loop {
+            // Before the catalog has been read, it declares no index.
+            let is_known = ctx.control.current().cluster.is_some();
             let wanted = declared(&ctx);
             Indexes::of(&ctx).retain(|index| wanted.contains(&index.spec));
             for (_, stop) in running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
                 stop.cancel();
+            }
+            if is_known && stored.as_ref() != Some(&wanted) {
+                let is_declared = persistence::declare(&ctx, &wanted).await;
+                stored = is_declared.then(|| wanted.clone());
             }
             for spec in wanted {
                 if running.iter().all(|(other, _)| *other != spec) {
@@ -139,7 +149,9 @@ async fn maintain_until(ctx: Context, index: Arc<Index>, changed: Arc<Notify>, s
 async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
     let (mut load, mut discards): (Option<Load>, u32) = (None, 0);
     let mut inspection = Instant::now() + INSPECTION_INTERVAL;
+    let mut persistence = Persistence::default();
     loop {
+        let is_stored = persistence::is_enabled(&ctx.control.current());
         let epoch = index.update_groups(&ctx.control.current());
         let is_due = inspection <= Instant::now();
         if is_due {
@@ -153,7 +165,11 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
             }
             updated.step(&statedb, previous)
         };
-        let step = match ctx.compute.run(work).await {
+        let step = ctx.compute.run(work).await;
+        if matches!(step, Ok(Next::Link | Next::Wait)) {
+            persistence.advance(ctx, index).await;
+        }
+        let step = match step {
             Ok(Next::Link) => link(ctx, index).await.map(|()| Next::Update(None)),
             step => step,
         };
@@ -164,11 +180,13 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
             }
             Ok(Next::Link | Next::Wait) => {
                 discards = 0;
-                // A timeout leads to the inspection.
-                let is_split = move |catalog: &ControlState| catalog.slots.epoch != epoch;
+                let deadline = index.next_work(inspection, persistence.due());
+                let has_changed = move |catalog: &ControlState| {
+                    catalog.slots.epoch != epoch || persistence::is_enabled(catalog) != is_stored
+                };
                 tokio::select! {
                     () = changed.notified() => {}
-                    _ = ctx.control.wait_for(is_split, inspection) => {}
+                    _ = ctx.control.wait_for(has_changed, deadline) => {}
                 }
                 continue;
             }
@@ -181,17 +199,8 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
                 RETRY.first
             }
             Err(Interruption::Discard(failure)) => {
-                tracing::warn!(
-                    view = index.spec.name,
-                    error = chain(&failure),
-                    "discarding a vector index; searches scan the stored rows"
-                );
-                let state = match failure {
-                    Failure::TooLarge { .. } => IndexState::OutOfMemory,
-                    _ => IndexState::Building,
-                };
-                let discarded = Arc::clone(index);
-                ctx.compute.run(move || discarded.discard(state)).await;
+                discard(ctx, index, failure).await;
+                persistence = Persistence::default();
                 discards += 1;
                 RETRY.delay(discards)
             }
@@ -199,6 +208,20 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
         // sleep: free memory and a repaired store send no event.
         tokio::time::sleep(delay).await;
     }
+}
+
+async fn discard(ctx: &Context, index: &Arc<Index>, failure: Failure) {
+    tracing::warn!(
+        view = index.spec.name,
+        error = chain(&failure),
+        "discarding a vector index; searches scan the stored rows"
+    );
+    let state = match failure {
+        Failure::TooLarge { .. } => IndexState::OutOfMemory,
+        _ => IndexState::Building,
+    };
+    let discarded = Arc::clone(index);
+    ctx.compute.run(move || discarded.discard(state)).await;
 }
 
 /// Links a batch of rows into the graph and into its successor, and promotes a successor that has caught up.
@@ -275,6 +298,13 @@ impl Index {
         let groups = catalog.slots.groups(self.spec.span).into();
         *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
         catalog.slots.epoch
+    }
+
+    /// The time of the next inspection or save that is needed.
+    fn next_work(&self, inspection: Instant, save: Option<Instant>) -> Instant {
+        let is_needed = self.read().graph().is_some_and(|graph| graph.needs_inspection());
+        let time = if is_needed { inspection } else { Instant::now() + IDLE_WAIT };
+        save.map_or(time, |save| save.min(time))
     }
 
     /// Applies the cuts in the feed to the table.
@@ -443,7 +473,7 @@ impl Index {
     }
 
     /// Updates the summary of the table. An index that did not fit keeps that state until it has loaded every group.
-    fn publish(&self, table: &Table) {
+    pub(super) fn publish(&self, table: &Table) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let (rows, unlinked) = (table.rows(), table.unlinked().len());
         let state = if self.groups().iter().all(|group| table.is_loaded(*group)) {
@@ -477,11 +507,11 @@ impl Index {
         BATCH_ROWS_MAX.min(BATCH_NUMBERS_MAX / self.spec.dimension)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Table> {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, Table> {
         self.table.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Table> {
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, Table> {
         self.table.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

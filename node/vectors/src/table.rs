@@ -248,7 +248,11 @@ impl Table {
         let slot_bytes =
             size_of::<Option<Entry>>() + self.columns.len() * size_of::<Value>() + BOOKKEEPING_BYTES;
         let base_bytes = if used == 0 { 0 } else { BASE_BYTES };
-        (base_bytes + value_bytes + used * used_bytes + self.capacity_for(slots) * slot_bytes) as u64
+        // A restored graph may have more nodes than the table has slots.
+        let nodes = self.graph.as_ref().map_or(0, |graph| graph.nodes());
+        let surplus_bytes = nodes.saturating_sub(used) * Graph::node_bytes(&self.spec);
+        (base_bytes + value_bytes + surplus_bytes + used * used_bytes + self.capacity_for(slots) * slot_bytes)
+            as u64
     }
 
     /// Writes and deletes rows. After an error the table must be discarded.
@@ -329,6 +333,14 @@ impl Table {
         graph.inspect();
         self.unlinked = unlinked;
         self.graph.replace(graph)
+    }
+
+    /// Replaces the graph with one that was decoded for the current rows, and returns the old graph.
+    pub(super) fn adopt(&mut self, graph: Graph) -> Result<Option<Arc<Graph>>, Failure> {
+        graph.reserve(self.capacity, self.threads)?;
+        let slots = self.slots.values().copied();
+        self.unlinked = slots.filter(|slot| !graph.contains(*slot)).collect();
+        Ok(self.graph.replace(Arc::new(graph)))
     }
 
     fn put(&mut self, group: GroupId, entity: EntityKey, row: &Row, vector: &Vector) -> Result<(), Failure> {

@@ -1,7 +1,8 @@
 //! Forced compaction, which physically removes a group's deleted data.
 //!
 //! A deleted record stays on disk until it is compacted, which may never happen under light write load. Compaction is therefore
-//! forced after erasing entities, or a whole group whose replica moved to another node. It also evicts the group's hot records.
+//! forced after erasing entities, or a whole group whose replica moved to another node. It also evicts the group's hot records,
+//! and deletes the derived files.
 //!
 //! Invariant: a group counts as compacted only if its files were written after the deletion.
 
@@ -49,7 +50,8 @@ impl StateDb {
             }
         };
         let encryption = &shared.config.encryption;
-        encryption.reencrypt_tables(shared.db.path(), &boundaries, compact, should_continue)
+        encryption.reencrypt_tables(shared.db.path(), &boundaries, compact, should_continue)?;
+        shared.derived.reencrypt()
     }
 
     /// The latest sequence number, for [`StateDb::has_view_before`].
@@ -82,6 +84,8 @@ fn rewrite(shared: &Shared, group: GroupId, compacted: Option<(u64, u64)>) -> Re
     let erasure_marker = || layout::read_marker(db, group, Marker::Erased, &ReadOptions::default());
     let before = erasure_marker()?;
     compact_files(shared, group)?;
+    shared.derived.purge()?;
+    shared.row_feeds.notify();
     // A concurrent erasure requires another compaction.
     let _guard = shared.group_locks.acquire(group);
     let mut batch = WriteBatch::default();

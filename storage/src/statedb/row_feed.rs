@@ -214,6 +214,13 @@ impl RowFeeds {
         Ok(())
     }
 
+    /// Wakes all consumers.
+    pub(super) fn notify(&self) {
+        for feed in self.active() {
+            (feed.notify)();
+        }
+    }
+
     /// Ends the tracking of a group in all feeds.
     pub(super) fn reset(&self, group: GroupId) {
         for feed in self.active() {
