@@ -117,6 +117,7 @@ const fn is_extensible(record: &Record) -> bool {
             | Record::DriftFlush(_)
             | Record::Event(covey_state::rows::event::Event {
                 derived_from: None,
+                uploads: None,
                 ..
             })
             | Record::Replacement(_)

@@ -161,6 +161,7 @@ impl FlightApi {
         let schema = all.try_next().await?.unwrap_or_default();
         let (schema, view, visibility, object) = (&schema, &view, &visibility, &object);
         let memory = (&self.ctx.memory.requests, &caller);
+        let upload_id = Uuid::new_v4().as_u64_pair().1;
         // Each step yields a push, or nothing for a dictionary.
         let state = (all.boxed(), TableDecoder::new("rows", Inference::Rows));
         let steps = stream::try_unfold(state, move |(mut all, mut decoder)| async move {
@@ -180,6 +181,7 @@ impl FlightApi {
                 bulk: message.app_metadata.is_empty(),
                 request_id: message.app_metadata,
                 partial,
+                upload_id,
                 ..v1::PushRequest::default()
             };
             let push = rows.map(|rows| parse_push(request, Some(rows), memory.1, Uuid::new_v4().as_u128()));

@@ -27,9 +27,11 @@ use std::pin::pin;
 use covey_files::BadCell;
 use covey_state::catalog::{InstalledView, stream};
 use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX};
+use covey_state::rows::marks::Upload;
 use covey_state::{GroupId, RequestId, ViewId};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{Stream, StreamExt};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 pub use columns::with_created_times;
@@ -128,6 +130,8 @@ pub struct Push {
     pub timed: Vec<bool>,
     /// Whether a prediction records the rows.
     pub is_recorded: bool,
+    /// The upload that the rows belong to, if it may have other requests.
+    pub upload: Option<Upload>,
     /// The values that could not be converted. Their placeholders in `rows` are rejected, and the response has these reasons.
     pub bad_cells: Vec<BadCell>,
     /// The choices that the conversion made, which become warnings.
@@ -148,9 +152,20 @@ impl Push {
             partial: false,
             timed: Vec::new(),
             is_recorded: false,
+            upload: None,
             bad_cells: Vec::new(),
             notes: Vec::new(),
         }
+    }
+
+    /// Whether it writes to a view with an event key, or may do so because this node does not know its destination yet.
+    fn has_events(&self, ctx: &Context) -> bool {
+        let catalog = ctx.control.current();
+        let views = catalog.views.values().map(|view| &view.definition);
+        let mut written = views
+            .filter(|it| it.name == self.view || it.stream.as_ref() == Some(&self.view))
+            .peekable();
+        written.peek().is_none() || written.any(|it| !it.event_key.is_empty())
     }
 
     /// The memory that is needed while the rows are written, in addition to the push itself.
@@ -371,22 +386,30 @@ fn memory_bytes(rows: &TableRows) -> u64 {
 }
 
 /// Writes many batches, a limited number of them at a time. Each one begins when there is free memory for it. The row numbers in
-/// the response span all batches.
+/// the response span all batches. Batches of events are written in sequence, because the later of two versions wins.
 pub async fn push_all(
     ctx: &Context,
     caller: &Caller,
     batches: impl Stream<Item = Result<Push, Failure>>,
 ) -> Result<PushSummary, Failure> {
     let mut offset = 0;
+    let mut last: Option<oneshot::Receiver<()>> = None;
     let numbered = batches.map(|batch| {
         let start = offset;
         offset += batch.as_ref().map_or(0, |batch| batch.rows.len() as u64);
-        batch.map(|batch| (start, batch))
+        let (running, ended) = oneshot::channel::<()>();
+        let has_events = batch.as_ref().is_ok_and(|batch| batch.has_events(ctx));
+        let previous = if has_events { last.replace(ended) } else { None };
+        batch.map(|batch| (start, batch, previous, running))
     });
     let mut results = pin!(
         numbered
             .map(|batch| async move {
-                let (start, batch) = batch?;
+                let (start, batch, previous, _running) = batch?;
+                if let Some(previous) = previous {
+                    // The channel closes when that batch ends.
+                    let _ = previous.await;
+                }
                 // Each batch is a separate request, and waits for memory as such.
                 let (holder, deadline) = (LeaseOwner::unique(&caller.by), caller.deadline);
                 let budget = &ctx.memory.requests;

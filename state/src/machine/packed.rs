@@ -33,7 +33,7 @@ pub(crate) fn decode<'b, C, T: DeserializeOwned>(
     }
 }
 
-/// The encoding of events, which has a further format for an event of a derived view.
+/// The encoding of events, which has further formats for their optional fields.
 pub(crate) mod event {
     use minicbor::decode::{self, Decoder};
     use minicbor::encode::{self, Encoder, Write};
@@ -42,6 +42,8 @@ pub(crate) mod event {
 
     /// The postcard-encoded event, followed by its [`Event::derived_from`].
     const DERIVED: u8 = 2;
+    /// The postcard-encoded event, followed by its optional [`Event::derived_from`] and its [`Event::uploads`].
+    const UPLOADED: u8 = 3;
 
     /// Writes an event as one byte string.
     pub(crate) fn encode<C, W: Write>(
@@ -49,20 +51,33 @@ pub(crate) mod event {
         encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), encode::Error<W::Error>> {
-        let Some(state) = event.derived_from else {
-            return super::encode(event, encoder, context);
+        let bytes = match (event.derived_from, &event.uploads) {
+            (None, None) => return super::encode(event, encoder, context),
+            (Some(state), None) => postcard::to_extend(&(event, state), vec![DERIVED]),
+            (state, Some(uploads)) => postcard::to_extend(&(event, state, uploads), vec![UPLOADED]),
         };
-        let bytes = postcard::to_extend(&(event, state), vec![DERIVED]);
         encoder.bytes(&bytes.map_err(encode::Error::message)?)?.ok()
     }
 
-    /// Reads an event in either format.
+    /// Reads an event in any format.
     pub(crate) fn decode<C>(decoder: &mut Decoder<'_>, context: &mut C) -> Result<Event, decode::Error> {
-        let Some((&DERIVED, body)) = decoder.probe().bytes()?.split_first() else {
-            return super::decode(decoder, context);
+        let bytes = decoder.probe().bytes()?;
+        let event = match bytes.split_first() {
+            Some((&DERIVED, body)) => {
+                let (mut event, state): (Event, _) =
+                    postcard::from_bytes(body).map_err(decode::Error::message)?;
+                event.derived_from = Some(state);
+                event
+            }
+            Some((&UPLOADED, body)) => {
+                let (mut event, state, uploads): (Event, _, _) =
+                    postcard::from_bytes(body).map_err(decode::Error::message)?;
+                event.derived_from = state;
+                event.uploads = Some(uploads);
+                event
+            }
+            Some(_) | None => return super::decode(decoder, context),
         };
-        let (mut event, state): (Event, _) = postcard::from_bytes(body).map_err(decode::Error::message)?;
-        event.derived_from = Some(state);
         decoder.skip()?;
         Ok(event)
     }

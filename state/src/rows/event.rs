@@ -4,6 +4,8 @@
 //! Invariant: in such a view, history holds exactly the current versions. All other versions except deletions are stored under
 //! [`crate::Key::Replaced`], so that point-in-time reads find the version that was current then.
 
+pub mod uploads;
+
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
@@ -28,6 +30,9 @@ pub struct Event {
     /// In a [derived](crate::rows::derivation) view, the state of the stream's event that it follows.
     #[serde(skip)]
     pub derived_from: Option<LogTime>,
+    /// Set once a row without a created time meets several versions. Since cluster version 4.
+    #[serde(skip)]
+    pub uploads: Option<Box<uploads::Uploads>>,
 }
 
 /// When an entity's event in a view was last replaced. Reads as of a later time need only history.
@@ -70,13 +75,13 @@ impl Event {
         newest_first.find(|version| visibility.is_visible(version.row.created_time, version.row.log_index))
     }
 
-    /// Adds a version. Returns the oldest version if it had to be dropped because of [`VERSIONS_MAX`].
+    /// Adds a version. Returns the one that had to be dropped because of [`VERSIONS_MAX`].
     pub fn insert(&mut self, version: EventVersion) -> Option<EventVersion> {
         let index = self
             .versions
             .partition_point(|existing| existing.rank() < version.rank());
         self.versions.insert(index, version);
-        (self.versions.len() > VERSIONS_MAX).then(|| self.versions.remove(0))
+        (self.versions.len() > VERSIONS_MAX).then(|| self.evict())
     }
 }
 

@@ -20,11 +20,34 @@ pub struct RowMarks {
     #[n(2)]
     #[cbor(skip_if = "Vec::is_empty")]
     pub entity_keys: Vec<Vec<String>>,
+    /// Without one, the request is a whole upload.
+    #[n(3)]
+    pub upload: Option<Upload>,
+}
+
+/// One attempt to write an input, such as a file, in any number of requests. The rows of each event arrive in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Upload {
+    /// A random number.
+    #[n(0)]
+    pub id: u64,
+    /// Whether it copies stored events, to which [tombstones](crate::rows::suppression::events) do not apply.
+    #[n(1)]
+    pub is_restore: bool,
+}
+
+impl Upload {
+    pub const fn new(id: u64) -> Self {
+        Self {
+            id,
+            is_restore: false,
+        }
+    }
 }
 
 impl RowMarks {
     pub fn is_empty(&self) -> bool {
-        self.timed.is_empty() && !self.is_recorded && self.entity_keys.is_empty()
+        self.timed.is_empty() && !self.is_recorded && self.entity_keys.is_empty() && self.upload.is_none()
     }
 
     /// Whether a row of the command has a created time of its own. Without one, it follows all versions of its event.

@@ -173,6 +173,7 @@ impl Push {
         // A producer's sequence numbers must mean the same rows in every release.
         let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && reader.views.is_empty();
         let batcher = may_rearrange.then(|| SpillingBatcher::new(reader.keys.clone()));
+        let upload_id = uuid::Uuid::new_v4().as_u64_pair().1;
         let mut events = pages::start(reader, counter, batcher);
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
         // The slots of each in-flight request, and the page that waits for them.
@@ -189,7 +190,7 @@ impl Push {
                     support = Some(self.probe(client, &page, load).await?);
                 }
                 lanes.push(page.sent.lane);
-                let (request, sent) = self.request(page, load, support.as_ref());
+                let (request, sent) = self.request(page, load, upload_id, support.as_ref());
                 number += 1;
                 in_flight.push(send(client, request, sent).map(move |result| (number, result)));
             }
@@ -249,6 +250,7 @@ impl Push {
             files: Files::find(&self.file).await?,
             columns,
             keys,
+            has_events: !view.event_key.is_empty(),
             is_stored_stream: view.stores_stream(),
             views,
             identities: versions::identities(&catalog, &self.view),
@@ -303,6 +305,7 @@ impl Push {
         &self,
         mut page: Page,
         load: u32,
+        upload_id: u64,
         support: Option<&v1::PushReply>,
     ) -> (v1::PushRequest, InFlightBatch) {
         // A bulk request is safe to retry only if all nodes split it in the same way.
@@ -328,6 +331,8 @@ impl Push {
             bulk,
             partial: self.partial,
             explicit_created_times,
+            upload_id,
+            restores_events: false,
         };
         (request, page.sent)
     }

@@ -8,6 +8,7 @@ use covey_cli_core::output::{Card, Output, print_notice};
 use covey_client::{Client, with_long_timeout};
 use covey_proto::v1;
 use covey_state::rows::suppression::ListFile;
+use covey_state::rows::suppression::events::is_tombstone;
 
 use super::entities::read_entities;
 use crate::commands::input::FormatFlags;
@@ -104,11 +105,14 @@ async fn export(client: &Client, path: &Path, output: Output) -> Result<(), CliE
         )
     })?;
     write_private(path, &content).map_err(|error| CliError::file(path, &error))?;
-    let entries = list.entries.values().filter(|entry| entry.is_active()).count();
+    let (events, entities): (Vec<_>, Vec<_>) =
+        list.entries.into_iter().partition(|(hash, _)| is_tombstone(hash));
+    let entries = entities.iter().filter(|(_, entry)| entry.is_active()).count();
     Card::default()
         .with("file", path.display().to_string())
         .with("entries", entries)
-        .with("removed entries", list.entries.len() - entries)
+        .with("removed entries", entities.len() - entries)
+        .with("erased events", events.len())
         .print(output);
     Ok(())
 }

@@ -11,6 +11,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX, is_upload};
+use covey_state::rows::marks::Upload;
 use tonic::{Code, Extensions, Status};
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
@@ -55,6 +56,8 @@ pub(crate) fn parse_push(
         bulk,
         partial,
         explicit_created_times,
+        upload_id,
+        restores_events,
     } = request;
     let may_have_nulls = explicit_created_times || converted.is_some();
     let (rows, bad_cells, notes) = match converted {
@@ -105,9 +108,14 @@ pub(crate) fn parse_push(
         partial,
         timed,
         is_recorded: false,
+        upload: upload(upload_id, restores_events),
         bad_cells,
         notes,
     })
+}
+
+fn upload(id: u64, is_restore: bool) -> Option<Upload> {
+    (id > 0).then_some(Upload { id, is_restore })
 }
 
 pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &Extensions) -> v1::PushReply {

@@ -114,6 +114,7 @@ async fn push_rows(run: &Run<'_>, rows: TableRows, first: u64) -> Result<u64, Fa
         notes: Vec::new(),
         timed: Vec::new(),
         is_recorded: false,
+        upload: None,
     };
     let summary = push::push(run.context, &caller, push).await?;
     Ok(summary.accepted + summary.present)

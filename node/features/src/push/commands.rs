@@ -8,7 +8,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::row::IncomingRow;
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
-use covey_state::rows::marks::RowMarks;
+use covey_state::rows::marks::{RowMarks, Upload};
 use covey_state::slot::slot_of;
 use covey_state::{ClusterFeature, ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
 
@@ -31,6 +31,8 @@ pub struct ViewRows<'a> {
     pub timed: &'a [bool],
     /// See [`Push::is_recorded`].
     pub is_recorded: bool,
+    /// See [`Push::upload`].
+    pub upload: Option<Upload>,
     /// For a view of a stream, whether it skips each row.
     pub skipped: Option<&'a [bool]>,
 }
@@ -44,6 +46,7 @@ impl<'a> ViewRows<'a> {
             bulk: push.bulk,
             timed: &push.timed,
             is_recorded: push.is_recorded,
+            upload: push.upload,
             skipped: None,
         }
     }
@@ -62,6 +65,8 @@ pub(super) struct RowMetadata {
     timed: Vec<bool>,
     /// Likewise, see [`Push::is_recorded`].
     is_recorded: bool,
+    /// Likewise, see [`Push::upload`].
+    upload: Option<Upload>,
     /// See [`RowMarks::entity_keys`].
     pub(super) entity_keys: Vec<Vec<String>>,
     /// The group that stores the rows without a valid join key.
@@ -80,6 +85,7 @@ impl RowMetadata {
             partial: false,
             timed: Vec::new(),
             is_recorded: false,
+            upload: None,
             entity_keys: Vec::new(),
             keyless: None,
             version,
@@ -132,7 +138,7 @@ fn split(
         if view.definition.event_key.is_empty() {
             metadata.is_recorded = push.is_recorded;
         } else {
-            metadata.timed = push.timed.to_vec();
+            (metadata.timed, metadata.upload) = (push.timed.to_vec(), push.upload);
         }
     }
     if push.bulk
@@ -212,6 +218,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
         timed: (0..).zip(&part.origins).filter_map(is_timed).collect(),
         is_recorded: metadata.is_recorded,
         entity_keys: metadata.entity_keys.clone(),
+        upload: metadata.upload,
     };
     let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
     let (view, schema_version) = (view.id, view.schema_version);

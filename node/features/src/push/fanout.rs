@@ -168,6 +168,7 @@ mod tests {
             skipped: Some(skipped),
             timed: &[],
             is_recorded: false,
+            upload: None,
         };
         let now = (ClusterVersion::V3, Timestamp::from_micros(0));
         let (parts, _) = split_into_parts(now, view, input, None).unwrap();

@@ -305,6 +305,7 @@ impl Replay<'_> {
             id: PushId::Unique(Uuid::new_v4().as_u128()),
             timed: Vec::new(),
             is_recorded: false,
+            upload: None,
         };
         let summary = push::push_traced(self.ctx, self.caller, push, Trace::Replay(replayed)).await?;
         self.superseded += summary.superseded();

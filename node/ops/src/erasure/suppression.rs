@@ -25,9 +25,10 @@ use covey_state::access::project::{DEFAULT_PROJECT, Project, Scope, project_of};
 use covey_state::catalog::{Entity, InstalledView};
 use covey_state::entity::{EntityKey, JoinKey, KeyPart};
 use covey_state::machine::output::CommandOutput;
+use covey_state::rows::suppression::events::is_tombstone;
 use covey_state::rows::suppression::{
-    HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel, SuppressionList,
-    SuppressionScope, qualified_names, snapshot_hash,
+    HashKey, ListFile, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionLevel,
+    SuppressionList, SuppressionScope, qualified_names, snapshot_hash,
 };
 use covey_state::{
     ClusterFeature, Command, DataType, Digest, GroupId, Rejection, RequestId, StateReader as _, Timestamp,
@@ -218,15 +219,32 @@ pub async fn import(
     caller: &Caller,
     file: ListFile,
 ) -> Result<v1::ImportSuppressionListReply, Failure> {
-    let mut reply = v1::ImportSuppressionListReply::default();
-    let entries: Vec<_> = file.entries.into_iter().collect();
-    for batch in entries.chunks(SUPPRESSION_BATCH_MAX) {
-        let command = SuppressionCommand::Import(file.keys.clone(), batch.iter().copied().collect());
-        reply.added += propose(ctx, caller, command).await?;
-    }
+    let (events, entities): (Vec<_>, Vec<_>) =
+        file.entries.into_iter().partition(|(hash, _)| is_tombstone(hash));
+    let added = add_entries(ctx, caller, &file.keys, &entities).await?;
+    add_entries(ctx, caller, &file.keys, &events).await?;
+    let reply = v1::ImportSuppressionListReply {
+        added,
+        ..v1::ImportSuppressionListReply::default()
+    };
     let mut pending = list(ctx, caller).await?;
     pending.entries.retain(|_, entry| entry.is_pending);
     erase_entries(ctx, caller, pending, reply).await
+}
+
+/// Adds the entries that are newer than the stored ones, and returns their number.
+async fn add_entries(
+    ctx: &Context,
+    caller: &Caller,
+    keys: &[HashKey],
+    entries: &[(Digest, Suppression)],
+) -> Result<u64, Failure> {
+    let mut added = 0;
+    for batch in entries.chunks(SUPPRESSION_BATCH_MAX) {
+        let command = SuppressionCommand::Import(keys.to_vec(), batch.iter().copied().collect());
+        added += propose(ctx, caller, command).await?;
+    }
+    Ok(added)
 }
 
 /// Repeats the erasures since a time, in the groups that the caller does not skip.
@@ -234,7 +252,7 @@ pub(crate) async fn repeat_since(ctx: &Context, caller: &Caller, since: Timestam
     let mut recent = list(ctx, caller).await?;
     recent
         .entries
-        .retain(|_, entry| entry.is_pending || entry.revision >= since);
+        .retain(|hash, entry| entry.is_pending || (entry.revision >= since && !is_tombstone(hash)));
     let reply = v1::ImportSuppressionListReply::default();
     erase_entries(ctx, caller, recent, reply).await.map(drop)
 }

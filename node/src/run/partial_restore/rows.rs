@@ -315,6 +315,8 @@ impl Pusher<'_> {
                 rows: Some(TableRows::new("rows", names, table)?.into_wire()),
                 request_id: Uuid::new_v4().as_bytes().to_vec().into(),
                 partial: positions.is_some(),
+                upload_id: Uuid::new_v4().as_u64_pair().1,
+                restores_events: true,
                 ..v1::PushRequest::default()
             };
             let reply = self.client.features().push(request).await?.into_inner();

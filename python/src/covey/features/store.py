@@ -353,6 +353,7 @@ class _PushTotals:
         self.positions: dict[int, int] = {}
         # The row numbers of the requests that await a response.
         self._pending: deque[bulk.RowNumbers] = deque()
+        self._upload_id = uuid.uuid4().int % 2**64
         self._accepted = self._present = 0
         self._rejected: dict[int, str] = {}
         self._views: dict[str, dict[str, int]] = {}
@@ -369,6 +370,7 @@ class _PushTotals:
             bulk=template.bulk,
             partial=template.partial,
             explicit_created_times=template.explicit_created_times,
+            upload_id=self._upload_id,
             rows=columns.encode(page.table),
             request_id=uuid.uuid4().bytes,
             copies=[] if page.ordinals is None else page.ordinals.tolist(),

@@ -5,7 +5,7 @@
 
 pub(super) mod derived;
 mod kept;
-mod repeats;
+mod upload;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +25,7 @@ use covey_state::rows::history;
 use covey_state::rows::read::event_of;
 use covey_state::value::Value;
 
+use self::upload::UploadPart;
 use super::identity::{Relation, RowIdentity, fill};
 use crate::draft::{Draft, PlanError};
 use crate::rows::{Batch, PushInput, ValidRow};
@@ -122,11 +123,8 @@ pub(super) fn resolve_versions(
         && draft.version.supports(ClusterFeature::EventIdentity);
     let mut changes = EventChanges::default();
     let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
-    let repeated = if is_ordered || draft.version.lacks(ClusterFeature::EventIdentity) {
-        BTreeSet::new()
-    } else {
-        repeats::deletions(&pending, batch, incoming, identity, &positions)
-    };
+    let upload = (!is_ordered && draft.version.supports(ClusterFeature::EventIdentity))
+        .then(|| UploadPart::new(&pending, batch, incoming, identity, &positions));
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, Some(&positions)).unwrap_or(EntityKey(Vec::new()));
         let pending = pending
@@ -136,7 +134,12 @@ pub(super) fn resolve_versions(
         let (ordinal, created_time) = (row.ordinal, row.created_time);
         let has_created_time = incoming.marks.has_created_time(&row);
         let is_reported = reports_known && pending.event.current().is_some();
-        if !repeated.contains(&ordinal) && pending.add_version(identity, row, has_created_time, is_deletion) {
+        let is_added = match upload.as_ref().filter(|_| !has_created_time) {
+            Some(upload) if is_deletion => upload.delete(pending, row),
+            Some(upload) => upload.write(pending, row),
+            None => pending.add_version(identity, row, has_created_time, is_deletion),
+        };
+        if is_added {
             changes.known.corrected.extend(is_reported.then_some(ordinal));
             continue;
         }
@@ -153,6 +156,13 @@ pub(super) fn resolve_versions(
     }
     for ordinal in pending.values().filter_map(|pending| pending.superseded) {
         changes.warn(RowWarning::Superseded, ordinal);
+    }
+    // Repeats move cursors too.
+    for update in pending
+        .values()
+        .filter(|it| it.new.is_empty() && it.event.uploads.is_some())
+    {
+        draft.put(update.key.clone(), update.event.clone());
     }
     let unused_ordinal = u32::try_from(incoming.rows.len()).unwrap_or(u32::MAX);
     write_events(draft, schema.id, pending, unused_ordinal, batch, &mut changes)?;
@@ -266,6 +276,18 @@ fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) 
     }
 }
 
+/// Whether `row` repeats `old`, which is among the `versions` with its times.
+fn repeats(identity: &RowIdentity, versions: &[&Row], old: &Row, row: &Row) -> bool {
+    match identity.compare(old, row) {
+        Relation::Same => true,
+        // Filling a replaced version must not undo the correction. If it was only filled itself, the row is a new correction.
+        Relation::Fills => !versions
+            .iter()
+            .any(|it| it.log_index > old.log_index && identity.compare(old, it) == Relation::Fills),
+        Relation::Ambiguous | Relation::Different => false,
+    }
+}
+
 impl EventUpdate {
     /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
     fn add_version(
@@ -304,17 +326,41 @@ impl EventUpdate {
         if is_duplicate && !takes_over {
             return false;
         }
-        // A row without its own created time is treated as no older than the version it corrects.
-        if let (false, Some(existing)) = (has_created_time, current) {
-            row.created_time = row.created_time.max(existing.row.created_time);
+        if has_created_time {
+            self.insert(row, is_deletion);
+        } else {
+            self.add_newest(row, is_deletion);
         }
+        true
+    }
+
+    /// Adds a row without its own created time, which is treated as no older than the version it corrects.
+    fn add_newest(&mut self, mut row: Row, is_deletion: bool) -> EventVersion {
+        if let Some(current) = self.event.current() {
+            row.created_time = row.created_time.max(current.row.created_time);
+        }
+        self.superseded = None;
+        self.insert(row, is_deletion)
+    }
+
+    fn insert(&mut self, mut row: Row, is_deletion: bool) -> EventVersion {
         self.fill_versions(&mut row, is_deletion);
-        self.event.insert(EventVersion {
+        let version = EventVersion {
             row: row.version(),
             deleted: is_deletion,
-        });
+        };
+        self.event.insert(version);
         self.new.push(row);
-        true
+        version
+    }
+
+    /// The stored and new rows that have the times of `row`.
+    fn with_times_of(&self, row: &Row, has_created_time: bool) -> Vec<&Row> {
+        let has_times = |it: &&Row| {
+            it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
+        };
+        let retained = self.stored.iter().filter(|it| it.event_time >= self.oldest);
+        retained.chain(&self.new).filter(has_times).collect()
     }
 
     /// The known version that `row` repeats, if any. A row that fills the current version inherits its other values instead.
@@ -324,11 +370,7 @@ impl EventUpdate {
         row: &mut Row,
         has_created_time: bool,
     ) -> Option<RowVersion> {
-        let has_times = |it: &&Row| {
-            it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
-        };
-        let retained = self.stored.iter().filter(|it| it.event_time >= self.oldest);
-        let versions: Vec<&Row> = retained.chain(&self.new).filter(has_times).collect();
+        let versions = self.with_times_of(row, has_created_time);
         let current = self.event.current()?.row;
         if let Some(current) = versions.iter().find(|it| it.version() == current) {
             match identity.compare(current, row) {
@@ -342,18 +384,8 @@ impl EventUpdate {
                 Relation::Ambiguous | Relation::Different => {}
             }
         }
-        // Filling a replaced version must not undo the correction. If it was only filled itself, the row is a new correction.
-        let was_filled = |old: &Row| {
-            versions
-                .iter()
-                .any(|it| it.log_index > old.log_index && identity.compare(old, it) == Relation::Fills)
-        };
-        let repeats = |old: &&&Row| match identity.compare(old, row) {
-            Relation::Same => true,
-            Relation::Fills => !was_filled(old),
-            Relation::Ambiguous | Relation::Different => false,
-        };
-        versions.iter().find(repeats).map(|old| old.version())
+        let repeated = versions.iter().find(|old| repeats(identity, &versions, old, row));
+        repeated.map(|old| old.version())
     }
 
     /// Writes the event and its rows, except the new current row, which stays in the batch. Returns the replacement if

@@ -29,7 +29,7 @@ pub(super) fn find(
         &incoming.marks.entity_keys,
         draft.version,
     )?;
-    if schema.definition.stores_stream() {
+    if schema.definition.stores_stream() && incoming.marks.upload.is_none_or(|it| !it.is_restore) {
         let rows = (0u32..).zip(incoming.rows);
         let write = StreamWrite {
             stream: schema,

@@ -7,6 +7,8 @@ use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, ensure};
+use covey_state::machine::version::ClusterFeature;
+use covey_state::rows::suppression::events::is_tombstone;
 use covey_state::rows::suppression::{
     HASH_KEYS_MAX, HashKey, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionLevel,
     SuppressionList, snapshot_hash,
@@ -47,14 +49,14 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
         }
         SuppressionCommand::Import(keys, entries) => {
             add_keys(&mut list, keys)?;
+            let has_tombstones = draft.version.supports(ClusterFeature::StoredStreams);
             let import = |hash: &Digest, stored: Option<Suppression>| {
-                let entry = entries[hash];
-                entry.supersedes(stored.as_ref()).then_some(Suppression {
-                    is_pending: entry.is_active()
-                        || !stored.is_some_and(|stored| is_applied(&entry, &stored)),
+                imported_entry(
+                    entries[hash],
+                    stored,
+                    has_tombstones && is_tombstone(hash),
                     revision,
-                    ..entry
-                })
+                )
             };
             (update(draft, &hashes_of(entries), import)?, revision)
         }
@@ -168,6 +170,21 @@ fn set_entry(
         level: kept.map_or(level, |stored| stored.level.max(level)),
         is_pending: !is_removal,
         revision,
+    })
+}
+
+/// The entry after an import; `None` if it does not change.
+fn imported_entry(
+    entry: Suppression,
+    stored: Option<Suppression>,
+    is_event: bool,
+    revision: Timestamp,
+) -> Option<Suppression> {
+    let is_unapplied = entry.is_active() || !stored.is_some_and(|stored| is_applied(&entry, &stored));
+    entry.supersedes(stored.as_ref()).then_some(Suppression {
+        is_pending: is_unapplied && !is_event,
+        revision,
+        ..entry
     })
 }
 

@@ -1,5 +1,7 @@
 //! Duplicated, corrected, moved and deleted events, checked against a reference model that lists all versions.
 
+mod uploads;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -108,6 +110,9 @@ struct Version {
     deleted: bool,
 }
 
+/// The order of versions.
+type Rank = (Timestamp, (u64, u32));
+
 /// All versions by payment, in the order in which they arrived.
 #[derive(Default)]
 struct ReferenceModel(BTreeMap<i64, Vec<Version>>);
@@ -123,30 +128,41 @@ impl ReferenceModel {
     fn repeats_deletion(&self, report: &EventReport, later: &[EventReport]) -> bool {
         let mut versions = self.0.get(&report.payment).cloned().unwrap_or_default();
         versions.sort_by_key(|version| (version.created_time, version.position));
+        let next = later
+            .iter()
+            .find(|it| (it.payment, it.late, it.deleted) == (report.payment, None, false));
         let is_reported = |version: &Version| {
-            later.iter().any(|it| {
-                (it.payment, it.amount, it.late, it.deleted) == (report.payment, version.amount, None, false)
-                    && row(it).event_time == version.event_time
-            })
+            next.is_some_and(|it| it.amount == version.amount && row(it).event_time == version.event_time)
         };
         let mut recreated = versions.iter().skip_while(|version| !version.deleted);
         report.deleted && report.late.is_none() && recreated.any(|it| !it.deleted && is_reported(it))
     }
 
-    fn apply(&mut self, report: &EventReport, row: &IncomingRow, position: (u64, u32)) -> bool {
-        let versions = self.0.entry(report.payment).or_default();
-        let same_time = |version: &Version| report.late.is_none() || version.created_time == row.created_time;
-        let known = match report.deleted {
-            true if report.late.is_some() => versions
-                .iter()
-                .any(|version| version.deleted && same_time(version)),
-            true => Self::current(versions).is_some_and(|last| last.deleted),
-            false => versions.iter().any(|version| {
-                !version.deleted
-                    && version.event_time == row.event_time
-                    && version.amount == report.amount
-                    && same_time(version)
-            }),
+    /// `reached` is the version of the command's previous report without a created time.
+    fn apply(
+        &mut self,
+        report: &EventReport,
+        position: (u64, u32),
+        reached: &mut Option<Rank>,
+        is_repeat: bool,
+    ) -> bool {
+        let (row, versions) = (row(report), self.0.entry(report.payment).or_default());
+        let equal = versions.iter().filter(|it| {
+            it.deleted == report.deleted
+                && (it.deleted || (it.event_time, it.amount) == (row.event_time, report.amount))
+        });
+        let mut ranks = equal.map(|it| (it.created_time, it.position));
+        let known = if report.late.is_some() {
+            ranks.any(|it| it.0 == row.created_time)
+        } else {
+            let found = ranks.filter(|it| Some(*it) >= *reached).min();
+            let current = Self::current(versions);
+            let is_new =
+                report.deleted && reached.is_none() && !is_repeat && current.is_some_and(|it| !it.deleted);
+            let created = current.map_or(row.created_time, |it| it.created_time.max(row.created_time));
+            let has_several = versions.len() + usize::from(found.is_none()) > 1;
+            *reached = has_several.then_some(found.unwrap_or((created, position)));
+            found.is_some() && !is_new
         };
         if known {
             return false;
@@ -244,13 +260,14 @@ proptest! {
             let index = world.index + 1;
             let rows: Vec<IncomingRow> = part.iter().map(row).collect();
             let (mut present, mut superseded) = (0, BTreeMap::new());
+            let mut reached: BTreeMap<i64, Option<Rank>> = BTreeMap::new();
             let repeats: Vec<bool> = part.iter().enumerate().map(|(at, it)| account.repeats_deletion(it, &part[at..])).collect();
             for ((ordinal, is_repeat), (telling, row)) in (0..).zip(&repeats).zip(part.iter().zip(&rows)) {
-                let is_known = *is_repeat || !account.apply(telling, row, (index, ordinal));
+                let is_known = !account.apply(telling, (index, ordinal), reached.entry(telling.payment).or_default(), *is_repeat);
                 present += u32::from(is_known);
                 let current = ReferenceModel::current(&account.0[&telling.payment]).unwrap();
-                let is_current = !current.deleted && (current.event_time, current.amount) == (row.event_time, telling.amount);
-                let is_superseded = is_known && !is_current && !telling.deleted && telling.late.is_none();
+                let is_current = current.deleted == telling.deleted && (current.deleted || (current.event_time, current.amount) == (row.event_time, telling.amount));
+                let is_superseded = is_known && !is_current && telling.late.is_none();
                 superseded.insert(telling.payment, is_superseded.then_some(ordinal));
             }
             let deleted = (0..).zip(part).filter(|(_, telling)| telling.deleted);

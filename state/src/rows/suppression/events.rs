@@ -1,27 +1,55 @@
 //! Keeps an erased event of a stored stream from returning through a row that lacks the erased key, such as a late label.
 //!
-//! An erasure gives each event a *tombstone*: a copy of its entity's entry, under a hash of the event's ID. Only the stream's groups
-//! store tombstones, so they are not part of an exported list.
+//! An erasure gives each event a *tombstone*: a copy of its entity's entry, under a hash of the event's ID. Tombstones are part
+//! of the list, so exports and restores carry them. They erase nothing and are never pending.
 //!
 //! Invariant: a tombstone has no effect on an event that is stored, or that a row with a listed key stores again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{HashKey, Suppression, SuppressionLevel, SuppressionList, scope_of};
+use super::{HashKey, SuppressionLevel, SuppressionList, scope_of};
+use crate::access::project::local_name;
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
-use crate::id::{Digest, ViewId};
+use crate::id::Digest;
 use crate::key::Key;
 use crate::machine::state_reader::{Fault, StateReader};
 use crate::row::IncomingRow;
 use crate::value::Value;
 
-/// The hash of the tombstone of an event that was erased by the join keys with these names.
-pub fn tombstone_hash(key: &HashKey, stream: ViewId, names: &[String], id: &[Value]) -> Digest {
+/// How the hash of every tombstone begins.
+const PREFIX: [u8; 8] = [0xff; 8];
+
+/// Whether the entry with this hash is a tombstone.
+pub fn is_tombstone(hash: &Digest) -> bool {
+    hash.as_bytes().starts_with(&PREFIX)
+}
+
+/// Turns a hash into that of a tombstone.
+pub(super) fn with_prefix(hash: Digest) -> Digest {
+    let mut bytes = *hash.as_bytes();
+    bytes[..PREFIX.len()].copy_from_slice(&PREFIX);
+    Digest::new(bytes)
+}
+
+/// The hash of the tombstone of an event that was erased by the join keys with these names. It identifies the stream by its entity, which
+/// a restore does not rename. Exported lists depend on it, so it must never change.
+pub fn tombstone_hash(
+    key: &HashKey,
+    project: &str,
+    stream: &InstalledView,
+    names: &[String],
+    id: &[Value],
+) -> Digest {
     let mut names = names.to_vec();
     names.sort();
-    let positions: Vec<String> = (0..id.len()).map(|it| it.to_string()).collect();
-    key.hash(&format!("{}/{}", stream.get(), names.join("/")), &positions, id)
+    let scope = format!(
+        "{project}/{}/{}",
+        local_name(&stream.definition.entity),
+        names.join("/")
+    );
+    let parts: Vec<String> = stream.join_keys.iter().map(|it| it.name.clone()).collect();
+    with_prefix(key.hash(&scope, &parts, id))
 }
 
 /// A write to a stored stream.
@@ -63,7 +91,7 @@ impl StreamWrite<'_> {
         is_id: bool,
     ) -> Result<BTreeMap<EntityKey, Vec<u32>>, Fault> {
         let mut found: BTreeMap<EntityKey, Vec<u32>> = BTreeMap::new();
-        let Some(fields) = self.stream.key_fields(names) else {
+        let Some(fields) = self.stream.key_fields(names).filter(|_| !list.keys.is_empty()) else {
             return Ok(found);
         };
         let lacks_key =
@@ -73,23 +101,22 @@ impl StreamWrite<'_> {
         } else {
             list.newest
         };
+        let scope = scope_of(self.stream);
         let (mut keys, mut candidates) = (Vec::new(), Vec::new());
         for &(ordinal, row) in &self.rows {
             if lacks_key(row) || Some(row.event_time) <= newest {
-                for key in &list.keys {
-                    keys.push(Key::Suppression(tombstone_hash(
-                        key,
-                        self.stream.id,
-                        names,
-                        &row.key,
-                    )));
-                    candidates.push((ordinal, row));
-                }
+                let hash =
+                    |key: &HashKey, project: &str| tombstone_hash(key, project, self.stream, names, &row.key);
+                keys.extend(scope.keys_with(list, &hash));
+                candidates.push((ordinal, row));
             }
         }
-        for ((ordinal, row), record) in candidates.into_iter().zip(group.get_many(&keys)?) {
-            if let Some(entry) = record.map(Suppression::try_from).transpose()?
-                && (lacks_key(row) || (entry.level >= self.level && row.event_time <= entry.at))
+        let records = group.get_many(&keys)?;
+        for ((ordinal, row), records) in candidates.into_iter().zip(records.chunks(scope.key_count(list))) {
+            let entries = scope.active_entries(records)?;
+            if entries
+                .iter()
+                .any(|it| lacks_key(row) || (it.level >= self.level && row.event_time <= it.at))
                 && let Some(id) = id_of(row)
             {
                 found.entry(id).or_default().push(ordinal);
@@ -104,7 +131,7 @@ impl StreamWrite<'_> {
                     .iter()
                     .map(|it| it.value(&row.key, &row.values).clone())
                     .collect();
-                let entries = group.get_many(&scope_of(self.stream).entry_keys(list, names, &values))?;
+                let entries = group.get_many(&scope.entry_keys(list, names, &values))?;
                 if entries.iter().any(Option::is_some) {
                     found.remove(&id);
                 }

@@ -6,7 +6,8 @@
 //!
 //! Invariant: a change to a project's entries does not affect the projects that were restored from it earlier.
 
-use super::{Suppression, SuppressionList};
+use super::events::{is_tombstone, with_prefix};
+use super::{HashKey, Suppression, SuppressionList};
 use crate::access::project::ProjectOrigin;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
@@ -19,7 +20,8 @@ pub const SNAPSHOTS_MAX: usize = 10_000;
 
 /// Where an entry is saved for the snapshot at this time. Exported lists depend on it, so it must never change.
 pub fn snapshot_hash(hash: &Digest, time: Timestamp) -> Digest {
-    Digest::of(&[hash.as_bytes().as_slice(), &time.micros().to_be_bytes()].concat())
+    let saved = Digest::of(&[hash.as_bytes().as_slice(), &time.micros().to_be_bytes()].concat());
+    if is_tombstone(hash) { with_prefix(saved) } else { saved }
 }
 
 /// Finds the entries that suppress a project's writes.
@@ -47,10 +49,20 @@ impl<'a> SuppressionScope<'a> {
 
     /// The keys of an entity's own entries, and then of the saved and the current entries of each origin.
     pub fn entry_keys(self, list: &SuppressionList, names: &[String], values: &[Value]) -> Vec<Key> {
-        let mut keys = list.entry_keys(self.project, names, values);
+        self.keys_with(list, &|key, project| key.hash(project, names, values))
+    }
+
+    /// Like [`Self::entry_keys`], for any hash of a key and a project.
+    pub(super) fn keys_with(
+        self,
+        list: &SuppressionList,
+        hash_in: &dyn Fn(&HashKey, &str) -> Digest,
+    ) -> Vec<Key> {
+        let own = list.keys.iter().map(|key| hash_in(key, self.project));
+        let mut keys: Vec<Key> = own.map(Key::Suppression).collect();
         for origin in self.origins {
             for key in &list.keys {
-                let hash = key.hash(&origin.project, names, values);
+                let hash = hash_in(key, &origin.project);
                 keys.extend([snapshot_hash(&hash, origin.restored_at), hash].map(Key::Suppression));
             }
         }

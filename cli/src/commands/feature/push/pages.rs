@@ -92,7 +92,7 @@ struct PageSink {
     views: StreamViews,
     versions: VersionTracker,
     /// Whether the rows are sent in their own order, in which the views of a stored stream can append them. It ends with the first batch
-    /// that can delete, because a node recognizes a repeated deletion only by the event's other rows in the same request.
+    /// that can delete, because a node may apply a repeated deletion until the event's next row arrives.
     keeps_order: bool,
     counter: Option<DuplicateCounter>,
 }

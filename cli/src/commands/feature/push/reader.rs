@@ -35,6 +35,8 @@ pub(super) struct Reader {
     /// The join keys of the view.
     pub(super) keys: Vec<String>,
     pub(super) views: StreamViews,
+    /// Whether the destination has an event key.
+    pub(super) has_events: bool,
     pub(super) is_stored_stream: bool,
     pub(super) identities: Identities,
     pub(super) view: String,
@@ -94,7 +96,7 @@ struct ProducerNames {
 }
 
 impl Reader {
-    /// Starts reading. Batches are ordered within a file, but not across files.
+    /// Starts reading. Batches are ordered within a file, and across files only if they may hold versions of one event.
     pub(super) fn start(self) -> mpsc::Receiver<Result<ReadEvent, CliError>> {
         let (sender, receiver) = mpsc::channel(QUEUED_BATCHES_MAX);
         if self.files.len() == 0 {
@@ -108,7 +110,8 @@ impl Reader {
             sent.expect("a new channel has capacity");
         }
         let (reader, next) = (Arc::new(self), Arc::new(AtomicUsize::new(0)));
-        for _ in 0..reader.files.len().min(READERS_MAX) {
+        let readers = if reader.has_events { 1 } else { READERS_MAX };
+        for _ in 0..reader.files.len().min(readers) {
             let (reader, next, sender) = (Arc::clone(&reader), Arc::clone(&next), sender.clone());
             tokio::task::spawn_blocking(move || {
                 let positions = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));

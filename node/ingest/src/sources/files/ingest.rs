@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_features::push::PushId;
 use covey_files::{DuplicateCounter, FileReadError};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_sources::{DataFile, FetchedFile, SkippedFile};
+use covey_state::rows::marks::Upload;
 use covey_state::rows::source::{Counts, IngestPosition, LagUnit, Mark, MarkChange, MarkIssue};
 use uuid::Uuid;
 
@@ -366,6 +366,7 @@ async fn read_file(
     };
     let (caller, mut copies) = (Caller::internal(READER), DuplicateCounter::default());
     let (mut counts, mut present) = (Counts::default(), 0);
+    let upload = Upload::new(Uuid::new_v4().as_u64_pair().1);
     while let Some(batch) = rows.next().await? {
         // With an event key, a group recognizes a repeated row by itself.
         let delivery = if session.view.definition.event_key.is_empty() {
@@ -374,7 +375,7 @@ async fn read_file(
             caller.reserve(budget, COMPARING, ROW_BYTES * rows as u64)?;
             Delivery::Missing(&mut copies)
         } else {
-            Delivery::Once(PushId::Unique(Uuid::new_v4().as_u128()))
+            Delivery::Events(upload)
         };
         let (path, version) = file.id();
         let written = session

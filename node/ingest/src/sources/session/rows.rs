@@ -15,6 +15,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::producer::SOURCE_PREFIX;
 use covey_state::row::DELETED;
 use covey_state::rows::dead_letter::{Raw, RawContent, RawMessage, SourceUnit};
+use covey_state::rows::marks::Upload;
 use covey_state::rows::source::Counts;
 use uuid::Uuid;
 
@@ -38,6 +39,8 @@ pub(in crate::sources) enum Delivery<'a> {
     Once(PushId),
     /// By comparing its rows with the stored ones. The counter numbers equal rows across batches.
     Missing(&'a mut DuplicateCounter),
+    /// By comparing the rows of the whole upload with the stored versions of their events.
+    Events(Upload),
 }
 
 /// The outcome of a batch. For a stream, a row counts once for each view.
@@ -116,7 +119,7 @@ impl IngestSession {
         }
         let id = match delivery {
             Delivery::Once(id) => id,
-            Delivery::Missing(_) => PushId::Unique(Uuid::new_v4().as_u128()),
+            Delivery::Missing(_) | Delivery::Events(_) => PushId::Unique(Uuid::new_v4().as_u128()),
         };
         push::admit_within_quotas(&self.context, &caller, &id, &writes).await?;
         let (summaries, failure) = push::commit_each(&self.context, &caller, &id, writes).await;
@@ -171,7 +174,7 @@ impl IngestSession {
         let bulk =
             matches!((origin, &*delivery), (Origin::File { .. }, Delivery::Missing(_))) && self.has_details();
         let copies = match delivery {
-            Delivery::Once(_) => Vec::new(),
+            Delivery::Once(_) | Delivery::Events(_) => Vec::new(),
             Delivery::Missing(counter) => {
                 number_copies(counter, &view.definition.name, origin, &inputs, &batch)
             }
@@ -196,6 +199,10 @@ impl IngestSession {
             bulk,
             timed: &timed,
             is_recorded: false,
+            upload: match delivery {
+                Delivery::Events(upload) => Some(*upload),
+                Delivery::Once(_) | Delivery::Missing(_) => None,
+            },
             skipped: skipped.as_deref(),
         };
         let write = ViewWrite::new(&self.context, view, input, trace)?;

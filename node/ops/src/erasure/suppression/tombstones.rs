@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
-use covey_features::suppression::header;
+use covey_features::suppression::{header, replicate};
 use covey_runtime::error::Failure;
-use covey_runtime::group_client::GroupWalk;
 use covey_state::access::project::project_of;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::rows::suppression::Suppression;
 use covey_state::rows::suppression::events::tombstone_hash;
-use covey_state::rows::suppression::{SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand};
-use covey_state::{Command, GroupId, Timestamp, Value};
+use covey_state::{GroupId, Value};
 
-use super::internal;
+use super::{add_entries, internal};
 use crate::erasure::Run;
 
 /// Copies the entry of each entity to its events. `events` has their IDs by the entity's join keys, in the order of the request.
@@ -28,9 +27,10 @@ pub(in crate::erasure) async fn write(
         .unwrap_or_default();
     let (listed, mut tombstones) = (target.listed_names(&target.names), Vec::new());
     let names = if target.owns(stream) { &target.names } else { &listed };
+    let project = project_of(&stream.definition.entity);
     for (entity, ids) in events {
         let values: Vec<Value> = entity.iter().cloned().map(Value::String).collect();
-        let keys = list.entry_keys(project_of(&stream.definition.entity), &listed, &values);
+        let keys = list.entry_keys(project, &listed, &values);
         let records = groups
             .get_many(run.caller, GroupId::CONTROL, keys, Consistency::Linearizable)
             .await?;
@@ -41,26 +41,11 @@ pub(in crate::erasure) async fn write(
             };
             for id in ids {
                 let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-                tombstones.push((tombstone_hash(key, stream.id, names, &id), entry));
+                tombstones.push((tombstone_hash(key, project, stream, names, &id), entry));
             }
         }
     }
-    for batch in tombstones.chunks(SUPPRESSION_BATCH_MAX) {
-        let mut walk = GroupWalk::of_span(stream.span);
-        while let Some(group) = walk.current() {
-            if !run.caller.skips(group) {
-                // The group's copy of the list keeps its revision.
-                let copy = SuppressionCommand::Replicate(
-                    list.keys.clone(),
-                    batch.iter().copied().collect(),
-                    Timestamp::MIN,
-                );
-                groups
-                    .propose_unique(&internal(run.caller), group, Command::Suppress(copy))
-                    .await?;
-            }
-            walk.advance(groups, run.caller).await?;
-        }
-    }
-    Ok(())
+    add_entries(run.ctx, &internal(run.caller), &list.keys, &tombstones).await?;
+    let roots: Vec<GroupId> = stream.span.roots().collect();
+    replicate(run.ctx, &internal(run.caller), roots).await
 }

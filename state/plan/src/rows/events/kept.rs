@@ -69,7 +69,7 @@ impl EventUpdate {
     }
 
     /// The values of a version; `None` for a deletion, and if some replicas may have deleted them.
-    fn row_of(&self, version: &EventVersion) -> Option<&Row> {
+    pub(super) fn row_of(&self, version: &EventVersion) -> Option<&Row> {
         let wanted: RowVersion = version.row;
         if version.deleted {
             return None;
