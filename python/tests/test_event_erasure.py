@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import Cluster, cli, run
+from launcher import Cluster, cli, run, running
 
 import covey
 from covey import Aggregate, Column, Entity, FeatureService, FeatureView, Selection
@@ -112,6 +112,46 @@ def test_imports_and_restores_spare_other_streams(cluster: Cluster, tmp_path: Pa
         with covey.connect(cluster.nodes[0].endpoint, project="copy") as copy:
             for client in (other, copy):
                 assert [ids(client, it) for it in ("payments", "shops", "clicks")] == [[2], [2], [1]]
+
+
+@pytest.mark.parametrize("key", [{"card": ["gone"]}, {"id": [1]}])
+def test_exports_and_partial_restores_carry_erased_events(
+    cluster: Cluster, tmp_path: Path, key: dict[str, Any]
+) -> None:
+    def check(client: covey.Client, view: str = "payments") -> None:
+        client.push(
+            view, [{"id": it, "amount": 7.0, "event_time": minute(it)} for it in (1, 2, 3)], partial=True
+        )
+        assert ids(client, view) == [2, 3]
+
+    def restore(on: str, backup: str) -> None:
+        run("restore", tmp_path / backup, "--only", "project/default", "--as", backup, on=on)
+        with covey.connect(on, project=backup) as copy:
+            check(copy)
+
+    endpoint = cluster.nodes[0].endpoint
+    cluster.cli("backup", "create", str(tmp_path / "before"))
+    cluster.client.erase(key)
+    cluster.cli("backup", "create", str(tmp_path / "after"))
+    exported = cli(endpoint, "feature", "suppression", "export", tmp_path / "list")
+    assert (exported["entries"], exported["erased_events"]) == (1, 1)
+    for backup in ("before", "after"):
+        restore(endpoint, backup)
+        cluster.cli("restore", str(tmp_path / backup), "--only", "view/payments", "--as", backup)
+        check(cluster.client, backup)
+    with running(tmp_path / "other") as node, node.connect() as other:
+        restore(node.endpoint, "after")
+        run("feature", "suppression", "import", tmp_path / "list", on=node.endpoint)
+        other.apply(Entity("card", {"card": "string"}), *stream("clicks"), *stream("payments"))
+        check(other)
+
+
+def test_a_restore_keeps_an_event_that_had_left_the_erased_entity(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.client.push("payments", [{**event(1, None), "created_time": minute(8)}])
+    cluster.client.erase({"card": ["gone"]}, suppress_pushes=True)
+    cluster.cli("backup", "create", str(tmp_path / "backup"))
+    cluster.cli("restore", str(tmp_path / "backup"), "--only", "view/payments", "--as", "copy")
+    assert ids(cluster.client, "copy") == ids(cluster.client, "payments") == [1, 2]
 
 
 def test_a_key_with_a_dot_is_not_a_prefix(cluster: Cluster) -> None:

@@ -54,14 +54,13 @@ impl Suppression {
         match self {
             Self::Export { file } => export(client, &file, output).await,
             Self::Import { file } => {
-                let content = suppression_list::read(&file)?.encode();
-                let request = with_long_timeout(v1::ImportSuppressionListRequest { content });
-                let reply = client
-                    .features()
-                    .import_suppression_list(request)
-                    .await?
-                    .into_inner();
-                suppression_list::print(Card::default(), Some(&reply), output);
+                let mut replies = Vec::new();
+                for content in suppression_list::read(&file)?.encode_requests() {
+                    let request = with_long_timeout(v1::ImportSuppressionListRequest { content });
+                    let reply = client.features().import_suppression_list(request).await?;
+                    replies.push(reply.into_inner());
+                }
+                suppression_list::print(Card::default(), replies.first(), output);
                 Ok(())
             }
             Self::Remove(remove) => remove.run(client, output).await,

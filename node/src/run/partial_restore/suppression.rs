@@ -64,10 +64,11 @@ impl Inheritance {
                 saved.entries.extend(entry.map(|entry| (hash, *entry)));
             }
         }
-        if !saved.entries.is_empty() {
-            let request = with_long_timeout(v1::ImportSuppressionListRequest {
-                content: saved.encode(),
-            });
+        if saved.entries.is_empty() {
+            return Ok(());
+        }
+        for content in saved.encode_requests() {
+            let request = with_long_timeout(v1::ImportSuppressionListRequest { content });
             let imported = cluster.features().import_suppression_list(request).await;
             imported.context("adding the original's suppression entries")?;
         }

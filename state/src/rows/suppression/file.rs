@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use super::events::is_tombstone;
 use super::{HASH_KEYS_MAX, HashKey, Suppression, SuppressionLevel};
 use crate::id::{Digest, Timestamp};
 
@@ -16,6 +17,8 @@ const MAGIC: &str = "covey-suppression-list ";
 /// The format version of new files.
 const FORMAT: &str = "1";
 const CHECKSUM: &str = "sha256 ";
+/// The tombstones per import request, which take about 10 MB.
+const REQUEST_TOMBSTONES_MAX: usize = 100_000;
 
 /// A self-contained suppression list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -61,6 +64,21 @@ impl ListFile {
         }
         let body = lines.concat();
         format!("{body}{CHECKSUM}{}\n", Digest::of(body.as_bytes()))
+    }
+
+    /// The contents of the requests that import the list. The first has all entities, and the others the tombstones, which may be many.
+    pub fn encode_requests(self) -> Vec<String> {
+        let Self { keys, entries } = self;
+        let (events, entities): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|(hash, _)| is_tombstone(hash));
+        let encode = |part: &[(Digest, Suppression)]| {
+            let (keys, entries) = (keys.clone(), part.iter().copied().collect());
+            Self { keys, entries }.encode()
+        };
+        std::iter::once(entities.as_slice())
+            .chain(events.chunks(REQUEST_TOMBSTONES_MAX))
+            .map(encode)
+            .collect()
     }
 
     /// Parses the content of a file.

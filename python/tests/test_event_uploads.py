@@ -1,0 +1,122 @@
+"""Versions without a created time apply in the order of their input, on every route and across requests."""
+
+from __future__ import annotations
+
+import itertools
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from launcher import cli, wait_until
+from pyarrow import flight
+
+import covey
+from covey import Column, Entity, FeatureView
+from covey.features import store
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+
+START = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(days=1)
+# Each event's amounts, in which 0 is a deletion.
+VERSIONS = dict(enumerate(it for it in itertools.product((0, 1, 2), repeat=4) if any(it)))
+
+
+def table(rows: list[tuple[int, int]]) -> pa.Table:
+    fixed = {"till": "t", "event_time": START}
+    return pa.Table.from_pylist([{"id": key, "amount": it, "deleted": not it, **fixed} for key, it in rows])
+
+
+def declare(client: covey.Client, name: str, *, is_stream: bool) -> str:
+    """Returns the view by till."""
+    amount, view = Column("amount", "int64"), f"{name}_tills" if is_stream else name
+    columns = [Column("id", "int64"), amount]
+    client.apply(Entity("till", {"till": "string"}))
+    if is_stream:
+        fields = [Column("till", "string"), amount]
+        client.apply(
+            Entity(name, {"id": "int64"}),
+            FeatureView(name=name, entity=name, stream=name, event_key="id", columns=fields),
+            FeatureView(name=view, entity="till", stream=name, event_key="id", columns=columns),
+        )
+    else:
+        client.apply(FeatureView(name=view, entity="till", event_key="id", columns=columns))
+    return view
+
+
+def amounts(client: covey.Client, view: str) -> dict[int, int]:
+    rows = client.history(view)
+    return dict(zip(rows["id"].to_pylist(), rows["amount"].to_pylist(), strict=True))
+
+
+def send(client: covey.Client, name: str, route: str, steps: list[pa.Table], directory: Path) -> None:
+    rows = pa.concat_tables(steps)
+    if route == "table":
+        client.push(name, rows)
+    elif route == "batches":
+        client.push(name, rows.to_reader())
+    elif route == "files":
+        for number, step in enumerate(steps):
+            pq.write_table(step, directory / f"{number}.parquet")
+        cli(client, "feature", "push", name, "--file", directory, "--batch-size", len(VERSIONS))
+    else:
+        assert client.node
+        with flight.connect(f"grpc://{client.node.endpoint}") as connection:
+            writer, results = connection.do_put(flight.FlightDescriptor.for_path(name), rows.schema)
+            writer.write_table(rows)
+            writer.done_writing()
+            results.read()
+            writer.close()
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+@pytest.mark.parametrize("route", ["table", "batches", "files", "flight"])
+def test_the_last_row_wins_and_a_repeat_changes_nothing(
+    client: covey.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: str, is_stream: bool
+) -> None:
+    monkeypatch.setattr(store, "_ROWS_MAX", len(VERSIONS))
+    name = f"uploads_{route}_{is_stream:d}"
+    view = declare(client, name, is_stream=is_stream)
+    steps = [table([(key, it[step]) for key, it in VERSIONS.items()]) for step in range(4)]
+    for _ in range(2):
+        send(client, name, route, steps, tmp_path)
+        assert amounts(client, view) == {key: it[-1] for key, it in VERSIONS.items() if it[-1]}
+    client.push(name, table([(key, 9 * (key % 2)) for key in VERSIONS]))
+    send(client, name, route, steps, tmp_path)
+    assert amounts(client, view) == {key: 9 for key in VERSIONS if key % 2}
+
+
+def test_a_repeated_input_with_whole_histories_stores_no_row(client: covey.Client) -> None:
+    view = declare(client, "uploads_whole", is_stream=False)
+    rows = table([(key, amount) for amount in (1, 2, 1, 0, 1) for key in range(600)])
+    assert [client.push(view, rows).accepted for _ in range(2)] == [3_000, 0]
+    assert amounts(client, view) == dict.fromkeys(range(600), 1)
+
+
+def test_a_source_applies_only_the_new_rows_of_a_grown_file(client: covey.Client, tmp_path: Path) -> None:
+    view = declare(client, "uploads_source", is_stream=False)
+    # The rows of event 0 separate the versions of the others by more than a batch.
+    rows = [
+        (1, 1),
+        (1, 0),
+        (2, 0),
+        (3, 1),
+        (3, 2),
+        (4, 0),
+        *[(0, 1)] * 11_000,
+        *((it, 1) for it in (1, 2, 3, 4)),
+    ]
+    client.apply(covey.Source(name=view, view=view, address=str(tmp_path), every="1s"))
+
+    def append(*added: tuple[int, int]) -> None:
+        rows.extend(added)
+        pq.write_table(table(rows), tmp_path / ".next")
+        (tmp_path / ".next").replace(tmp_path / "rows.parquet")
+        wait_until(lambda: added[-1][0] in amounts(client, view))
+
+    append((5, 1))
+    assert amounts(client, view) == dict.fromkeys(range(6), 1)
+    client.push(view, table([(2, 9)]))
+    append((4, 0), (6, 1))
+    assert amounts(client, view) == {0: 1, 1: 1, 2: 9, 3: 1, 5: 1, 6: 1}
