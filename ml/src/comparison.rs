@@ -5,7 +5,7 @@
 //! clustered by entity and by time; see [`crate::dependence`].
 //!
 //! Invariant: the standard error is never less than the effect of one more event, so a sample that has not yet shown a rare
-//! failure cannot prove its absence. With `days_min`, the same holds for one more day, if the days differ.
+//! failure cannot prove its absence. With `days_min`, the same holds for one more day.
 
 mod description;
 mod fixed_sample;
@@ -19,9 +19,11 @@ use crate::quality::{Direction, Influence, Metric, Sample};
 pub const EVENTS_MIN: u64 = 10;
 /// The [`Criterion::days_min`] that covers a weekly cycle.
 pub const DAYS_RECOMMENDED: u32 = 7;
-/// The loss on an unusual day, such as a storm or a sale, as a multiple of the tolerance.
-const UNUSUAL_DAY_TOLERANCES: f64 = 5.0;
-/// The smallest loss that fails before `days_min`, as a share of the baseline's metric.
+/// The loss on an unusual day, such as a storm or a sale, as a multiple of the tolerance. One such day uses up a week's.
+const UNUSUAL_DAY_TOLERANCES: f64 = 7.0;
+/// The smallest loss that fails before `days_min`, as a multiple of the tolerance.
+const GROSS_LOSS_TOLERANCES: f64 = 5.0;
+/// The same, as a share of the baseline's metric.
 const GROSS_LOSS_SHARE: f64 = 0.1;
 /// The share of the variance from which days or entities are reported as missing.
 const LIMITING_SHARE: f64 = 0.25;
@@ -245,7 +247,7 @@ impl Criterion {
             },
             spread,
             resolution: new.resolution().max(old.resolution()),
-            day_resolution: self.unusual_day_loss(new, old, &spread) / coverage.days.unwrap_or(1) as f64,
+            day_resolution: self.unusual_day_loss(new, &spread) / coverage.days.unwrap_or(1) as f64,
             inflation: (new.inflation(), old.inflation()),
             events: new.events().min(old.events()),
             scale: scales.into_iter().find(|scale| *scale > 0.0).unwrap_or(0.01),
@@ -257,7 +259,7 @@ impl Criterion {
             .find(|growth| self.outcome(&difference, *growth) != Outcome::Insufficient);
         let more = |count: u64| growth.map(|growth| (count as f64 * (growth - 1.0)).ceil() as u64);
         let gross_loss =
-            (UNUSUAL_DAY_TOLERANCES * self.tolerance.abs()).max(GROSS_LOSS_SHARE * baseline.abs());
+            (GROSS_LOSS_TOLERANCES * self.tolerance.abs()).max(GROSS_LOSS_SHARE * baseline.abs());
         let is_gross = outcome == Outcome::Fail && upper < -self.tolerance - gross_loss;
         let days_missing = self.days_missing(coverage).filter(|_| !is_gross);
         let lacks_days = spread.by_time > LIMITING_SHARE * spread.variance || difference.day_resolution > 0.0;
@@ -283,11 +285,11 @@ impl Criterion {
         }
     }
 
-    /// The loss on an unseen day that repeated looks allow for, because they would otherwise stop after any calm week. It is 0 if
-    /// neither model's quality changes with time, and at most the typical difference on one row, so that a copy need not wait.
-    fn unusual_day_loss(&self, new: &Measured, old: &Measured, spread: &Spread) -> f64 {
-        let days_differ = new.spread.by_time > 0.0 || old.spread.by_time > 0.0;
-        if self.days_min == 0 || self.looks == Looks::Once || !days_differ {
+    /// The loss on an unseen day that repeated looks allow for, because they would otherwise stop after any calm week. It applies
+    /// even if all days so far are alike, as those of a calm week are. It is at most the typical difference on one row, so that a
+    /// copy need not wait.
+    fn unusual_day_loss(&self, new: &Measured, spread: &Spread) -> f64 {
+        if self.days_min == 0 || self.looks == Looks::Once {
             return 0.0;
         }
         let row_difference = (spread.independent * new.influence.terms.len() as f64).sqrt();

@@ -24,6 +24,8 @@ const HOUR_MICROS: i64 = 3_600_000_000;
 const DAY_MICROS: i64 = 24 * HOUR_MICROS;
 /// The standard errors by which clustering must raise a variance in order to count.
 const NOISE_ERRORS: f64 = 2.0;
+/// The fewest hours or days of a window that are a sample. Fewer leave their variance less than three degrees of freedom.
+const WINDOW_BLOCKS_MIN: usize = 4;
 
 /// The clusters of a sample's rows.
 #[derive(Debug, Clone)]
@@ -144,27 +146,36 @@ impl Dependence {
 
     /// The variance of the sum of `terms`, which are one influence value per row. The key and the period that add the most apply.
     pub fn spread(&self, terms: &[f64]) -> Spread {
-        self.widest(terms, NOISE_ERRORS)
+        self.widest(terms, NOISE_ERRORS, 0)
+    }
+
+    /// Like [`Self::spread`], for a statement about the sample's own period. Two or three days are its parts, not a sample of days.
+    pub(crate) fn spread_within_window(&self, terms: &[f64]) -> Spread {
+        self.widest(terms, NOISE_ERRORS, WINDOW_BLOCKS_MIN)
     }
 
     /// Like [`Self::spread`], but differences between days count even if they could be noise.
     pub(crate) fn spread_across_days(&self, terms: &[f64]) -> Spread {
-        self.widest(terms, 0.0)
+        self.widest(terms, 0.0, 0)
     }
 
     /// How many rows count as one event, because a new entity brings that many similar rows. It is 1 if no new entities arrive.
     pub fn repetition(&self, terms: &[f64]) -> f64 {
         let independent = sum_of_squares(terms);
         let open = self.keys.iter().filter(|key| !key.is_closed);
-        open.map(|key| key.entities.excess(terms, independent, NOISE_ERRORS))
+        open.map(|key| key.excess(terms, independent))
             .map(|excess| Spread::new(independent, excess, Excess::NONE).design_effect())
             .fold(1.0, f64::max)
     }
 
-    fn widest(&self, terms: &[f64], day_errors: f64) -> Spread {
+    fn widest(&self, terms: &[f64], day_errors: f64, blocks_min: usize) -> Spread {
         let independent = sum_of_squares(terms);
         let by_time = |key: Option<usize>| {
-            let excesses = self.periods.iter().map(|period| {
+            let periods = self
+                .periods
+                .iter()
+                .filter(|period| period.blocks.count() >= blocks_min);
+            let excesses = periods.map(|period| {
                 // The products within a cell already count for its entity.
                 let counted = key.map_or(independent, |key| period.cells[key].sum_of_squares(terms));
                 let errors = if period.micros == DAY_MICROS { day_errors } else { NOISE_ERRORS };
@@ -175,7 +186,7 @@ impl Dependence {
                 .unwrap_or(Excess::NONE)
         };
         let two_way = self.keys.iter().enumerate().map(|(index, key)| {
-            let by_entity = key.entities.excess(terms, independent, NOISE_ERRORS);
+            let by_entity = key.excess(terms, independent);
             Spread::new(
                 independent,
                 by_entity,

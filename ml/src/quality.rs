@@ -148,7 +148,7 @@ impl Metric {
             .then(|| self.dependence(sample))
             .transpose()?;
         let dependence = of_queries.as_ref().unwrap_or(dependence);
-        let spread = dependence.spread(&influence.terms);
+        let spread = dependence.spread_within_window(&influence.terms);
         let (lower, upper) =
             interval::bounds(self, &influence, &spread, dependence.repetition(&influence.terms));
         Ok(Estimate {

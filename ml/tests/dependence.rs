@@ -207,14 +207,14 @@ fn unequal_days_keep_the_error_rate_of_one_look() {
 fn before_days_min_nothing_passes_and_only_a_gross_loss_fails() {
     let mae = criterion("mae", 0.1, 7);
     for (loss, early, late) in [
-        (0.0, Outcome::Insufficient, Outcome::Pass),
+        (-0.3, Outcome::Insufficient, Outcome::Pass),
         (0.3, Outcome::Insufficient, Outcome::Fail),
         (1.0, Outcome::Fail, Outcome::Fail),
     ] {
         assert_eq!(compare_days(&mae, &[(2.0, loss); 6]).outcome, early, "{loss}");
         assert_eq!(compare_days(&mae, &[(2.0, loss); 7]).outcome, late, "{loss}");
     }
-    let reason = mae.describe(&compare_days(&mae, &[(2.0, 0.0); 6]));
+    let reason = mae.describe(&compare_days(&mae, &[(2.0, -0.3); 6]));
     assert!(
         reason.contains("needs about 1 more day for") && reason.contains("600 labels from 6 days"),
         "{reason}"
@@ -281,4 +281,54 @@ fn a_few_returning_entities_with_fixed_labels_are_one_observation_each() {
     let comparison = criterion("mae", 0.1, 0).paired(&candidate, &baseline).unwrap();
     // The numbers from 1 to 15 have a variance of 20.
     assert!((comparison.standard_error - (20.0_f64 / 15.0).sqrt()).abs() < 1e-9);
+}
+
+#[test]
+fn calm_weeks_do_not_pass_a_model_that_loses_on_a_quarter_of_the_days() {
+    let (mae, mut random) = (criterion("mae", 0.06, 7), Xoshiro256Plus::seed_from_u64(1));
+    let mut passed = 0_u32;
+    for _ in 0..100 {
+        let days: Vec<(f64, f64)> = (0..21)
+            .map(|_| (2.0, if random.gen_bool(0.25) { 0.48 } else { 0.0 }))
+            .collect();
+        passed += u32::from(
+            [7_usize, 14, 21]
+                .iter()
+                .any(|end| compare_days(&mae, &days[..*end]).outcome == Outcome::Pass),
+        );
+    }
+    // The first week has no loss in 0.75^7, or 13%, of the trials.
+    assert!(passed <= 2, "{passed} of 100");
+    let after = |days: usize| compare_days(&mae, &vec![(2.0, 0.0); days]).outcome;
+    assert_eq!((after(19), after(20)), (Outcome::Insufficient, Outcome::Pass));
+}
+
+#[test]
+fn lasting_differences_between_fifty_returning_stores_are_not_noise_but_changing_ones_are() {
+    let stores: Vec<u64> = (0..10_000).map(|row| 1 + row % 50).collect();
+    let times: Vec<i64> = (0..10_000).collect();
+    let labels: Vec<f64> = (0..10_000_u32).map(|row| f64::from(row % 7)).collect();
+    let compare = |late_loss: f64| {
+        let loss = |row: usize| [-1.0_f64, 1.0][row % 2] * if row < 5_000 { 1.0 } else { late_loss };
+        let old: Vec<f64> = labels.iter().map(|label| label + 2.0).collect();
+        let new: Vec<f64> = old.iter().enumerate().map(|(row, old)| old + loss(row)).collect();
+        let candidate = Sample {
+            entities: &stores,
+            times: &times,
+            ..Sample::new(Output::Number, &labels, &new)
+        };
+        let baseline = Sample {
+            predictions: &old,
+            ..candidate
+        };
+        criterion("mae", 0.1, 0).paired(&candidate, &baseline).unwrap()
+    };
+    let (lasting, changing) = (compare(1.0), compare(0.0));
+    assert_eq!(
+        (lasting.outcome, changing.outcome),
+        (Outcome::Pass, Outcome::Insufficient)
+    );
+    // The standard errors of 10,000 values of ±1, and of 50 values of ±0.5.
+    assert!((lasting.standard_error - 0.01).abs() < 1e-9);
+    assert!((changing.standard_error - 0.5 / 7.0).abs() < 1e-9);
 }

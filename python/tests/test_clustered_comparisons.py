@@ -142,6 +142,8 @@ def test_a_rollout_waits_for_its_minimum_number_of_days(node: covey.Client) -> N
     serve(node, "weekly", ROWS.head(7 * CUSTOMERS))
     wait_until(lambda: node.rollout("weekly")["stable"] == 3)
     assert node.rollout("weekly")["history"][-1]["evidence"]["comparisons"][0]["days"] == 7
+    last = cli(node, "rollout", "status", "weekly")["history"][-1]
+    assert (last["days"], last["entities"]) == (7, CUSTOMERS)
     cli(node, "deploy", "weekly", "--rollout-days-min", "14")
     assert node.get("deployment", "weekly")["declared"]["rollout"]["limits"]["days_min"] == 14
 

@@ -175,6 +175,16 @@ def test_a_small_reference_warns_and_is_replaced_by_the_first_windows(client: co
     assert bins["reference_rows"].sum() == 8 * ROWS
 
 
+def test_explicit_thresholds_apply_to_a_small_reference(client: covey.Client) -> None:
+    history, rows = traffic("2025-01-01", 5, seed=1), traffic(SERVED, 9, seed=5)
+    client.log_model(fitted(history), name="tr_explicit", alias="live", example=history[INPUTS].head(100))
+    rows["amount"] *= 100
+    with pytest.warns(UserWarning, match="has 100 rows, fewer than 200, so small changes"):
+        scores = serve(client, "tr_explicit", "tr_explicit", rows, psi_threshold=0.2, watch=["amount"])
+    assert alerted(scores) == list(range(9))
+    pd.testing.assert_frame_equal(by_day(client.replay_drift("tr_explicit")), scores)
+
+
 def test_noise_is_learned_for_a_reference_without_timestamps(client: covey.Client) -> None:
     history, rows = traffic("2025-01-01", 60, seed=1), traffic(SERVED, 21, seed=6)
     client.log_model(fitted(history), name="tr_untimed", alias="live", example=history[INPUTS])

@@ -194,6 +194,11 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
             version(transition.version),
         );
         let numbers = evidence_cells(&evidence, output);
+        let compared = evidence.comparisons.iter();
+        let coverage: [serde_json::Value; 2] = [
+            compared.clone().filter_map(|it| it.days).min().into(),
+            compared.filter_map(|it| it.entities).min().into(),
+        ];
         let attribution = [transition.by.clone().into(), transition.reason.clone().into()];
         let leading = [
             identity.0,
@@ -201,7 +206,13 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
             identity.2,
             stage(&transition.to, transition.step).into(),
         ];
-        transitions.row(leading.into_iter().chain(numbers).chain(attribution));
+        transitions.row(
+            leading
+                .into_iter()
+                .chain(numbers)
+                .chain(coverage)
+                .chain(attribution),
+        );
     }
     let serving = Serving::of(status.stable, &found.replicas, None);
     let card = card(deployment, &status, serving, output);
@@ -230,6 +241,8 @@ fn history() -> Listing {
         "failed",
         "difference",
         "latency us",
+        "days",
+        "entities",
         "by",
         "reason",
     ])

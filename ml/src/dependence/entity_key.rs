@@ -1,7 +1,7 @@
 //! The entities of one key column, and whether they are a sample or the whole population.
 
-use super::NO_ENTITY;
-use super::partition::Partition;
+use super::partition::{Excess, Partition};
+use super::{NO_ENTITY, NOISE_ERRORS};
 
 /// The share of rows from returning entities from which a population is closed.
 const CLOSED_SHARE: f64 = 0.95;
@@ -15,6 +15,8 @@ pub(super) struct EntityKey {
     pub(super) is_closed: bool,
     /// Whether each entity always has the same label, which makes it one observation.
     has_fixed_labels: bool,
+    /// See [`contrasts`]. Empty unless the population is closed and its labels vary.
+    contrasts: Vec<f32>,
 }
 
 impl EntityKey {
@@ -39,11 +41,30 @@ impl EntityKey {
             .filter(|(early, late)| early * late > 0.0)
             .map(|(early, late)| early + late)
             .sum();
+        let is_closed = returning > CLOSED_SHARE * is_late.len() as f64;
+        let labels_vary = changed.contains(&true);
         Some(Self {
+            contrasts: if is_closed && labels_vary && !is_one_batch {
+                contrasts(&entities, is_late, &changed)
+            } else {
+                Vec::new()
+            },
             entities,
-            is_closed: returning > CLOSED_SHARE * is_late.len() as f64,
-            has_fixed_labels: !labels.is_empty() && !changed.contains(&true),
+            is_closed,
+            has_fixed_labels: !labels.is_empty() && !labels_vary,
         })
+    }
+
+    /// The variance that the entities add. Future traffic has the same members of a closed population, such as 50 stores, so their
+    /// lasting differences are not sampling noise. Only how each changes between the halves of the sample is.
+    pub(super) fn excess(&self, terms: &[f64], independent: f64) -> Excess {
+        let between = self.entities.excess(terms, independent, NOISE_ERRORS);
+        if self.contrasts.is_empty() || between.variance == 0.0 {
+            return between;
+        }
+        let rows = terms.iter().zip(&self.contrasts);
+        let changes: Vec<f64> = rows.map(|(term, weight)| term * f64::from(*weight)).collect();
+        self.entities.excess(&changes, independent, NOISE_ERRORS)
     }
 
     /// Whether the key names a few fixed parts of the traffic, such as three airports. Future traffic has the same parts, so their
@@ -51,4 +72,24 @@ impl EntityKey {
     pub(super) const fn is_segment(&self) -> bool {
         self.is_closed && !self.has_fixed_labels && self.entities.count() <= SEGMENTS_MAX
     }
+}
+
+/// Row weights that cancel an entity's mean in its sum, and keep the variance of that sum. They are 1 for an entity that has not
+/// returned or has only one label, because nothing shows that its mean lasts.
+fn contrasts(entities: &Partition, is_late: &[bool], changed: &[bool]) -> Vec<f32> {
+    let count = |flags: &[bool], value: bool| {
+        entities.sums(flags.iter().map(|flag| f64::from(u8::from(*flag == value))))
+    };
+    let (early, late, changes) = (count(is_late, false), count(is_late, true), count(changed, true));
+    let weights = entities.clusters().zip(is_late).map(|(entity, is_late)| {
+        let (early, late) = (early[entity], late[entity]);
+        if early * late * changes[entity] == 0.0 {
+            1.0_f64
+        } else if *is_late {
+            -(early / late).sqrt()
+        } else {
+            (late / early).sqrt()
+        }
+    });
+    weights.map(|weight| weight as f32).collect()
 }

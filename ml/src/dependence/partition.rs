@@ -55,6 +55,11 @@ impl Partition {
         self.count
     }
 
+    /// The cluster of each row.
+    pub(super) fn clusters(&self) -> impl Iterator<Item = usize> {
+        self.clusters.iter().map(|cluster| *cluster as usize)
+    }
+
     /// Whether each row's value differs from the first one in its cluster.
     pub(super) fn differs_from_first(&self, values: &[f64]) -> Vec<bool> {
         let mut firsts: Vec<Option<f64>> = vec![None; self.count];

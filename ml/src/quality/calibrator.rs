@@ -8,8 +8,9 @@
 
 use super::curve::Curve;
 use super::interval::Z;
-use super::labeled_scores::{LabeledScores, Period, ScoreGroup};
+use super::labeled_scores::{LabeledScores, Period, ScoreGroup, entity_effect};
 use super::{Estimate, Metric, Sample, not_probability};
+use crate::dependence::Dependence;
 use crate::error::{Error, Result};
 
 /// The minimum number of labels of each class for a calibration.
@@ -18,6 +19,8 @@ pub const CALIBRATION_EVENTS_MIN: u64 = 30;
 const UNCOVERED_PERCENT_MAX: usize = 20;
 /// The minimum number of periods from which their deviations are measured.
 const PERIODS_MIN: f64 = 3.0;
+/// About how far a design effect must exceed 1 to be detected in one period.
+const DETECTABLE_EFFECT: f64 = 0.1;
 
 /// The probability of label 1 at each score of one model.
 #[derive(Debug, Clone)]
@@ -29,6 +32,8 @@ pub struct Calibrator {
     periods: Vec<(Period, Vec<ScoreGroup>)>,
     /// The mean factor by which repeated entities multiply a variance.
     design_effect: f64,
+    /// The same factor for the scores.
+    score_repetition: f64,
     events: u64,
 }
 
@@ -37,6 +42,8 @@ pub struct Calibrator {
 pub struct CalibratedScores<'a> {
     calibrator: &'a Calibrator,
     groups: Vec<ScoreGroup>,
+    /// How far their design effect exceeds that of the calibration.
+    added_effect: f64,
 }
 
 impl Calibrator {
@@ -57,13 +64,14 @@ impl Calibrator {
         groups.sort_by(|one, other| one.score.total_cmp(&other.score));
         let offset = libm::log(labeled.oversampling);
         let curve = Curve::fit(&groups, offset)?;
-        let (mut periods, mut design_effect) = (Vec::new(), 0.0);
+        let (mut periods, mut design_effect, mut score_repetition) = (Vec::new(), 0.0, 0.0);
         for period in &labeled.periods {
             let mut expected = period.groups.clone();
             for group in &mut expected {
                 group.positives = group.rows * curve.probability(group.score, 0.0);
             }
             design_effect += period.design_effect * period.rows() / labeled.rows() as f64;
+            score_repetition += period.score_repetition * period.rows() / labeled.rows() as f64;
             periods.push((period.clone(), expected));
         }
         Ok(Self {
@@ -71,6 +79,7 @@ impl Calibrator {
             offset,
             periods,
             design_effect,
+            score_repetition,
             events,
         })
     }
@@ -109,6 +118,32 @@ impl Calibrator {
         Ok(CalibratedScores {
             calibrator: self,
             groups: sorted.chunk_by(|one, other| one == other).map(group).collect(),
+            added_effect: 0.0,
+        })
+    }
+
+    /// Like [`Calibrator::calibrate`], with the `entities` and `times` of a [`Sample`]. If entities repeat their scores more than in
+    /// the calibration, their errors are assumed to follow: as closely as they did there, or fully if none repeated.
+    ///
+    /// # Errors
+    /// Those of [`Calibrator::calibrate`] and [`Dependence::new`].
+    pub fn calibrate_clustered(
+        &self,
+        scores: &[f64],
+        entities: &[u64],
+        times: &[i64],
+    ) -> Result<CalibratedScores<'_>> {
+        let repetition = entity_effect(
+            &Dependence::new(scores.len(), entities, times)?,
+            scores.iter().copied(),
+        );
+        // Rounding makes the result independent of the order of the rows.
+        let added = ((repetition - self.score_repetition).max(0.0) * 100.0).round() / 100.0;
+        let slope = (self.design_effect - 1.0 + DETECTABLE_EFFECT)
+            / (self.score_repetition - 1.0 + DETECTABLE_EFFECT);
+        Ok(CalibratedScores {
+            added_effect: added * slope.min(self.design_effect / self.score_repetition),
+            ..self.calibrate(scores)?
         })
     }
 
@@ -154,7 +189,8 @@ impl CalibratedScores<'_> {
         let expected = metric.expected(groups)?;
         let variance =
             expected.variance(groups) + calibrator.curve.squared_error(groups, &expected.slopes)?;
-        let standard_error = (variance.max(0.0) * calibrator.dispersion(metric)).sqrt();
+        let added = expected.variance(groups).max(0.0) * self.added_effect;
+        let standard_error = (variance.max(0.0) * calibrator.dispersion(metric) + added).sqrt();
         // The Cornish-Fisher correction extends the interval towards rare events.
         let skew = (Z * Z - 1.0) / 6.0 * expected.third_moment(groups) / variance.max(f64::MIN_POSITIVE);
         let (lowest, highest) = metric.range();

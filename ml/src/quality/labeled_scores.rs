@@ -37,6 +37,8 @@ pub(super) struct Period {
     pub(super) groups: Vec<ScoreGroup>,
     /// The factor by which repeated entities multiply a variance.
     pub(super) design_effect: f64,
+    /// The same factor for the scores, which a window without labels has too.
+    pub(super) score_repetition: f64,
 }
 
 /// Rows with equal or similar scores.
@@ -153,11 +155,11 @@ impl Period {
             .iter()
             .filter_map(|row| sample.times.get(*row).copied())
             .collect();
-        let errors = Influence::of_mean(rows.iter().map(|row| labels[*row] - scores[*row]));
-        let spread = Dependence::new(rows.len(), &entities, &times)?.spread(&errors.terms);
+        let dependence = Dependence::new(rows.len(), &entities, &times)?;
         Ok(Self {
             groups,
-            design_effect: 1.0 + spread.by_entity / spread.independent.max(f64::MIN_POSITIVE),
+            design_effect: entity_effect(&dependence, rows.iter().map(|row| labels[*row] - scores[*row])),
+            score_repetition: entity_effect(&dependence, rows.iter().map(|row| scores[*row])),
         })
     }
 
@@ -171,4 +173,10 @@ impl ScoreGroup {
     pub(super) fn variance(&self) -> f64 {
         self.positives * (1.0 - self.positives / self.rows)
     }
+}
+
+/// The factor by which repeated entities multiply the variance of a mean.
+pub(super) fn entity_effect(dependence: &Dependence, values: impl Iterator<Item = f64>) -> f64 {
+    let spread = dependence.spread(&Influence::of_mean(values).terms);
+    1.0 + spread.by_entity / spread.independent.max(f64::MIN_POSITIVE)
 }

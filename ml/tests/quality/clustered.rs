@@ -60,3 +60,17 @@ fn intervals_cover_the_true_value_only_if_they_know_the_clusters() {
         );
     }
 }
+
+#[test]
+fn a_window_of_two_days_is_clustered_by_its_hours() {
+    let times: Vec<i64> = (0..480_i64).map(|row| row / 10 * 3_600_000_000).collect();
+    let errors: Vec<f64> = (0..480_u32).map(|row| f64::from(1 + row / 240)).collect();
+    let sample = Sample {
+        times: &times,
+        ..Sample::new(Output::Number, &[0.0; 480], &errors)
+    };
+    let estimate = Metric::Mae.estimate(&sample).unwrap();
+    // The standard error of 24 ones and 24 twos.
+    assert!((estimate.standard_error - 0.5 / 47.0_f64.sqrt()).abs() < 1e-9);
+    assert!(estimate.lower > 1.3 && estimate.upper < 1.7, "{estimate:?}");
+}

@@ -138,3 +138,24 @@ fn few_labels_unseen_scores_and_calibration_metrics_have_no_estimate() {
     }
     assert!(Metric::Auc.check_estimable().is_ok() && Metric::Rmse.check_estimable().is_err());
 }
+
+#[test]
+fn scoring_each_entity_ten_times_does_not_narrow_an_interval() {
+    let calibrator = Calibrator::fit(&labeled(1)).unwrap();
+    let error = |copies: usize| {
+        let entities: Vec<u64> = (1..=400_u64)
+            .flat_map(|entity| std::iter::repeat_n(entity, copies))
+            .collect();
+        let scores: Vec<f64> = entities
+            .iter()
+            .map(|entity| LEVELS[*entity as usize % 4].0)
+            .collect();
+        let calibrated = calibrator.calibrate_clustered(&scores, &entities, &[]).unwrap();
+        calibrated.estimate(&Metric::Accuracy).unwrap().standard_error
+    };
+    // The four levels have a mean Bernoulli variance of 0.174.
+    let expected = (0.174_f64 / 400.0).sqrt();
+    for copies in [1, 10] {
+        assert!((error(copies) / expected - 1.0).abs() < 0.05, "{copies}");
+    }
+}

@@ -14,7 +14,7 @@ use covey_state::monitoring::monitor::{DriftReference, DriftReport, Monitor, seg
 use covey_state::registry::VersionId;
 
 use super::cached_references;
-use super::first_windows::reference_rows_min;
+use super::first_windows::{is_replaced, reference_rows_min};
 use super::references::{BaselineQuery, merge_period};
 use super::windows::Windows;
 
@@ -117,9 +117,12 @@ fn profile_warnings(monitor: &Monitor, version: &VersionId, profile: &ReferenceP
     let mut found = Vec::new();
     let (rows, needed) = (profile.reference.rows, reference_rows_min(monitor.rows_min));
     if monitor.reference.is_none() && rows < needed {
-        let problem = format!(
-            "the reference of {version} has {rows} rows, fewer than {needed}, so its first {WINDOWS_MIN} windows are not evaluated and become its baseline"
-        );
+        let effect = if is_replaced(Some(monitor), rows) {
+            format!("its first {WINDOWS_MIN} windows are not evaluated and become its baseline")
+        } else {
+            "small changes go undetected".to_owned()
+        };
+        let problem = format!("the reference of {version} has {rows} rows, fewer than {needed}, so {effect}");
         found.push((
             "reference",
             problem,

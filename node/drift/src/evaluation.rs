@@ -10,14 +10,14 @@ use covey_registry::scorer::Scorer;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::monitoring::monitor::{DriftReport, DriftWindow, Monitor, ROWS_MIN_DEFAULT};
+use covey_state::monitoring::monitor::{DriftReport, DriftWindow, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::registry::component;
 use covey_state::{Key, Record, Timestamp};
 
 use super::WINDOW_MICROS_DEFAULT;
 use super::counts::SegmentedCounts;
-use super::first_windows::{FirstWindows, reference_rows_min};
+use super::first_windows::{FirstWindows, is_replaced};
 use super::references::{Baseline, BaselineQuery, Period, ProfiledVersion, References, merge_period};
 use super::verdict::{Comparison, has_drifted_inputs};
 use super::windows::Windows;
@@ -181,8 +181,7 @@ impl<'a> Evaluation<'a> {
         profiled: &ProfiledVersion,
         query: BaselineQuery<'_>,
     ) -> Result<Option<Arc<FirstWindows>>, Failure> {
-        let rows_min = self.monitor.map_or(ROWS_MIN_DEFAULT, |monitor| monitor.rows_min);
-        let is_complete = profiled.profile.reference.rows >= reference_rows_min(rows_min)
+        let is_complete = !is_replaced(self.monitor, profiled.profile.reference.rows)
             && profiled.profile.noise(query.window_micros).is_some();
         if is_complete || query.period.is_some() {
             return Ok(None);
@@ -191,7 +190,7 @@ impl<'a> Evaluation<'a> {
         if let Some(first) = self.first.get(&key) {
             return Ok(Some(Arc::clone(first)));
         }
-        let first = Arc::new(FirstWindows::read(self.context, caller, profiled, query, rows_min).await?);
+        let first = Arc::new(FirstWindows::read(self.context, caller, profiled, query, self.monitor).await?);
         if self.first.len() >= VERSIONS_MAX {
             self.first.pop_first();
         }

@@ -14,7 +14,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
-use covey_state::monitoring::monitor::{DriftWindow, ROWS_MIN_DEFAULT};
+use covey_state::monitoring::monitor::{DriftWindow, Monitor, ROWS_MIN_DEFAULT};
 use covey_state::registry::VersionId;
 
 use super::counts::SegmentedCounts;
@@ -28,12 +28,18 @@ pub(super) fn reference_rows_min(rows_min: u64) -> u64 {
     rows_min.clamp(REFERENCE_ROWS_MIN, ROWS_MIN_DEFAULT)
 }
 
+/// Whether a training reference of this size is replaced by the first windows. Explicit thresholds apply to any reference.
+pub(super) fn is_replaced(monitor: Option<&Monitor>, rows: u64) -> bool {
+    let rows_min = monitor.map_or(ROWS_MIN_DEFAULT, |monitor| monitor.rows_min);
+    monitor.is_none_or(|monitor| monitor.defaults.thresholds) && rows < reference_rows_min(rows_min)
+}
+
 /// The first windows of one version and length that have enough rows.
 #[derive(Debug)]
 pub(super) struct FirstWindows {
     profile: Arc<ReferenceProfile>,
     window_micros: i64,
-    rows_min: u64,
+    replaces_reference: bool,
     windows: Vec<(Timestamp, SegmentedCounts)>,
 }
 
@@ -43,8 +49,9 @@ impl FirstWindows {
         caller: &Caller,
         profiled: &ProfiledVersion,
         query: BaselineQuery<'_>,
-        rows_min: u64,
+        monitor: Option<&Monitor>,
     ) -> Result<Self, Failure> {
+        let rows_min = monitor.map_or(ROWS_MIN_DEFAULT, |monitor| monitor.rows_min);
         let (window_micros, mut found) = (query.window_micros, Vec::new());
         let add = |start: Timestamp, version: VersionId, window: DriftWindow| {
             let has_length = window
@@ -70,7 +77,7 @@ impl FirstWindows {
         Ok(Self {
             profile,
             window_micros,
-            rows_min,
+            replaces_reference: is_replaced(monitor, profiled.profile.reference.rows),
             windows,
         })
     }
@@ -99,7 +106,7 @@ impl FirstWindows {
             return Ok(baseline);
         };
         baseline.learned = Some(learned.noise);
-        if self.profile.reference.rows >= reference_rows_min(self.rows_min) {
+        if !self.replaces_reference {
             return Ok(baseline);
         }
         baseline.counts.whole = learned.counts;

@@ -18,7 +18,7 @@ use covey_state::monitoring::monitor::{
 use covey_state::registry::VersionId;
 
 use super::counts::SegmentedCounts;
-use super::first_windows::reference_rows_min;
+use super::first_windows::is_replaced;
 use super::references::Baseline;
 
 /// The maximum number of drifted features whose effect is estimated, in a window and its segments together.
@@ -159,9 +159,7 @@ impl Comparison<'_> {
 
     fn status(&self, segment: Option<&str>, rows_min: u64) -> DriftStatus {
         let has_reference = match self.baseline.of(segment) {
-            Some(Reference::Training(counts)) if segment.is_none() => {
-                counts.rows >= reference_rows_min(rows_min)
-            }
+            Some(Reference::Training(counts)) if segment.is_none() => !is_replaced(self.monitor, counts.rows),
             Some(reference) => reference.counts().rows >= rows_min,
             None => false,
         };

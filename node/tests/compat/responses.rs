@@ -14,19 +14,31 @@ const DRIFT_QUERY_PREFIX: &str = "drift list ";
 /// The fields that identify a row in a list of drift windows; the other fields are measurements.
 const WINDOW_KEY_FIELDS: [&str; 4] = ["window", "model", "version", "feature"];
 
-/// A response that was wrong in an earlier release and has been corrected.
+/// Confidence intervals that were too narrow in an earlier release. Their bounds may move outwards, and nothing else may change.
 pub(crate) struct Correction {
     /// The commit of the earlier release.
     pub(crate) release: &'static str,
     pub(crate) query: &'static str,
-    /// The path within the response, for instance `[0].columns`.
-    pub(crate) path: &'static str,
+    /// The paths of the metrics within the response, for instance `[0].metrics.auc`.
+    pub(crate) metrics: &'static [&'static str],
     /// Why the earlier response was wrong.
     pub(crate) reason: &'static str,
 }
 
 /// All corrected responses.
-const CORRECTIONS: &[Correction] = &[];
+const CORRECTIONS: &[Correction] = &[Correction {
+    release: "b8b6233",
+    query: "drift performance watched --metric auc,log_loss,precision_at_0.2 --window 7d",
+    metrics: &[
+        "[0].metrics.auc",
+        "[0].metrics.log_loss",
+        "[0].segments[0].metrics.log_loss",
+        "[0].segments[1].metrics.auc",
+        "[0].segments[1].metrics.log_loss",
+        "[0].segments[2].metrics.precision_at_0.2",
+    ],
+    reason: "errors are clustered in time: the first 3 of 48 hours have inverted labels, and the last 8 the default",
+}];
 
 /// A CLI query and its response.
 #[derive(Debug, Clone)]
@@ -49,6 +61,13 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
+    /// The path of the metric, if this is one of its bounds and has moved outwards.
+    fn widened_metric(&self) -> Option<&str> {
+        let (before, after) = (self.before.parse::<f64>().ok()?, self.after.parse::<f64>().ok()?);
+        self.path
+            .strip_suffix(if after < before { ".lower" } else { ".upper" })
+    }
+
     fn is_drift_query(&self) -> bool {
         self.query.starts_with(DRIFT_QUERY_PREFIX)
     }
@@ -109,8 +128,10 @@ fn find_regressions(release: &str, earlier: &[CliResponse], later: &[CliResponse
 
 impl Correction {
     fn explains(&self, release: &str, difference: &Difference) -> bool {
-        let explains =
-            (self.release, self.query, self.path) == (release, &*difference.query, &*difference.path);
+        let is_wider = difference
+            .widened_metric()
+            .is_some_and(|metric| self.metrics.contains(&metric));
+        let explains = is_wider && (self.release, self.query) == (release, &*difference.query);
         if explains {
             println!("{difference}: {}", self.reason);
         }
@@ -281,23 +302,32 @@ exit 1
     }
 
     #[test]
-    fn a_correction_covers_one_path_of_one_release() {
+    fn a_correction_only_lets_its_intervals_of_one_release_widen() {
         let correction = Correction {
             release: "a",
-            query: "model list",
-            path: "[0].newest",
-            reason: "it counted versions that were never finished",
+            query: "quality",
+            metrics: &[".auc"],
+            reason: "rows repeat",
         };
-        let later = RELEASED.replace("2,", "3,");
-        let difference = &differences(&read(RELEASED), &read(&later))[0];
-        assert!(correction.explains("a", difference));
-        assert!(!correction.explains("b", difference));
-        assert!(
-            !Correction {
-                path: "[0]",
-                ..correction
-            }
-            .explains("a", difference)
-        );
+        let explains = |release: &str, path: &str, after: &str| {
+            let difference = Difference {
+                query: "quality".to_owned(),
+                path: path.to_owned(),
+                before: "0.5".to_owned(),
+                after: after.to_owned(),
+            };
+            correction.explains(release, &difference)
+        };
+        assert!(explains("a", ".auc.lower", "0.4") && explains("a", ".auc.upper", "0.6"));
+        assert!(!explains("b", ".auc.lower", "0.4"));
+        for (path, after) in [
+            (".auc.lower", "0.6"),
+            (".auc.upper", "0.4"),
+            (".auc.upper", "null"),
+            (".auc.value", "0.6"),
+            (".mae.upper", "0.6"),
+        ] {
+            assert!(!explains("a", path, after), "{path} is {after}");
+        }
     }
 }

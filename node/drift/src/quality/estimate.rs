@@ -15,6 +15,7 @@ use covey_runtime::error::Failure;
 use covey_state::registry::VersionId;
 
 use super::labeled_days::{LABELED_PERCENT_MIN, LabeledDay};
+use super::origins::Origin;
 use super::rows::{SpanRows, WindowRows};
 use crate::model_task::ModelTask;
 
@@ -119,9 +120,10 @@ impl Estimator {
             }
             Ok(calibration) => {
                 (basis.source, basis.labels) = (calibration.source.to_owned(), calibration.labels);
+                let (entities, times) = Origin::columns(rows.origins.iter().copied().map(Some));
                 calibration
                     .calibrator
-                    .calibrate(&rows.scores)
+                    .calibrate_clustered(&rows.scores, &entities, &times)
                     .map_err(|error| error.to_string())
             }
         };

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use covey_ml::dependence::Dependence;
 use covey_ml::quality::{Metric, Sample};
@@ -77,22 +78,25 @@ fn window(
         }
         None => labels.clone(),
     };
-    let scores = &scores[..encoded.len()];
+    // Undefined if there is only one class, or if a score is not a probability.
+    let auc = metrics::auc(&encoded, &scores[..encoded.len()]).unwrap_or(f64::NAN);
+    let log_loss = metrics::log_loss(&encoded, &scores[..encoded.len()]).unwrap_or(f64::NAN);
+    // The summaries make their own copies.
+    drop((labels, scores, encoded));
     let columns = plan.segments.iter().zip(&rows.segments);
     v1::Performance {
         window_start_micros: start.micros(),
         window_end_micros: start.plus_micros(plan.window_micros).micros(),
         version: version.number,
         model: version.model.clone(),
-        labels: labels.len() as u64,
-        // Undefined if there is only one class, or if a score is not a probability.
-        auc: metrics::auc(&encoded, scores).unwrap_or(f64::NAN),
-        log_loss: metrics::log_loss(&encoded, scores).unwrap_or(f64::NAN),
+        labels: rows.labeled.len() as u64,
+        auc,
+        log_loss,
         // It depends on the time, so it is set when the cache is read.
         mature: false,
         log_sample: rows.log_sample,
         task: plan.task_name(&task).to_owned(),
-        quality: Some(evaluator.summary(&rows.labeled, rows.predictions)),
+        quality: Some(evaluator.summary(&rows.labeled.iter().collect::<Vec<_>>(), rows.predictions)),
         breakdowns: columns
             .map(|(name, column)| evaluator.breakdown(name, column, &rows.labeled))
             .collect(),
@@ -118,13 +122,13 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    fn summary(&self, rows: &[LabeledRow], predictions: u64) -> v1::QualitySummary {
+    fn summary(&self, rows: &[&LabeledRow], predictions: u64) -> v1::QualitySummary {
         let (mut labels, mut scores, mut queries) = (Vec::new(), Vec::new(), Vec::new());
         for row in rows {
             if let Some(label) = self.label(row) {
                 labels.push(label);
                 scores.push(row.score);
-                queries.extend(row.query);
+                queries.extend(row.query.map(NonZeroU64::get));
             }
         }
         let valid = rows.iter().filter(|row| self.label(row).is_some());
@@ -233,12 +237,12 @@ impl<'a> Evaluator<'a> {
         for (_, segment) in &reported {
             merged[*segment] = *segment;
         }
-        let mut groups: Vec<(u64, Vec<LabeledRow>)> = vec![(0, Vec::new()); merged.len()];
+        let mut groups: Vec<(u64, Vec<&LabeledRow>)> = vec![(0, Vec::new()); merged.len()];
         for (segment, predictions) in merged.iter().zip(&column.predictions) {
             groups[*segment].0 += predictions;
         }
         for (row, segment) in rows.iter().zip(&column.labeled) {
-            groups[merged[*segment]].1.push(*row);
+            groups[merged[*segment]].1.push(row);
         }
         for (value, segment) in reported.into_iter().chain([(None, OTHER)]) {
             let (predictions, rows) = &groups[segment];
@@ -274,6 +278,7 @@ mod tests {
             log_sample: None,
             labeled: outcomes.iter().map(row).collect(),
             scores: Vec::new(),
+            origins: Vec::new(),
             segments: Vec::new(),
         }
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use covey_ml::dependence::NO_ENTITY;
 use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -17,8 +16,8 @@ use covey_state::serving::comparison::{ENTITY_COLUMNS_MAX, entity_columns};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Origin {
     at: Timestamp,
-    /// A hash of each join key.
-    entities: [u64; ENTITY_COLUMNS_MAX],
+    /// A hash of each join key, or 0 without a value.
+    entities: [u32; ENTITY_COLUMNS_MAX],
 }
 
 /// Finds the join keys in the log, which stores a key among the features if it is also one.
@@ -31,22 +30,28 @@ pub(super) struct EntityColumns {
 }
 
 impl Origin {
-    pub(super) fn new(at: Timestamp, keys: impl Iterator<Item = u64>) -> Self {
-        let mut entities = [NO_ENTITY; ENTITY_COLUMNS_MAX];
+    pub(super) fn new(at: Timestamp, keys: impl Iterator<Item = u32>) -> Self {
+        let mut entities = [0; ENTITY_COLUMNS_MAX];
         for (entity, key) in entities.iter_mut().zip(keys) {
             *entity = key;
         }
         Self { at, entities }
     }
 
-    /// The entities in row-major order, and the times. Both are empty if an origin is unknown.
-    pub(super) fn columns(origins: impl Iterator<Item = Option<Self>>) -> (Vec<u64>, Vec<i64>) {
+    /// The entities in row-major order, up to the last key with a value, and the times. Both are empty if an origin is unknown.
+    pub(super) fn columns(origins: impl Iterator<Item = Option<Self>> + Clone) -> (Vec<u64>, Vec<i64>) {
+        let last_key = |origin: Option<Self>| origin?.entities.iter().rposition(|key| *key != 0);
+        let width = origins
+            .clone()
+            .filter_map(last_key)
+            .max()
+            .map_or(0, |last| last + 1);
         let (mut entities, mut times) = (Vec::new(), Vec::new());
         for origin in origins {
             let Some(origin) = origin else {
                 return (Vec::new(), Vec::new());
             };
-            entities.extend(origin.entities);
+            entities.extend(origin.entities[..width].iter().copied().map(u64::from));
             times.push(origin.at.micros());
         }
         (entities, times)

@@ -8,11 +8,11 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_features::prediction_log::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader, records_in};
-use covey_ml::dependence::NO_ENTITY;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -35,9 +35,11 @@ const MEASURING: Purpose = Purpose {
     hint: "choose a shorter window or fewer segments",
 };
 /// The memory per labeled prediction, including the copies that the metrics make, apart from its ID's text.
-const ROW_BYTES: usize = 320;
+const ROW_BYTES: usize = 144;
+/// The memory per prediction for each key column after the first.
+const KEY_BYTES: usize = 24;
 /// The memory per prediction whose quality is estimated.
-const SCORE_BYTES: usize = 64;
+const SCORE_BYTES: usize = 128;
 /// The memory per distinct segment value, apart from its text.
 const VALUE_BYTES: usize = 64;
 /// The maximum number of distinct values that are tracked per segment column and window.
@@ -74,6 +76,8 @@ pub(super) struct WindowRows {
     pub(super) labeled: Vec<LabeledRow>,
     /// The scores of all logged predictions, in any order. Empty unless quality is estimated.
     pub(super) scores: Vec<f64>,
+    /// The origin of each of the `scores`.
+    pub(super) origins: Vec<Origin>,
     /// One per segment column.
     pub(super) segments: Vec<SegmentColumn>,
 }
@@ -85,7 +89,7 @@ pub(super) struct LabeledRow {
     pub(super) score: f64,
     pub(super) is_default: bool,
     /// A hash of the query; `None` if the log lacks the column.
-    pub(super) query: Option<u64>,
+    pub(super) query: Option<NonZeroU64>,
     /// `None` if the prediction is no longer in the log.
     pub(super) origin: Option<Origin>,
 }
@@ -143,7 +147,7 @@ pub(super) async fn read(
         .retain(|_, window| !window.labeled.is_empty() || !window.scores.is_empty());
     for (key, ids) in std::mem::take(&mut rows.ids) {
         if let Some(window) = rows.windows.get_mut(&key) {
-            window.sort_by_id(&ids);
+            window.sort_by_id(ids);
         }
     }
     let versions: Vec<VersionId> = rows.windows.keys().map(|(_, version)| version.clone()).collect();
@@ -172,6 +176,7 @@ impl SpanRows {
         let queries = plan.query.as_ref().and_then(find);
         let segments: Vec<Option<&[Value]>> = plan.segments.iter().map(find).collect();
         let keys: Vec<Option<&[Value]>> = keys.iter().map(find).collect();
+        let key_bytes = KEY_BYTES * keys.len().saturating_sub(1);
         let policy = plan
             .rule
             .policy
@@ -194,15 +199,23 @@ impl SpanRows {
                 let segment = segments.segment_of(values.map(|values| &values[row]), &mut bytes);
                 segments.add(segment, label.is_some());
             }
+            let origin = || {
+                Origin::new(
+                    *at,
+                    keys.iter()
+                        .map(|key| key.map_or(0, |values| entity_hash(&values[row]))),
+                )
+            };
             if plan.estimates && !rows.scores[row].is_nan() {
                 window.scores.push(rows.scores[row]);
-                bytes += SCORE_BYTES;
+                window.origins.push(origin());
+                bytes += SCORE_BYTES + key_bytes;
             }
             // A model with typed columns may return no score.
             let Some(label) = label.as_ref().filter(|_| !rows.scores[row].is_nan()) else {
                 continue;
             };
-            bytes += ROW_BYTES + size_of::<usize>() * segments.len() + rows.ids[row].len();
+            bytes += ROW_BYTES + key_bytes + size_of::<usize>() * segments.len() + rows.ids[row].len();
             match self.ids.get_mut(&key) {
                 Some(ids) => ids.push(rows.ids[row].clone()),
                 None => drop(self.ids.insert(key.clone(), vec![rows.ids[row].clone()])),
@@ -212,11 +225,7 @@ impl SpanRows {
                 score: rows.scores[row],
                 is_default: label.source == LabelSource::Default,
                 query: queries.map(|values| query_hash(&values[row], &rows.ids[row])),
-                origin: Some(Origin::new(
-                    *at,
-                    keys.iter()
-                        .map(|key| key.map_or(NO_ENTITY, |values| entity_hash(&values[row]))),
-                )),
+                origin: Some(origin()),
             });
         }
         self.memory.grow(MEASURING, bytes as u64)
@@ -298,9 +307,11 @@ impl WindowRows {
     }
 
     /// Orders the labeled predictions by ID, so that sums do not depend on the order in which nodes flushed them.
-    fn sort_by_id(&mut self, ids: &[String]) {
+    fn sort_by_id(&mut self, ids: Vec<String>) {
         let mut order: Vec<usize> = (0..ids.len()).collect();
         order.sort_unstable_by_key(|row| &ids[*row]);
+        // Frees their memory before the rows are copied.
+        drop(ids);
         self.labeled = order.iter().map(|row| self.labeled[*row]).collect();
         for segments in &mut self.segments {
             segments.labeled = order.iter().map(|row| segments.labeled[*row]).collect();
@@ -354,6 +365,7 @@ fn window<'a>(
         log_sample: None,
         labeled: Vec::new(),
         scores: Vec::new(),
+        origins: Vec::new(),
         segments: vec![SegmentColumn::new(); plan.segments.len()],
     })
 }
@@ -375,17 +387,17 @@ fn text(value: &Value) -> Option<Cow<'_, str>> {
     }
 }
 
-fn entity_hash(value: &Value) -> u64 {
-    text(value).map_or(NO_ENTITY, |key| {
+fn entity_hash(value: &Value) -> u32 {
+    text(value).map_or(0, |key| {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
-        hasher.finish()
+        ((hasher.finish() >> 32) as u32).max(1)
     })
 }
 
 /// Identifies a query. As in training, a row without a value is its own query.
-fn query_hash(value: &Value, id: &str) -> u64 {
+fn query_hash(value: &Value, id: &str) -> NonZeroU64 {
     let mut hasher = DefaultHasher::new();
     text(value).ok_or(id).hash(&mut hasher);
-    hasher.finish()
+    NonZeroU64::new(hasher.finish()).unwrap_or(NonZeroU64::MIN)
 }

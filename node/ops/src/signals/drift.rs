@@ -35,9 +35,20 @@ pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readi
             };
             let is_hidden = |column: &str| policy.hides_input(in_model.as_ref(), column);
             add_samples(&mut readings, &name, start, &version, &report);
-            readings
-                .observations
-                .push(observe(is_hidden, &name, start, &version, &report));
+            let mut observation = observe(is_hidden, &name, start, &version, &report);
+            let monitor = catalog
+                .monitors
+                .values()
+                .find(|monitor| monitor.deployment == name);
+            if let Some(pipeline) = monitor.and_then(|monitor| monitor.pipeline.as_ref())
+                && !report.faults().is_empty()
+                && catalog.pipelines.get(pipeline).is_some_and(|it| it.skip_faults)
+            {
+                observation.description +=
+                    &format!("; pipeline `{pipeline}` does not retrain on broken inputs");
+                observation = observation.with("skipped_pipeline", pipeline);
+            }
+            readings.observations.push(observation);
             break;
         }
     }

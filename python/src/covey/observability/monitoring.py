@@ -102,7 +102,7 @@ def drift(
 
 
 def replay_drift(
-    monitor: Monitor,
+    monitor: Monitor | str,
     *,
     dataset: DatasetVersion | None = None,
     since: Timestamp | None = None,
@@ -113,13 +113,20 @@ def replay_drift(
     Returns the columns of `drift`. A window would alert if it is `window_drifted` and not `preliminary`.
 
     Args:
-        monitor: The settings to try. Its deployment must exist.
+        monitor: The settings to try. Its deployment must exist. A deployment name selects its current
+            monitor, or the default settings.
         dataset: A training set to score with the deployment's model. Defaults to the served rows.
         since: The earliest window start.
         until: The exclusive end of the window starts.
     """
+    if isinstance(monitor, str):
+        listed = yield from effects.call(api.LIST_MONITORS, monitoring.ListMonitorsRequest())
+        current = (it for it in listed.monitors if it.deployment == monitor)
+        settings = next(current, None) or Monitor(monitor, monitor, "1d").wire()
+    else:
+        settings = monitor.wire()
     request = monitoring.ReplayDriftRequest(
-        monitor=monitor.wire(),
+        monitor=settings,
         from_micros=None if since is None else timestamp_micros("since", since),
         until_micros=None if until is None else timestamp_micros("until", until),
     )

@@ -335,7 +335,7 @@ fn check_retraining(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), 
     check_cooldown(pipeline)?;
     check_finite("gate_margin", pipeline.gate_margin)?;
     let days = i64::from(pipeline.gate_days_min.unwrap_or(0));
-    ensure(days <= (holdout - 1) / DAY + 1, "gate_days_min", || {
+    ensure(days <= (holdout - 1) / DAY + 1, "gate.days_min", || {
         format!(
             "a holdout of {} is shorter than {days} days; lengthen `holdout`",
             format_time_span(holdout)
