@@ -361,6 +361,11 @@ backup-bench: release python-environment ## benchmark backups and restores, and 
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@$(PYTHON)/environment/bin/python python/benchmarks/backups.py $(RELEASE)
 
+.PHONY: catalog-bench
+catalog-bench: release python-environment ## compare the cost of a large and a small catalog; writes bench-results/catalog.json
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@$(PYTHON)/environment/bin/python python/benchmarks/catalog.py $(RELEASE) --build "release $$(git describe --always --dirty)"
+
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
