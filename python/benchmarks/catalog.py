@@ -55,9 +55,18 @@ class Benchmark:
         """Adds a view, a service, a model and a deployment for each number, and predicts once with each."""
         client, names = self._client, [f"n{number}" for number in numbers]
         client.apply(*map(view, names), *(covey.FeatureService(it, views=[it]) for it in names))
+        reference = self._model.with_name("reference.csv")
         for name in names:
+            reference.write_text("\n".join([f"{name}__amount", *(f"{it}.5" for it in range(200))]))
             client.apply(
-                covey.Model(name, self._model, service=name, inputs=[f"{name}__amount"], alias="live")
+                covey.Model(
+                    name,
+                    self._model,
+                    service=name,
+                    inputs=[f"{name}__amount"],
+                    alias="live",
+                    reference=reference,
+                )
             )
         client.apply(*(covey.Deployment(it, it, alias="live") for it in names))
         client.push(names[0], {"card_id": [1], "amount": [5.0], "event_time": [datetime.now(timezone.utc)]})

@@ -26,7 +26,7 @@ use super::evaluation::Evaluation;
 use super::references::References;
 use super::window_close::{Due, FlushTracker, is_over};
 use super::windows::Windows;
-use super::{monitor_of, verdict, window_micros_of};
+use super::{WINDOW_MICROS_DEFAULT, monitor_of, verdict, window_micros_of};
 
 /// How often the actor checks whether anything has been flushed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,8 +50,8 @@ pub(super) struct ScorerState {
     context: Context,
     /// One for each deployment whose group this node leads.
     trackers: BTreeMap<String, FlushTracker>,
-    /// The deployments that are not polled until their summary changes.
-    idle: BTreeMap<String, RecordChange>,
+    /// The deployments that are not polled until their summary changes, or the window with this start is over.
+    idle: BTreeMap<String, (RecordChange, Option<Timestamp>)>,
     summaries: RecordWatch,
     references: References,
 }
@@ -112,6 +112,8 @@ struct ScoreSummary {
     verdicts: usize,
     /// How many still need a final verdict.
     open: usize,
+    /// The start of the oldest window that was open.
+    oldest: Option<Timestamp>,
 }
 
 impl ScorerState {
@@ -119,8 +121,21 @@ impl ScorerState {
     fn due(&mut self) -> Vec<String> {
         let (catalog, groups) = (self.context.control.current(), &self.context.groups);
         let is_led = |name: &str| groups.leads(groups.group_of_name(name));
-        self.idle
-            .retain(|name, change| !change.has_occurred() && catalog.deployments.contains_key(name));
+        // Reversed, because a deployment's first monitor applies.
+        let monitors = catalog.monitors.values().rev();
+        let mut lengths = BTreeMap::new();
+        for monitor in monitors {
+            lengths.insert(monitor.deployment.as_str(), monitor.window_micros);
+        }
+        let now = self.context.clock.now();
+        self.idle.retain(|name, (change, oldest)| {
+            let length = lengths
+                .get(name.as_str())
+                .copied()
+                .unwrap_or(WINDOW_MICROS_DEFAULT);
+            let is_closing = oldest.is_some_and(|start| is_over(start, length, now));
+            !is_closing && !change.has_occurred() && catalog.deployments.contains_key(name)
+        });
         let mut due = Vec::new();
         for name in catalog.deployments.keys() {
             if !is_led(name) {
@@ -163,12 +178,24 @@ impl ScorerState {
             .or_insert_with(|| FlushTracker::new(now));
         let Some(due) = tracker.observe(&flush_state, now) else {
             if tracker.is_idle() {
-                self.idle
-                    .insert(name.to_owned(), self.summaries.changed(group, key, stored));
+                self.idle.insert(
+                    name.to_owned(),
+                    (self.summaries.changed(group, key, stored), None),
+                );
             }
             return Ok(());
         };
+        let is_settled = tracker.is_settled();
         let scored = self.score(name, due).await?;
+        let length = window_micros_of(&self.context.control.current(), name);
+        if is_settled
+            && scored
+                .oldest
+                .is_some_and(|start| !is_over(start, length, self.context.clock.now()))
+        {
+            let change = self.summaries.changed(group, key, stored);
+            self.idle.insert(name.to_owned(), (change, scored.oldest));
+        }
         if let Some(tracker) = self.trackers.get_mut(name).filter(|_| scored.open == 0) {
             tracker.suspend();
         }
@@ -225,6 +252,7 @@ impl ScorerState {
         loop {
             let (windows, next) = self.open_windows(name, last).await?;
             for window_id in windows {
+                scored.oldest = scored.oldest.or(Some(window_id.1));
                 let is_over = is_over(window_id.1, window_micros, now);
                 let is_due = match due {
                     Due::All => true,

@@ -80,7 +80,12 @@ impl FlushTracker {
 
     /// Whether observing the last summary again would have no effect, at any later time.
     pub(super) fn is_idle(&self) -> bool {
-        self.next_check.is_none() && self.settled == self.newest.0
+        self.next_check.is_none() && self.is_settled()
+    }
+
+    /// Whether the newest window has existed for long enough to close the earlier ones.
+    pub(super) fn is_settled(&self) -> bool {
+        self.settled == self.newest.0
     }
 
     /// Suspends checks until more counters arrive, because no window is open.
