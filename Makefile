@@ -191,13 +191,14 @@ wheel-dev: $(if $(FULL),build,server) ## build a wheel for this machine in pytho
 	$(call build_wheel,$(COVEY),python/dist)
 
 .PHONY: python-bench
-python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, backfills, and feature suggestions
+python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, backfills, client overhead, and feature suggestions
 	@deploy/prerequisites.sh --bench
 	@$(PIP) install --force-reinstall --no-deps python/dist/*.whl
 	@$(PIP) install python/dist/*.whl pandas
 	@for system in covey parquet; do $(PYTHON)/environment/bin/python python/benchmarks/frames.py $$system || exit 1; done
 	@$(CACHE)/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
 	@$(PYTHON)/environment/bin/python python/benchmarks/backfill.py
+	@$(PYTHON)/environment/bin/python python/benchmarks/client_overhead.py --build release --output bench-results/python-client.json
 	@$(MAKE) --no-print-directory suggest-bench
 
 .PHONY: suggest-bench

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterator
-from typing import TYPE_CHECKING, Any
+from itertools import repeat
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -18,12 +19,31 @@ if TYPE_CHECKING:
 # Rows that are printed, and that a notebook shows.
 _PREVIEW_ROWS, _NOTEBOOK_ROWS = 10, 20
 
+# Columns by name. A list is a `float64` column.
+Columns: TypeAlias = dict[str, pa.Array | pa.ChunkedArray | list[float]]
+# The forms of a response. For a few rows, building a table costs more than reading their values.
+Data: TypeAlias = pa.Table | pa.RecordBatch | Columns
+
 
 class Frame:
     """An Arrow table that converts to a pandas or Polars DataFrame."""
 
-    def __init__(self, arrow: pa.Table) -> None:
-        self.arrow = arrow
+    def __init__(self, arrow: Data) -> None:
+        self._data = arrow
+
+    @property
+    def arrow(self) -> pa.Table:
+        """The Arrow table."""
+        table = self._data = as_table(self._data)
+        return table
+
+    @arrow.setter
+    def arrow(self, table: pa.Table) -> None:
+        self._data = table
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        # Earlier releases pickled the table as `arrow`.
+        vars(self).update({"_data" if name == "arrow" else name: value for name, value in state.items()})
 
     @property
     def columns(self) -> list[str]:
@@ -58,12 +78,19 @@ class Frame:
 
     def to_pylist(self) -> list[dict[str, Any]]:
         """The rows as dictionaries."""
-        rows: list[dict[str, Any]] = self.arrow.to_pylist()
-        return rows
+        data = self._data
+        names, columns = (
+            (data, data.values()) if isinstance(data, dict) else (data.schema.names, data.columns)
+        )
+        if not names:
+            return [{} for _ in range(len(self))]
+        # Arrow's own method also builds a field for each column, and looks up each value by name.
+        values = [column if isinstance(column, list) else column.to_pylist() for column in columns]
+        return list(map(dict, map(zip, repeat(names), zip(*values, strict=True))))
 
     def __getitem__(self, name: str) -> pa.ChunkedArray:
         """Returns a column, which can be assigned to a DataFrame."""
-        if name not in self.arrow.column_names:
+        if name not in self.arrow.schema.names:
             reason = f"no column `{name}`; available columns: {', '.join(self.columns)}"
             raise ColumnNotFoundError(
                 reason, "pass one name; to select rows or several columns, call `to_pandas`"
@@ -108,6 +135,19 @@ def _is_wide(integers: pa.ChunkedArray) -> bool:
     return any(abs(limit or 0) > 1 << 53 for limit in pc.min_max(integers).as_py().values())
 
 
+def as_table(data: Data) -> pa.Table:
+    """The data as an Arrow table."""
+    if isinstance(data, dict):
+        arrays = [pa.array(it, pa.float64()) if isinstance(it, list) else it for it in data.values()]
+        return pa.Table.from_arrays(arrays, list(data))
+    return pa.Table.from_batches([data]) if isinstance(data, pa.RecordBatch) else data
+
+
+def combined(parts: list[Data]) -> Data:
+    """Like `concat`, but a single response keeps its form."""
+    return parts[0] if len(parts) == 1 else concat([as_table(part) for part in parts])
+
+
 def concat(parts: list[pa.Table]) -> pa.Table:
     """Concatenates response tables. A column without values in one takes its type from the others."""
     if len(parts) < 2:
@@ -122,10 +162,13 @@ def unused_name(name: str, taken: Container[str], prefix: str = "given_") -> str
     return name
 
 
-def given_columns(given: pa.Table, added: Collection[str]) -> dict[str, pa.ChunkedArray]:
+def given_columns(
+    given: pa.Table | pa.RecordBatch, added: Collection[str]
+) -> dict[str, pa.ChunkedArray | pa.Array]:
     """The caller's columns for a result that also has the `added` ones. Only those that clash are renamed."""
-    taken, columns = {*added, *given.column_names}, {}
-    for name, column in zip(given.column_names, given.columns, strict=True):
+    names = given.schema.names
+    taken, columns = {*added, *names}, {}
+    for name, column in zip(names, given.columns, strict=True):
         free = unused_name(name, taken) if name in added else name
         taken.add(free)
         columns[free] = column

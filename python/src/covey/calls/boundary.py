@@ -91,8 +91,11 @@ class _Parameters:
 
     def resolve(self, args: _Positional, kwargs: _Keywords) -> tuple[_Positional, _Keywords]:
         """Replaces objects by their names."""
-        values = (args[at] if at < len(args) else kwargs.get(name) for at, name, _, _ in self._references)
-        if all(value is None or isinstance(value, str) for value in values):
+        for at, name, _, _ in self._references:
+            value = args[at] if at < len(args) else kwargs.get(name)
+            if value is not None and not isinstance(value, str):
+                break
+        else:
             return args, kwargs
         bound = self._bind(self._signature.bind_partial, args, kwargs)
         given = bound.arguments

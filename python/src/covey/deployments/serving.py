@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date
@@ -16,12 +17,12 @@ from ..calls.references import DeploymentName, ViewName
 from ..catalog.declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from ..errors import InvalidError, warn
 from ..features import freshness
-from ..features.freshness import Consistency, by_group, staleness
-from ..frame import Frame, concat, given_columns, unused_name
+from ..features.freshness import Consistency, read_positions, staleness
+from ..frame import Columns, Data, Frame, as_table, combined, given_columns, unused_name
 from ..importing.signature import EMBEDDING, is_vector
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values import columns, conversion, mixed, tensors
+from ..values import columns, conversion, mixed, plain_rows, tensors
 from ..values.casts import cast_table
 from ..values.tables import Rows, Types, array, pages
 from ..values.timestamps import AsOf, TimeArgument, Timestamps, resolve_as_of, warn_about_unused_times
@@ -31,6 +32,8 @@ from . import readiness, recording
 
 # Rows per request, without and with explanations.
 _ROWS_MAX, _ROWS_EXPLAINED = 10_000, 100
+# Up to this many predictions are read faster as a list than through NumPy.
+_LIST_ROWS_MAX = 100
 _PREDICTION, _REASON, _ANSWERED_BY = "prediction", "reason", "answered_by"
 # The column for the most probable class, and that for the base value of an explanation.
 _LABEL, _EXPECTED = "label", "expected"
@@ -48,9 +51,7 @@ class Predictions(Frame):
     different rows, `answered_by` names each row's model. Each of the deployment's outputs is a column too.
     """
 
-    def __init__(
-        self, arrow: pa.Table, replies: Sequence[serving.PredictReply], explanations: pa.Table
-    ) -> None:
+    def __init__(self, arrow: Data, replies: Sequence[serving.PredictReply], explanations: Data) -> None:
         super().__init__(arrow)
         last = replies[-1] if replies else serving.PredictReply()
         # The model and version that served the request, or its last page if there were several.
@@ -60,16 +61,18 @@ class Predictions(Frame):
         # The version of the deployment's outputs, and those that are null because they derive from PII.
         version = last.output_values.version
         self.outputs_version = None if version in ("", NO_OUTPUTS) else version
-        names = columns.decode(last.output_values.table).column_names if version else []
-        described = zip(names, last.output_values.columns, strict=True)
-        self.masked_outputs = [name for name, column in described if column.masked]
+        self.masked_outputs: list[str] = []
+        if version:
+            names = columns.decode(last.output_values.table).column_names
+            described = zip(names, last.output_values.columns, strict=True)
+            self.masked_outputs = [name for name, column in described if column.masked]
         # With `record`: the prediction IDs, and whether an earlier attempt decided the result.
-        self.ids, self.replayed = list(last.ids), last.replayed
+        self.ids, self.replayed = last.ids[:], last.replayed
         # The node that served the request.
         self.node = last.node
         # The log positions at which the features were read, and their maximum staleness in seconds.
         points = [reply.read_point for reply in replies]
-        self.positions = by_group(position for point in points for position in point.positions)
+        self.positions = read_positions(points)
         self.staleness = staleness(points)
         # With `explain`: each input's contribution to a row's margin, and the base value (`expected`), which
         # is the margin when no input is known.
@@ -81,7 +84,7 @@ class Predictions(Frame):
         return f"[{len(self)} rows, by {self.model} version {self.version}]"
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class _Options:
     deployment: str
     ids: pa.ChunkedArray | None
@@ -98,19 +101,26 @@ class _Options:
         """The request for these rows, which begin at `start`."""
         rows = page.num_rows
         ids = [] if self.ids is None else self.ids.slice(start, rows).to_pylist()
+        request = self.request_for(columns.encode(page))
+        request.as_of_micros.extend(times.page(start, rows))
+        request.ids.extend(["" if each is None else each for each in ids])
+        return request
+
+    def request_for(self, rows: common.Table) -> serving.PredictRequest:
+        """The request for encoded rows, without timestamps and IDs."""
         return serving.PredictRequest(
             deployment=self.deployment,
-            rows=columns.encode(page),
+            rows=rows,
             raw=self.raw,
-            as_of_micros=times.page(start, rows),
-            ids=["" if each is None else each for each in ids],
             consistency=self.consistency,
             return_features=self.return_features,
             row_by_row=self.row_by_row,
             explain=self.explain,
-            omitted_columns=self.omitted,
-            parameters=self.parameters,
-            shapes=[common.TensorShape(name=name, shape=shape) for name, shape in self.shapes.items()],
+            # Protobuf skips `None`, but builds a container for an empty value.
+            omitted_columns=self.omitted or None,
+            parameters=self.parameters or None,
+            shapes=[common.TensorShape(name=name, shape=shape) for name, shape in self.shapes.items()]
+            or None,
         )
 
 
@@ -156,37 +166,35 @@ def predict(
     inputs = yield from readiness.served_inputs(deployment)
     at = TimeArgument.of(time=time, as_of=as_of)
     parameters = {str(name): _parameter(name, value) for name, value in (params or {}).items()}
-    table, shapes = tensors.to_flat_table(rows, inputs.array_columns())
+    row = plain_rows.parse(rows) if at.value is None and ids is None and record is None else None
+    given, shapes = (row, {}) if row else tensors.to_flat_table(rows, inputs.array_columns())
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
-        has_event_time = EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
+        # A service's schema does not apply to raw model inputs.
+        schema = inputs if is_raw == inputs.raw else Inputs()
+        options = _Options(
+            deployment, None, is_raw, explain, features, row_by_row, read_consistency, [], parameters, shapes
+        )
+        table = plain_rows.for_types(given, schema.types)
+        if isinstance(table, common.Table):
+            return (yield from _send([options.request_for(table)]))
+        has_event_time = EVENT_TIME in table.schema.names and EVENT_TIME not in inputs.types
         read_at = replace(at, value=EVENT_TIME) if at.value is None and has_event_time and not is_raw else at
         yield from warn_about_unused_times(read_at, table, () if is_raw else inputs.types)
         times = yield from resolve_as_of(read_at, table, row_by_row=row_by_row)
-        # A service's schema does not apply to raw model inputs.
-        schema = inputs if is_raw == inputs.raw else Inputs()
         selected = schema.select(table)
-        omitted = sorted(set(table.column_names) - set(selected.column_names))
-        options = _Options(
-            deployment,
-            _ids(ids, table),
-            is_raw,
-            explain,
-            features,
-            row_by_row,
-            read_consistency,
-            omitted,
-            parameters,
-            shapes,
-        )
+        options.omitted = sorted(set(table.schema.names) - set(selected.schema.names))
+        options.ids = _ids(ids, table)
         types: Types = schema.types
         if is_raw:
             selected, types = conversion.raw_inputs(selected, types)
         prepared = yield from conversion.prepare_read(selected, types)
         return (yield from _predictions(options, prepared, times))
 
-    if record is not None and table.num_rows:
+    is_empty = isinstance(given, pa.Table) and not given.num_rows
+    if record is not None and not is_empty:
+        table: pa.Table = given
         given_ids = _ids(ids, table)
         options = _Options(
             deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [], parameters
@@ -197,11 +205,11 @@ def predict(
             request.ClearField("consistency")
         reply = yield from recording.send(request, record, request_id)
         _warn_about_ignored([reply])
-        scores = prediction_table(reply, columns.decode(reply.features))
-        return Predictions(scores, [reply], _explanation_table(reply.explanations))
+        scores = prediction_table(reply, _scored(reply))
+        return Predictions(scores, [reply], _explanation_columns(reply.explanations))
     if record is None and request_id is not None:
         raise InvalidError("`request_id` has no effect without `record`", "pass `record`, or use `ids`")
-    if not table.num_rows:
+    if is_empty:
         # A request must contain at least one row.
         return Predictions(pa.table({_PREDICTION: pa.array([], pa.float64())}), [], pa.table({}))
     try:
@@ -229,7 +237,7 @@ def _parameter(name: str, value: object) -> str:
 
 
 def _warn_about_ignored(replies: Sequence[serving.PredictReply]) -> None:
-    if ignored := sorted({name for reply in replies for name in reply.ignored_parameters}):
+    if ignored := sorted({name for reply in replies for name in reply.ignored_parameters[:]}):
         warn(f"params: the model does not declare `{'`, `'.join(ignored)}`, which had no effect")
 
 
@@ -263,18 +271,25 @@ def _predictions(options: _Options, input_table: pa.Table, times: Timestamps) ->
             yield options.request(times, start, page)
             start += page.num_rows
 
+    return (yield from _send(requests() if input_table.num_rows else (), times.reasons))
+
+
+def _send(
+    requests: Iterable[serving.PredictRequest], reasons: pa.ChunkedArray | None = None
+) -> Plan[Predictions]:
+    """Sends the pages and combines their responses. Rows that have one of the `reasons` are in no page."""
     replies: list[serving.PredictReply] = []
-    if input_table.num_rows:
-        yield from effects.call_each(api.PREDICT, requests(), replies.append)
+    yield from effects.call_each(api.PREDICT, requests, replies.append)
+    if replies:
         _warn_about_ignored(replies)
         added = {name for reply in replies for name in _annotations(reply)}
-        added |= set() if times.reasons is None else {_REASON}
-        scores = concat([prediction_table(each, columns.decode(each.features), added) for each in replies])
-        explained = concat([_explanation_table(each.explanations) for each in replies])
+        added |= set() if reasons is None else {_REASON}
+        scores = combined([_prediction_columns(each, _scored(each), added) for each in replies])
+        explained = combined([_explanation_columns(each.explanations) for each in replies])
     else:
         scores, explained = pa.table({_PREDICTION: pa.array([], pa.float64())}), pa.table({})
-    if times.reasons is not None:
-        scores, explained = _with_unsent_rows(scores, explained, times.reasons)
+    if reasons is not None:
+        scores, explained = _with_unsent_rows(as_table(scores), as_table(explained), reasons)
     return Predictions(scores, replies, explained)
 
 
@@ -293,13 +308,42 @@ def _with_unsent_rows(
     return scores, explained.take(rows) if explained.num_columns else explained
 
 
-def prediction_table(reply: serving.PredictReply, scored: pa.Table, added: Collection[str] = ()) -> pa.Table:
+def prediction_table(
+    reply: serving.PredictReply, scored: pa.Table | None, added: Collection[str] = ()
+) -> pa.Table:
     """Returns a page's predictions and its features as scored. Other pages have the `added` columns."""
+    return as_table(_prediction_columns(reply, scored, added))
+
+
+def _prediction_columns(
+    reply: serving.PredictReply, scored: pa.Table | None, added: Collection[str]
+) -> Columns:
+    arrays: Columns = {_PREDICTION: _scores(reply)}
+    if reply.values or reply.outputs or reply.HasField("output_values"):
+        _add_outputs(arrays, reply, added)
+    else:
+        arrays |= _annotations(reply)
+    if scored is not None:
+        arrays |= given_columns(scored, {*arrays, *added})
+    return arrays
+
+
+def _scores(reply: serving.PredictReply) -> pa.Array | list[float]:
+    """The predictions, with null for NaN."""
+    if len(reply.predictions) <= _LIST_ROWS_MAX and not any(map(math.isnan, few := reply.predictions[:])):
+        return few
     predictions = np.asarray(reply.predictions, dtype=np.float64)
-    arrays = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
-    outputs = np.asarray(reply.values, dtype=np.float64).reshape(
-        len(predictions), -1 if len(predictions) else len(reply.outputs)
-    )
+    return pa.array(predictions, mask=np.isnan(predictions))
+
+
+def _scored(reply: serving.PredictReply) -> pa.Table | None:
+    return columns.decode(reply.features) if reply.HasField("features") else None
+
+
+def _add_outputs(arrays: Columns, reply: serving.PredictReply, added: Collection[str]) -> None:
+    """Adds the model's outputs, the annotations and the deployment's outputs, in this order."""
+    rows = len(reply.predictions)
+    outputs = np.asarray(reply.values, dtype=np.float64).reshape(rows, -1 if rows else len(reply.outputs))
     if reply.classes and outputs.shape[1]:
         name = unused_name(_LABEL, reply.outputs, "predicted_")
         arrays[name] = _predicted_classes(list(reply.outputs), outputs)
@@ -320,7 +364,6 @@ def prediction_table(reply: serving.PredictReply, scored: pa.Table, added: Colle
         if name in arrays:
             arrays[unused_name(name, taken, prefix)] = arrays.pop(name)
         arrays[name] = column
-    return pa.table(arrays | given_columns(scored, {*arrays, *added}))
 
 
 def _annotations(reply: serving.PredictReply) -> dict[str, pa.Array]:
@@ -350,13 +393,12 @@ def _predicted_classes(classes: list[str], probabilities: npt.NDArray[np.float64
     return pa.array(classes, pa.string()).take(pa.array(indices, mask=is_missing))
 
 
-def _explanation_table(explanations: serving.Explanations) -> pa.Table:
+def _explanation_columns(explanations: serving.Explanations) -> Columns:
     """Returns one column per input and one for the base value, repeated for each margin."""
+    if not (margins := explanations.margins[:]):
+        return {}
     given = list(explanations.inputs)
     inputs = [*(unused_name(it, given) if it == _EXPECTED else it for it in given), _EXPECTED]
-    margins = list(explanations.margins)
-    if not margins:
-        return pa.table({})
     names = [name if len(margins) == 1 else f"{margin}.{name}" for margin in margins for name in inputs]
     values = np.asarray(explanations.values, dtype=np.float64).reshape(-1, len(names))
-    return pa.table({name: values[:, index] for index, name in enumerate(names)})
+    return {name: pa.array(values[:, index]) for index, name in enumerate(names)}

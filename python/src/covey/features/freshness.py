@@ -18,9 +18,10 @@ from ..wire import common_pb2 as common
 # sees at least this client's own writes.
 Consistency: TypeAlias = Literal["local", "linearizable"] | str | timedelta | Mapping[int, int] | None
 
-_POSITIONS = "positions"
+_POSITIONS, _OWN_WRITES = "positions", "own writes"
 _POSITIONS_LOCK = threading.Lock()
 _UNKNOWN = 2**64 - 1
+_LOCAL = common.Consistency(local=common.Consistency.Local())
 
 
 class Positions(dict[int, int]):
@@ -39,14 +40,14 @@ def to_wire(positions: Mapping[int, int]) -> list[common.LogPosition]:
 
 
 def consistency(requested: Consistency) -> Plan[common.Consistency]:
-    """Converts a consistency level to its protobuf message."""
+    """Converts a consistency level to its protobuf message, which the caller must not modify."""
     if requested is None:
-        cache = yield from effects.get_cache()
-        requested = cache.get(_POSITIONS) or "local"
+        level: common.Consistency = (yield from effects.get_cache()).get(_OWN_WRITES, _LOCAL)
+        return level
     if isinstance(requested, Mapping):
-        return common.Consistency(at_least=common.Consistency.AtLeast(positions=to_wire(requested)))
+        return _at_least(requested)
     if requested == "local":
-        return common.Consistency(local=common.Consistency.Local())
+        return _LOCAL
     if requested == "linearizable":
         return common.Consistency(linearizable=common.Consistency.Linearizable())
     if not isinstance(requested, (str, timedelta)):
@@ -60,8 +61,13 @@ def record_writes(positions: Mapping[int, int]) -> Plan[None]:
     """Records the log positions of this client's writes."""
     cache = yield from effects.get_cache()
     with _POSITIONS_LOCK:
-        # Readers in other threads iterate over the mapping, so it is replaced and never modified.
-        cache[_POSITIONS] = by_group([*to_wire(cache.get(_POSITIONS, {})), *to_wire(positions)])
+        known = cache[_POSITIONS] = by_group([*to_wire(cache.get(_POSITIONS, {})), *to_wire(positions)])
+        # Readers in other threads copy the message, so it is replaced and never modified.
+        cache[_OWN_WRITES] = _at_least(known) if known else _LOCAL
+
+
+def _at_least(positions: Mapping[int, int]) -> common.Consistency:
+    return common.Consistency(at_least=common.Consistency.AtLeast(positions=to_wire(positions)))
 
 
 def by_group(positions: Iterable[common.LogPosition]) -> Positions:
@@ -76,7 +82,13 @@ def by_group(positions: Iterable[common.LogPosition]) -> Positions:
     return highest
 
 
+def read_positions(points: Iterable[common.ReadPoint]) -> Positions:
+    """The highest positions of these reads."""
+    # Slicing a repeated field is faster than iterating over it.
+    return by_group([position for point in points for position in point.positions[:]])
+
+
 def staleness(points: Iterable[common.ReadPoint]) -> float:
     """Returns the maximum staleness of these reads in seconds; infinite if the node knows no leader yet."""
-    micros = max((point.staleness_micros for point in points), default=0)
+    micros = max([point.staleness_micros for point in points] or [0])
     return float("inf") if micros == _UNKNOWN else micros / 1e6

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import uuid
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -24,11 +25,11 @@ from ..catalog.declared import (
     with_service_hint,
 )
 from ..errors import InvalidError, NotFoundError, warn
-from ..frame import Frame, concat
+from ..frame import Data, Frame, combined, concat
 from ..presentation.display import Card
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values import columns, conversion
+from ..values import columns, conversion, plain_rows
 from ..values.columns import TIMESTAMP
 from ..values.conventions import Option, options, replace_options, with_conventions
 from ..values.durations import Timestamp
@@ -36,6 +37,7 @@ from ..values.tables import Rows, Types, pages, to_original_table
 from ..values.timestamps import (
     AsOf,
     TimeArgument,
+    Timestamps,
     remember_time_column,
     resolve_as_of,
     warn_about_unused_times,
@@ -44,7 +46,7 @@ from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
 from . import bulk, duplicates, loads
 from .duplicates import Ordinals
-from .freshness import Consistency, by_group, consistency, record_writes, staleness, to_wire
+from .freshness import Consistency, by_group, consistency, read_positions, record_writes, staleness, to_wire
 from .partial import require_same_columns, require_support
 
 # Larger numbers may be dates without separators.
@@ -80,7 +82,13 @@ class Pushed(Card):
 class Features(Frame):
     """Feature vectors, one per requested row."""
 
-    def __init__(self, arrow: pa.Table, codes: pa.Table, positions: dict[int, int], staleness: float) -> None:
+    def __init__(
+        self,
+        arrow: Data,
+        codes: pa.Table | Callable[[], pa.Table],
+        positions: dict[int, int],
+        staleness: float,
+    ) -> None:
         super().__init__(arrow)
         self._codes = codes
         # The log positions from which the features were read.
@@ -91,8 +99,10 @@ class Features(Frame):
     @property
     def statuses(self) -> Frame:
         """Each status: present, null, not found, outside max age, masked, or incomplete history or window."""
+        if callable(codes := self._codes):
+            codes = self._codes = codes()
         labels = pa.array([None, *_STATUSES])
-        arrays = [pc.take(labels, column) for column in self._codes.columns]
+        arrays = [pc.take(labels, column) for column in codes.columns]
         return Frame(pa.table(dict(zip(self.columns, arrays, strict=True))))
 
 
@@ -415,11 +425,16 @@ class _PushTotals:
         return Pushed(self._accepted, self._present, rejected, self.positions, self._views)
 
 
-def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
-    """Returns each value's status. The response omits statuses for features with no missing values."""
-    present = np.full(rows, features.FEATURE_STATUS_PRESENT, np.uint8)
-    codes = [np.array(each.statuses, np.uint8) if each.statuses else present for each in reply.statuses]
-    return pa.table({str(index): column for index, column in enumerate(codes)})
+def _codes(replies: list[tuple[bytes, int]]) -> pa.Table:
+    """Returns each value's status, from serialized responses and their row counts."""
+    tables = []
+    for reply, rows in replies:
+        # A response omits statuses for features with no missing values.
+        present = np.full(rows, features.FEATURE_STATUS_PRESENT, np.uint8)
+        statuses = features.GetOnlineFeaturesReply.FromString(reply).statuses
+        codes = [np.array(each.statuses, np.uint8) if each.statuses else present for each in statuses]
+        tables.append(pa.table({str(index): column for index, column in enumerate(codes)}))
+    return concat(tables)
 
 
 def read_features(
@@ -440,10 +455,13 @@ def read_features(
         as_of: The same as `time`.
         consistency: The consistency level. Defaults to read-your-writes.
     """
-    table = to_original_table(entities)
+    row = plain_rows.parse(entities) if time is None and as_of is None else None
+    rows = row or to_original_table(entities)
     inputs = yield from service_inputs(service)
     at = TimeArgument.of(time=time, as_of=as_of)
-    yield from warn_about_unused_times(at, table, inputs.types)
+    table = plain_rows.for_types(rows, inputs.types)
+    if isinstance(table, pa.Table):
+        yield from warn_about_unused_times(at, table, inputs.types)
     try:
         return (yield from _features(service, table, at, consistency, inputs))
     except NotFoundError as error:
@@ -454,48 +472,59 @@ def read_features(
         refreshed = yield from service_inputs(service)
         if refreshed == inputs:
             raise
+    table = plain_rows.for_types(rows, refreshed.types)
     return (yield from _features(service, table, at, consistency, refreshed))
 
 
 def _features(
-    service: str, table: pa.Table, time: TimeArgument, requested: Consistency, inputs: Inputs
+    service: str, table: pa.Table | common.Table, time: TimeArgument, requested: Consistency, inputs: Inputs
 ) -> Plan[Features]:
-    if not table.num_columns and not table.num_rows:
-        table = pa.schema(inputs.types).empty_table()
-    times = yield from resolve_as_of(time, table)
-    read_consistency = yield from consistency(requested)
-    input_table = yield from conversion.prepare_read(inputs.select(table), inputs.types)
-
-    def requests() -> Iterator[features.GetOnlineFeaturesRequest]:
-        start = 0
-        for page in pages(input_table, _ROWS_MAX):
-            micros = times.page(start, page.num_rows)
-            start += page.num_rows
-            yield features.GetOnlineFeaturesRequest(
-                service=service,
-                entities=columns.encode(page),
-                as_of_micros=micros,
-                consistency=read_consistency,
-                extended_statuses=True,
-            )
-
-    tables: list[pa.Table] = []
-    codes: list[pa.Table] = []
+    parts: Iterable[tuple[common.Table, list[int]]]
+    if isinstance(table, common.Table):
+        read_consistency = yield from consistency(requested)
+        parts = [(table, [])]
+    else:
+        if not table.num_columns and not table.num_rows:
+            table = pa.schema(inputs.types).empty_table()
+        times = yield from resolve_as_of(time, table)
+        read_consistency = yield from consistency(requested)
+        parts = _read_pages((yield from conversion.prepare_read(inputs.select(table), inputs.types)), times)
+    requests = (
+        features.GetOnlineFeaturesRequest(
+            service=service,
+            entities=entities,
+            as_of_micros=micros or None,
+            consistency=read_consistency,
+            extended_statuses=True,
+        )
+        for entities, micros in parts
+    )
+    tables: list[pa.Table | pa.RecordBatch] = []
+    statuses: list[tuple[bytes, int]] = []
     points: list[common.ReadPoint] = []
 
     def on_response(reply: features.GetOnlineFeaturesReply) -> None:
-        tables.append(columns.decode(reply.features))
-        codes.append(_codes(reply, tables[-1].num_rows))
-        # Copy the submessage, because a reference would keep the whole response in memory.
+        tables.append(columns.read(reply.features))
+        # Copy the other fields, because a reference would keep the whole response in memory.
+        reply.ClearField("features")
+        statuses.append((reply.SerializeToString(), tables[-1].num_rows))
         points.append(common.ReadPoint.FromString(reply.read_point.SerializeToString()))
 
-    yield from effects.call_each(api.GET_ONLINE_FEATURES, requests(), on_response)
+    yield from effects.call_each(api.GET_ONLINE_FEATURES, requests, on_response)
     return Features(
-        concat(tables),
-        concat(codes),
-        by_group(position for point in points for position in point.positions),
+        combined(tables),
+        functools.partial(_codes, statuses),
+        read_positions(points),
         staleness(points),
     )
+
+
+def _read_pages(table: pa.Table, times: Timestamps) -> Iterator[tuple[common.Table, list[int]]]:
+    """The entities and timestamps of each request."""
+    start = 0
+    for page in pages(table, _ROWS_MAX):
+        yield columns.encode(page), times.page(start, page.num_rows)
+        start += page.num_rows
 
 
 def _quoted(names: list[str]) -> str:

@@ -24,6 +24,8 @@ from . import freshness
 from .freshness import Consistency
 
 _POLL_SECONDS = 0.1
+# An empty Arrow table, so that the response uses Arrow too.
+_NO_ENTITY = columns.encode(pa.table({}))
 
 
 class Neighbors(Frame):
@@ -34,9 +36,8 @@ class Neighbors(Frame):
     """
 
     def __init__(self, reply: features.FindNearestReply) -> None:
-        scores = pa.array(list(reply.scores), pa.float64())
-        keys = given_columns(columns.decode(reply.entities), ["similarity"])
-        super().__init__(pa.table(keys | {"similarity": scores}))
+        keys = given_columns(columns.read(reply.entities), ["similarity"])
+        super().__init__(keys | {"similarity": reply.scores[:]})
         self.approximate = reply.approximate
         self.index_state = _state_name(reply.index_state) if reply.index_state else None
 
@@ -83,9 +84,7 @@ def nearest(
         view=view,
         column=column,
         vector=() if vector is None else _query_vector(vector),
-        entity=columns.encode(pa.table({}))
-        if entity is None
-        else (yield from _keys(view, to_original_table(entity))),
+        entity=_NO_ENTITY if entity is None else (yield from _keys(view, to_original_table(entity))),
         similarity=None if by is None else similarity_name("by", by),
         count=count,
         consistency=(yield from freshness.consistency(consistency)),
@@ -154,7 +153,7 @@ def _state_name(state: features.VectorIndexState) -> str:
 
 def _query_vector(vector: Iterable[float]) -> list[float]:
     try:
-        return [float(each) for each in listed("vector", vector)]
+        return list(map(float, listed("vector", vector)))
     except (TypeError, ValueError):
         raise InvalidError(
             f"vector {vector!r:.80} is not a list of numbers", "pass one flat vector"

@@ -26,6 +26,7 @@ class AsyncConnection:
         self.access = access
         self._node = 0
         self._cache: dict[str, Any] = {}
+        self._stubs: dict[tuple[int, str], grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]] = {}
         self._is_closed = False
         credentials = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
@@ -70,6 +71,8 @@ class AsyncConnection:
 
     async def _perform(self, effect: object, intercept: Intercept | None) -> Any:
         match effect:
+            case GetCache():
+                return self._cache
             case Call():
                 return await self._call(effect, intercept)
             case CallEach():
@@ -84,8 +87,6 @@ class AsyncConnection:
                 return await asyncio.to_thread(effect.function)
             case GetAccess():
                 return self.access
-            case GetCache():
-                return self._cache
             case GetTimeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is not an effect")
@@ -96,9 +97,9 @@ class AsyncConnection:
             return response
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
-            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
-                rpc.method.path
-            )
+            node, path = attempts.node, rpc.method.path
+            if (call := self._stubs.get((node, path))) is None:
+                call = self._stubs[node, path] = self._channels[node].unary_unary(path)
             try:
                 pending = call(rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata)
                 reply = await pending

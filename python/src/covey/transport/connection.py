@@ -27,6 +27,7 @@ class Connection:
         self.access = access
         self._node = 0
         self._cache: dict[str, Any] = {}
+        self._stubs: dict[tuple[int, str], grpc.UnaryUnaryMultiCallable[bytes, bytes]] = {}
         self._is_closed = False
         credentials = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
@@ -71,6 +72,8 @@ class Connection:
 
     def _perform(self, effect: object, intercept: Intercept | None) -> Any:
         match effect:
+            case GetCache():
+                return self._cache
             case Call():
                 return self._call(effect, intercept)
             case CallEach():
@@ -85,8 +88,6 @@ class Connection:
                 return effect.function()
             case GetAccess():
                 return self.access
-            case GetCache():
-                return self._cache
             case GetTimeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is not an effect")
@@ -97,9 +98,9 @@ class Connection:
             return response
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
-            call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
-                rpc.method.path
-            )
+            node, path = attempts.node, rpc.method.path
+            if (call := self._stubs.get((node, path))) is None:
+                call = self._stubs[node, path] = self._channels[node].unary_unary(path)
             try:
                 reply, done = call.with_call(
                     rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata

@@ -43,7 +43,7 @@ def method(name: str, reply: type[M], *, is_cluster_wide: bool = False) -> Metho
     return Method(f"/covey.v1.{name}", reply.FromString, is_cluster_wide)
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Call(Generic[R]):
     """Sends a request and waits for the response, failing over to other nodes with the same request ID."""
 
@@ -57,7 +57,7 @@ class Call(Generic[R]):
     allows_stale: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class CallEach(Generic[R]):
     """Sends requests with bounded concurrency and passes the responses to `on_response` in order."""
 

@@ -7,9 +7,9 @@ whose response was lost is not applied twice.
 
 from __future__ import annotations
 
+import os
 import random
 import time
-import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -113,7 +113,7 @@ def convert_errors() -> Iterator[None]:
 
 def metadata(access: Access) -> Metadata:
     """Builds request metadata: the request ID, the project and the caller's identity."""
-    headers: Metadata = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
+    headers: Metadata = (("covey-request-id", os.urandom(16).hex()), ("covey-user", access.user))
     if access.project:
         headers += (("covey-project", access.project),)
     token = access.bearer()

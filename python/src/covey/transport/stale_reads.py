@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from collections.abc import Callable, Iterable
 from typing import Any, ParamSpec, TypeVar
@@ -36,7 +35,7 @@ def read_only(operation: Callable[P, Plan[T]]) -> Callable[P, Plan[T]]:
                 value: T = done.value
                 return value
             if isinstance(effect, Call):
-                effect = dataclasses.replace(effect, allows_stale=True)
+                effect.allows_stale = True
             try:
                 result = yield effect
                 step = plan.send

@@ -15,6 +15,8 @@ from ..errors import ArgumentTypeError, InvalidError
 # One name, or several as a list, array, index or series.
 Names: TypeAlias = str | Iterable[str] | None
 
+_PLAIN = frozenset((bool, int, float, str))
+
 
 @dataclass(frozen=True)
 class Normalized:
@@ -66,6 +68,10 @@ def listed(field: str, value: Any) -> list[Any]:
     """Returns the values of a collection, or a list of one scalar."""
     if hasattr(value, "columns"):
         raise InvalidError(f"`{field}` is a {type(value).__name__}", "pass one of its columns")
+    if type(value) is np.ndarray and value.ndim == 1 and value.dtype.kind in "biuf":
+        return list(value.tolist())
+    if type(value) in (list, tuple) and _PLAIN.issuperset(map(type, value)):
+        return list(value)
     return [plain(value)] if is_scalar(value) else [plain(each) for each in value]
 
 

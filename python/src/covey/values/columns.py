@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from contextlib import suppress
 
 import pyarrow as pa
@@ -13,6 +14,10 @@ TIMESTAMP = pa.timestamp("us", "UTC")
 METADATA_PREFIX = "covey."
 OPTIONS = ("timestamp_unit", "timestamp_format", "timezone", "decimal_separator", "date_order")
 _METADATA_NAMES = (*OPTIONS, "type", "survey")
+# Each message of an Arrow stream starts with a marker and the length of its header. The last one is empty.
+END_OF_STREAM = b"\xff\xff\xff\xff\0\0\0\0"
+_SCHEMAS_MAX = 256
+_LIST_IDS = {it.id for it in (pa.list_(pa.null()), pa.large_list(pa.null()), pa.list_(pa.null(), 1))}
 
 
 def encode(table: pa.Table) -> common.Table:
@@ -25,14 +30,40 @@ def encode(table: pa.Table) -> common.Table:
 
 def decode(table: common.Table) -> pa.Table:
     """Decodes a response table. An absent table has no columns."""
+    rows = read(table)
+    return pa.Table.from_batches([rows]) if isinstance(rows, pa.RecordBatch) else rows
+
+
+def read(table: common.Table) -> pa.Table | pa.RecordBatch:
+    """Like `decode`, but returns a single record batch as it is."""
     stream = table.arrow
-    return pa.ipc.open_stream(stream).read_all() if stream else pa.table({})
+    if not stream:
+        return pa.table({})
+    start = _header_end(stream, 0)
+    body = _header_end(stream, start)
+    if body < len(stream) and stream.endswith(END_OF_STREAM):
+        message = pa.ipc.read_message(pa.py_buffer(stream).slice(start))
+        # For a few rows in one batch, most of the work is parsing the schema, which responses repeat.
+        if body + len(message.body or b"") + len(END_OF_STREAM) == len(stream):
+            return pa.ipc.read_record_batch(message, _schema(stream[:start]))
+    return pa.ipc.open_stream(stream).read_all()
+
+
+def _header_end(stream: bytes, start: int) -> int:
+    return start + 8 + int.from_bytes(stream[start + 4 : start + 8], "little")
+
+
+@functools.lru_cache(maxsize=_SCHEMAS_MAX)
+def _schema(message: bytes) -> pa.Schema:
+    return pa.ipc.read_schema(pa.py_buffer(message))
 
 
 def metadata(table: pa.Table) -> dict[str, str]:
     """The metadata that nodes read, without its prefix. A key is `NAME`, or `NAME.COLUMN` for one column."""
+    if not (stored := table.schema.metadata):
+        return {}
     entries = {}
-    for key, value in (table.schema.metadata or {}).items():
+    for key, value in stored.items():
         if key.startswith(METADATA_PREFIX.encode()):
             with suppress(UnicodeDecodeError):
                 entries[key.decode().removeprefix(METADATA_PREFIX)] = value.decode()
@@ -69,7 +100,7 @@ def is_bytes(kind: pa.DataType) -> bool:
 
 def is_list(kind: pa.DataType) -> bool:
     """Whether a type holds lists."""
-    return bool(pa.types.is_list(kind) or pa.types.is_large_list(kind) or pa.types.is_fixed_size_list(kind))
+    return kind.id in _LIST_IDS
 
 
 def is_uuid(kind: pa.DataType) -> bool:

@@ -6,6 +6,7 @@ carries its result. Only some lists, and clusters below version 4, get the clien
 
 from __future__ import annotations
 
+import math
 import time
 from dataclasses import dataclass
 
@@ -22,6 +23,8 @@ from .columns import TIMESTAMP, is_bytes, is_list, is_text, storage_type
 from .tables import Types, pages, unshared
 
 _ROWS_MAX = 50_000
+# Up to this many values, a loop is faster than starting an Arrow kernel.
+_LOOP_ROWS_MAX = 8
 _SUPPORT = "conversion"
 # How long a client assumes that a cluster has not been upgraded.
 _RECHECK_SECONDS = 60
@@ -89,12 +92,13 @@ def prepare(table: pa.Table, types: Types, *, infer: bool = True) -> Plan[pa.Tab
     if any(map(mixed.is_mixed, table.schema.types)):
         table = yield from _with_one_reading(table, types)
     table = _with_cast_items(table, types)
+    names = table.schema.names
     converted = {
-        field.name: types.get(field.name)
-        for field, column in zip(table.schema, table.columns, strict=True)
-        if not _is_universal(column, types.get(field.name))
+        name: types.get(name)
+        for name, column in zip(names, table.columns, strict=True)
+        if not _is_universal(column, types.get(name))
     }
-    is_typed = all(name in types for name in table.column_names)
+    is_typed = all(name in types for name in names)
     if (has_options := bool(conventions.options(table))) or converted:
         if not (yield from is_supported(is_required=has_options)):
             for option in conventions.options(table):
@@ -237,7 +241,11 @@ def _is_universal(column: pa.ChunkedArray, target: pa.DataType | None) -> bool:
     own = _UNIVERSAL.get(column.type)
     if own is None or target not in (None, own):
         return False
-    return own != pa.float64() or pc.all(pc.is_finite(column), min_count=0).as_py() is True
+    if own != pa.float64():
+        return True
+    if len(column) <= _LOOP_ROWS_MAX:
+        return all(value is None or math.isfinite(value) for value in column.to_pylist())
+    return pc.all(pc.is_finite(column), min_count=0).as_py() is True
 
 
 def _has_evidence(column: pa.ChunkedArray, target: pa.DataType | None) -> bool:

@@ -130,10 +130,12 @@ def is_coerced(values: Any, inferred: pa.DataType) -> bool:
 
 
 def _has_objects(values: Any) -> bool:
+    if isinstance(values, list):
+        return True
     kind = getattr(values, "dtype", None)
     if str(kind) == "category":
         kind = values.dtype.categories.dtype
-    return isinstance(values, list) or str(kind) == "object"
+    return str(kind) == "object"
 
 
 def _reading(column: pa.ChunkedArray, name: str) -> pa.ChunkedArray:

@@ -46,8 +46,9 @@ def to_table(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
 def to_original_table(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
     """Like `to_table`, for `conversion.prepare`: a column of mixed Python values keeps both its readings."""
     table = _from_rows(rows, names)
-    duplicates = {name for name in table.column_names if table.column_names.count(name) > 1}
-    if duplicates:
+    found = table.schema.names
+    if len(set(found)) < len(found):
+        duplicates = {name for name in found if found.count(name) > 1}
         raise InvalidError(
             f"duplicate columns: {', '.join(sorted(duplicates))}", "rename or drop one of them"
         )
@@ -168,7 +169,7 @@ def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
     if rows != 1:
         arrays |= {name: pa.repeat(arrays[name][0], rows) for name in scalars}
     try:
-        return pa.table(list(arrays.values()), names=[str(name) for name in arrays])
+        return pa.Table.from_arrays(list(arrays.values()), names=[str(name) for name in arrays])
     except pa.ArrowInvalid as error:
         raise InvalidError(
             f"columns differ in length: {error}", "provide one value per row in each column"

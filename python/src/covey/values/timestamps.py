@@ -31,7 +31,7 @@ _NO_TIME = "it is empty; a timestamp is required"
 _TIME_COLUMNS = "time columns"
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class TimeArgument:
     """The argument `time`, under the name that the caller used for it."""
 
