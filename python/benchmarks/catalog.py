@@ -9,15 +9,19 @@ import argparse
 import ctypes
 import json
 import os
+import socket
 import statistics
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import datetime, timezone
 from pathlib import Path
 
 import lightgbm
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 
 import covey
 
@@ -25,6 +29,19 @@ SETTLE_SECONDS, IDLE_SECONDS = 10, 30
 APPLIES, PREDICTIONS = 10, 1000
 # Lets the background work of a change finish, so that its CPU time is counted.
 APPLY_PAUSE_SECONDS = 0.3
+
+
+@contextmanager
+def node(directory: Path) -> Iterator[covey.Client]:
+    """Runs a node on a free port. With `stays`, the process ID is the server's and not its watchdog's."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    with covey.start(directory, port=port, stays=True, timeout=600) as client:
+        try:
+            yield client
+        finally:
+            if client.node:
+                client.node.stop()
 
 
 def view(name: str, description: str = "") -> covey.FeatureView:
@@ -55,9 +72,9 @@ class Benchmark:
         """Adds a view, a service, a model and a deployment for each number, and predicts once with each."""
         client, names = self._client, [f"n{number}" for number in numbers]
         client.apply(*map(view, names), *(covey.FeatureService(it, views=[it]) for it in names))
-        reference = self._model.with_name("reference.csv")
+        reference = self._model.with_name("reference.parquet")
         for name in names:
-            reference.write_text("\n".join([f"{name}__amount", *(f"{it}.5" for it in range(200))]))
+            pq.write_table(pa.table({f"{name}__amount": np.arange(200.0)}), reference)
             client.apply(
                 covey.Model(
                     name,
@@ -123,10 +140,7 @@ def main() -> None:
         parser.error("--sizes must be ascending and at least 2")
     os.environ["COVEY_BINARY"] = options.binary
     results = []
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        covey.start(Path(directory, "node"), timeout=600) as client,
-    ):
+    with tempfile.TemporaryDirectory() as directory, node(Path(directory, "node")) as client:
         benchmark = Benchmark(client, Path(directory))
         for numbers in (range(options.sizes[0]), range(*options.sizes)):
             benchmark.grow(numbers)
