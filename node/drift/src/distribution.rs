@@ -11,7 +11,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::monitoring::monitor::{DriftReport, ROWS_MIN_DEFAULT, segment_column};
+use covey_state::monitoring::monitor::{DriftReport, segment_column};
 use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 
@@ -93,9 +93,8 @@ async fn baseline_of(
     if query.period.is_none() || noise.is_none_or(|noise| !noise.is_learned) {
         return Ok(baseline);
     }
-    let rows_min =
-        monitor_of(&context.control.current(), query.deployment).map_or(ROWS_MIN_DEFAULT, |it| it.rows_min);
-    let first = FirstWindows::read(context, caller, profiled, query, rows_min).await?;
+    let monitor = monitor_of(&context.control.current(), query.deployment).cloned();
+    let first = FirstWindows::read(context, caller, profiled, query, monitor.as_ref()).await?;
     Arc::new(first).complete(context, baseline, query.start).await
 }
 
