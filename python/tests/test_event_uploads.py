@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import cli, wait_until
+from launcher import Node, cli, running, wait_until
 from pyarrow import flight
 
 import covey
@@ -21,6 +22,19 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 START = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(days=1)
 # Each event's amounts, in which 0 is a deletion.
 VERSIONS = dict(enumerate(it for it in itertools.product((0, 1, 2), repeat=4) if any(it)))
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    options = ("--allow-source", str(tmp_path_factory.getbasetemp()))
+    with running(tmp_path_factory.mktemp("nodes") / "node", *options) as node:
+        yield node
+
+
+@pytest.fixture
+def client(node: Node) -> Iterator[covey.Client]:
+    with node.connect() as client:
+        yield client
 
 
 def table(rows: list[tuple[int, int]]) -> pa.Table:
@@ -50,7 +64,9 @@ def amounts(client: covey.Client, view: str) -> dict[int, int]:
     return dict(zip(rows["id"].to_pylist(), rows["amount"].to_pylist(), strict=True))
 
 
-def send(client: covey.Client, name: str, route: str, steps: list[pa.Table], directory: Path) -> None:
+def send(
+    node: Node, client: covey.Client, name: str, route: str, steps: list[pa.Table], directory: Path
+) -> None:
     rows = pa.concat_tables(steps)
     if route == "table":
         client.push(name, rows)
@@ -59,10 +75,9 @@ def send(client: covey.Client, name: str, route: str, steps: list[pa.Table], dir
     elif route == "files":
         for number, step in enumerate(steps):
             pq.write_table(step, directory / f"{number}.parquet")
-        cli(client, "feature", "push", name, "--file", directory, "--batch-size", len(VERSIONS))
+        cli(node.endpoint, "feature", "push", name, "--file", directory, "--batch-size", len(VERSIONS))
     else:
-        assert client.node
-        with flight.connect(f"grpc://{client.node.endpoint}") as connection:
+        with flight.connect(f"grpc://{node.endpoint}") as connection:
             writer, results = connection.do_put(flight.FlightDescriptor.for_path(name), rows.schema)
             writer.write_table(rows)
             writer.done_writing()
@@ -73,17 +88,22 @@ def send(client: covey.Client, name: str, route: str, steps: list[pa.Table], dir
 @pytest.mark.parametrize("is_stream", [False, True])
 @pytest.mark.parametrize("route", ["table", "batches", "files", "flight"])
 def test_the_last_row_wins_and_a_repeat_changes_nothing(
-    client: covey.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: str, is_stream: bool
+    node: Node,
+    client: covey.Client,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    route: str,
+    is_stream: bool,
 ) -> None:
     monkeypatch.setattr(store, "_ROWS_MAX", len(VERSIONS))
     name = f"uploads_{route}_{is_stream:d}"
     view = declare(client, name, is_stream=is_stream)
     steps = [table([(key, it[step]) for key, it in VERSIONS.items()]) for step in range(4)]
     for _ in range(2):
-        send(client, name, route, steps, tmp_path)
+        send(node, client, name, route, steps, tmp_path)
         assert amounts(client, view) == {key: it[-1] for key, it in VERSIONS.items() if it[-1]}
     client.push(name, table([(key, 9 * (key % 2)) for key in VERSIONS]))
-    send(client, name, route, steps, tmp_path)
+    send(node, client, name, route, steps, tmp_path)
     assert amounts(client, view) == {key: 9 for key in VERSIONS if key % 2}
 
 
