@@ -367,6 +367,12 @@ catalog-bench: release python-environment ## compare the cost of a large and a s
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@$(PYTHON)/environment/bin/python python/benchmarks/catalog.py $(RELEASE) --build "release $$(git describe --always --dirty)"
 
+.PHONY: vector-restart-bench
+vector-restart-bench: release python-environment ## time a restart to indexed vector search; writes bench-results/vector-restart.json
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@$(PYTHON)/environment/bin/python python/benchmarks/vector_restart.py $(RELEASE) \
+		--build "release $$(git describe --always --dirty)" --output bench-results/vector-restart.json
+
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
