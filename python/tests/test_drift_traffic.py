@@ -225,3 +225,40 @@ def test_repeated_customers_count_once_per_visit(client: covey.Client) -> None:
     client.build_dataset("tr_visited", rows, service="tr_visits")
     replayed = client.replay_drift(covey.Monitor("trial", "tr_visits", "1d"), dataset="tr_visited")
     pd.testing.assert_frame_equal(by_day(replayed), scores)
+
+
+def store_orders(start: str, days: int, seed: int) -> pd.DataFrame:
+    """Orders from the same 80 stores on every day. Each store has one distance."""
+    rows = traffic(start, days, seed)
+    rows = pd.concat([rows, rows], ignore_index=True)
+    store = np.arange(len(rows)) % 80
+    rows = rows.assign(tr_order=rows.index + seed * 100_000, tr_store=store, distance=100.0 + store)
+    rows["late"] = rows["distance"] + 20 * rows["unused"] > 140
+    return rows[["tr_order", "event_time", "tr_store", "distance", "late"]]
+
+
+def test_a_canary_is_a_sample_of_entities_and_deleted_versions_are_not_replayed(shop: covey.Client) -> None:
+    events = shop.events(
+        "tr_orders", store_orders("2025-04-01", 10, seed=1), id="tr_order", time="event_time"
+    )
+    farthest = events.by("tr_store")["distance"].max("lifetime").alias("farthest")
+    data = events.training_set([events["distance"], farthest], label="late")
+    endpoint = data.train().deploy("tr_canary", monitor="1d", rollout=covey.Rollout([(0.5, "1h")]))
+    data.train(seed=1).deploy("tr_canary")
+    rows = store_orders(SERVED, 4, seed=2).drop(columns="late")
+    rows.loc[rows["event_time"] == rows["event_time"].max(), "distance"] *= 100
+    for _, day in rows.groupby("event_time"):
+        endpoint.score(day)
+    scores = by_day(shop.drift("tr_canary", flush=True))
+    assert alerted(scores) == [3]
+    assert scores["effective_rows"].between(20, 80).all()
+    broken = scores[(scores["day"] == 3) & (scores["feature"] == "distance")]
+    assert list(broken["fault"]) == ["unit_change"] * 2
+    pd.testing.assert_frame_equal(by_day(shop.replay_drift("tr_canary")), scores)
+    with pytest.raises(covey.InvalidError, match="`tr_incidents@1` has no column"):
+        shop.replay_drift("tr_canary", dataset="tr_incidents")
+
+    endpoint.delete()
+    events.delete()
+    shop.apply(covey.Deployment(name="tr_canary", model="tr_trained", alias="live"))
+    assert len(shop.replay_drift(covey.Monitor("trial", "tr_canary", "1d"))) == 0

@@ -1,6 +1,7 @@
 //! Evaluates the windows of one deployment: reads each window, its reference and, for the effects of drifted features, its model.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
@@ -243,7 +244,10 @@ pub(super) fn monitor_for_version(
     context.control.current().monitor_for_model(monitor, is_input)
 }
 
-/// The number of a window's rows that count as one. The previous window is read only if entities repeat.
+/// The number of a window's rows that count as one. Other windows are read only if entities repeat.
+///
+/// A canary assigns each entity to one version. That sampling error is the same in every window, so the difference from the previous
+/// window would hide it.
 async fn repetition(
     context: &Context,
     caller: &Caller,
@@ -252,13 +256,37 @@ async fn repetition(
     window: &DriftWindow,
 ) -> Result<f64, Failure> {
     let own = entities(window);
-    if own.repetition(&EntityCounts::default()) <= 1.0 {
-        return Ok(1.0);
+    let alone = own.repetition(&EntityCounts::default());
+    if alone <= 1.0 || is_split(context, caller, version, query).await? {
+        return Ok(alone);
     }
     let start = query.start.floor_to(query.window_micros);
     let period = (start.plus_micros(-query.window_micros), start);
     let previous = merge_period(context, caller, version, period, query).await?;
     Ok(own.repetition(&entities(&previous)))
+}
+
+/// Whether another version of the model served rows in a window's period. The other models of an ensemble do not count.
+async fn is_split(
+    context: &Context,
+    caller: &Caller,
+    version: &VersionId,
+    query: BaselineQuery<'_>,
+) -> Result<bool, Failure> {
+    let from = query.start.floor_to(query.window_micros);
+    let (until, mut found) = (from.plus_micros(query.window_micros), false);
+    let check = |start: Timestamp, served: VersionId, window: DriftWindow| {
+        if start >= until {
+            return ControlFlow::Break(());
+        }
+        found |= served.model == version.model && served.number != version.number && window.counts.rows > 0;
+        ControlFlow::Continue(())
+    };
+    query
+        .windows
+        .visit(context, caller, query.deployment, from, check)
+        .await?;
+    Ok(found)
 }
 
 fn entities(window: &DriftWindow) -> EntityCounts {

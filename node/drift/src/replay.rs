@@ -5,10 +5,12 @@
 mod dataset;
 
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use covey_ml::drift::score::PREDICTION;
 use covey_ml::profile::segments::Segmenter;
 use covey_proto::v1;
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -20,7 +22,7 @@ use covey_state::time_span::format_time_span;
 use futures::future::BoxFuture;
 
 use super::evaluation::{Evaluation, monitor_for_version};
-use super::references::ProfiledVersion;
+use super::references::{ProfiledVersion, References};
 use super::window_close::is_over;
 use super::windows::{WindowMap, Windows};
 
@@ -69,11 +71,8 @@ pub fn replay<'a>(
             }
             for ((start, version), window) in page {
                 period.start = start.plus_micros(length);
-                let profiled = match references.version(context, caller, &version).await {
-                    Ok(Some(profiled)) => profiled,
-                    // The bins of a deleted version are unknown.
-                    Ok(None) | Err(Failure::NotFound { .. }) => continue,
-                    Err(failure) => return Err(failure),
+                let Some(profiled) = existing_version(context, caller, &references, &version).await? else {
+                    continue;
                 };
                 let named = monitor_for_version(context, &monitor, &profiled);
                 check_counted(&named, &profiled, &window)?;
@@ -97,6 +96,23 @@ pub fn replay<'a>(
             }
         }
     })
+}
+
+/// A version with its profile; `None` if it is deleted or has none. The cache alone would also return deleted versions.
+async fn existing_version(
+    context: &Context,
+    caller: &Caller,
+    references: &References,
+    id: &VersionId,
+) -> Result<Option<Arc<ProfiledVersion>>, Failure> {
+    let found = async {
+        registry::version(context, caller, &id.model, id.number).await?;
+        references.version(context, caller, id).await
+    };
+    match found.await {
+        Err(Failure::NotFound { .. }) => Ok(None),
+        other => other,
+    }
 }
 
 /// The monitor, and the range of window starts.

@@ -59,8 +59,8 @@ pub(super) async fn count(
         let column = input.feature();
         if !dataset.columns.iter().any(|it| it == column) {
             let reason = format!(
-                "`{}` has no column `{column}`, which {id} reads",
-                dataset.spec.name
+                "`{}@{}` has no column `{column}`, which {id} reads",
+                dataset.spec.name, dataset.version
             );
             return Err(Failure::invalid("dataset", reason));
         }
