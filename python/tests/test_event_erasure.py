@@ -154,6 +154,38 @@ def test_a_restore_keeps_an_event_that_had_left_the_erased_entity(cluster: Clust
     assert ids(cluster.client, "copy") == ids(cluster.client, "payments") == [1, 2]
 
 
+def test_a_rebuild_keeps_exactly_the_events_that_survived(cluster: Cluster, tmp_path: Path) -> None:
+    cards: dict[int, list[str | None]] = {
+        3: ["gone", "other"],
+        4: ["other", "gone", "other"],
+        5: ["gone", None],
+        6: ["other", "gone"],
+        7: ["gone", "other", "gone"],
+        8: ["other", "gone"],
+    }
+    rows = [{**event(it, card), "deleted": False} for it, versions in cards.items() for card in versions]
+    rows.append({**event(8, None), "deleted": True})
+    late = [{"id": it, "amount": 7.0, "event_time": minute(it)} for it in range(1, 9)]
+    endpoint = cluster.nodes[0].endpoint
+    cluster.client.push("payments", rows)
+    cluster.cli("backup", "create", str(tmp_path / "backup"))
+    cluster.client.erase({"card": ["gone"]}, suppress_pushes=True)
+    exported = cluster.client.export_suppression_list(tmp_path / "list")
+    with running(tmp_path / "other") as node, node.connect() as other:
+        imported = cli(node.endpoint, "feature", "suppression", "import", exported)
+        assert (imported["new_entries"], imported["erased_events_in_file"]) == (1, 4)
+        declare(other)
+        for client in (cluster.client, other):
+            client.push("payments", rows)
+            client.push("payments", late, partial=True)
+            history = client.history("payments")
+            stored = {it["id"]: it["card"] for it in history.arrow.to_pylist()}
+            assert stored == {2: "kept", 3: "other", 4: "other", 5: None}
+            assert ids(client, "shops") == [2, 3, 4, 5]
+    report = cli(endpoint, "restore", tmp_path / "backup", "--only", "view/payments", "--as", "copy")
+    assert [report["restored"][0][it] for it in ("erased_entities", "erased_events")] == [None, 7]
+
+
 def test_a_key_with_a_dot_is_not_a_prefix(cluster: Cluster) -> None:
     client = cluster.client
     client.apply(*stream("dotted", "payments.id", [AMOUNT]))

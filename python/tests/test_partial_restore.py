@@ -85,7 +85,7 @@ def test_a_deleted_view_returns_as_of_a_time_without_erased_entities(
     )
     restore = f"covey restore backups --as-of {before} --only view/payments --as copy"
     assert shell.json(restore)["restored"] == [
-        {"kind": "view", "name": "copy", "count": 2, "erased_entities": 1}
+        {"kind": "view", "name": "copy", "count": 2, "erased_entities": 1, "erased_events": None}
     ]
     assert read(client, "copy", 1, 1.5, 4) == [(1, "first", 1), (10, "first", 11)]
     assert read(client, "copy", 2, 4) == [(None, None, 0)]

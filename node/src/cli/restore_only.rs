@@ -69,13 +69,14 @@ impl Part {
         };
         let report = partial_restore::restore(&clients.0, &clients.1, point, selection).await;
         let report = report.map_err(|error| to_cli_error(error, "fix the error and repeat the command"))?;
-        let mut listing = Listing::new(&["kind", "name", "count", "erased entities"]);
+        let mut listing = Listing::new(&["kind", "name", "count", "erased entities", "erased events"]);
         for item in report.restored {
             listing.row([
                 item.kind.into(),
                 item.name.into(),
                 item.count.into(),
-                item.erased.into(),
+                item.erased_entities.into(),
+                item.erased_events.into(),
             ]);
         }
         report.notices.iter().for_each(|line| print_notice(line));

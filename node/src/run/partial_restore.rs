@@ -64,7 +64,9 @@ pub(crate) struct Restored {
     /// Its rows or versions.
     pub(crate) count: Option<u64>,
     /// The entities that were erased since the backup.
-    pub(crate) erased: Option<u64>,
+    pub(crate) erased_entities: Option<u64>,
+    /// For a stored stream instead, the events that have lost some or all versions.
+    pub(crate) erased_events: Option<u64>,
 }
 
 /// The backup's side of a restore.
@@ -285,11 +287,14 @@ impl Origin<'_> {
         }
         for ((view, name), definition) in views.iter().zip(definitions) {
             target.finish_view(definition).await?;
+            let erased_count = erased.get(&view.id).copied().unwrap_or(0);
+            let is_stream = view.definition.stores_stream();
             report.restored.push(Restored {
                 kind: "view",
                 name: name.clone(),
                 count: rows.get(&view.id).copied(),
-                erased: Some(erased.get(&view.id).copied().unwrap_or(0)),
+                erased_entities: (!is_stream).then_some(erased_count),
+                erased_events: is_stream.then_some(erased_count),
             });
         }
         for (view, name) in derived {
@@ -433,7 +438,8 @@ impl Report {
             kind,
             name,
             count,
-            erased: None,
+            erased_entities: None,
+            erased_events: None,
         });
     }
 }

@@ -55,12 +55,15 @@ impl Suppression {
             Self::Export { file } => export(client, &file, output).await,
             Self::Import { file } => {
                 let mut replies = Vec::new();
-                for content in suppression_list::read(&file)?.encode_requests() {
+                let list = suppression_list::read(&file)?;
+                let events = list.entries.keys().filter(|hash| is_tombstone(hash)).count();
+                for content in list.encode_requests() {
                     let request = with_long_timeout(v1::ImportSuppressionListRequest { content });
                     let reply = client.features().import_suppression_list(request).await?;
                     replies.push(reply.into_inner());
                 }
-                suppression_list::print(Card::default(), replies.first(), output);
+                let card = Card::default().with("erased events in file", events);
+                suppression_list::print(card, replies.first(), output);
                 Ok(())
             }
             Self::Remove(remove) => remove.run(client, output).await,

@@ -13,8 +13,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::project::{DEFAULT_PROJECT, Project, SEPARATOR, qualify};
 use covey_state::governance::graph::used_by;
+use covey_state::machine::expiry::FINISHED_WORK_RETENTION_MICROS;
 use covey_state::machine::validation::check_name;
 use covey_state::rows::source::{Source, SourceRecord};
+use covey_state::time_span::DAY;
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
 
@@ -135,7 +137,11 @@ pub(super) async fn check_name_is_free(
     match found.first() {
         None => Ok(()),
         Some(first) => {
-            let reason = format!("{first} would pass to a project named `{project}`; choose another name");
+            let days = FINISHED_WORK_RETENTION_MICROS / DAY;
+            let reason = format!(
+                "{first} would pass to a project named `{project}`; choose another name, or wait until all such records have \
+                 expired: finished jobs and pipeline runs are kept for {days} days, and monitoring data for its retention"
+            );
             Err(Failure::invalid("name", reason))
         }
     }

@@ -1,7 +1,7 @@
 //! Erases the events of stored streams that refer to the entities, in the stream and in all its views.
 //!
 //! For example, erasing a card also removes its payments from the view of merchants. An event whose current version refers to another card
-//! loses only the earlier versions that refer to this one.
+//! loses only the earlier versions that refer to this one. It gets no tombstone, which would keep it out of a rebuilt stream.
 //!
 //! Invariant: an event leaves the views before it leaves the stream, because a repeated erasure finds it only there.
 
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_datasets::dataset;
 use covey_features::group::{EventScan, Search, TraceMatches, key_text};
-use covey_features::stream::{Projection, outbox, read_some, stored};
+use covey_features::stream::{Projection, StreamEvent, outbox, read_some, stored};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;
@@ -41,10 +41,19 @@ struct Found {
     current: BTreeSet<EntityKey>,
     /// The replaced versions that do, by event.
     replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
-    /// All those events, by the entity's join keys in the order of the request.
+    /// Those events that do not survive, by the entity's join keys in the order of the request.
     by_entity: BTreeMap<Vec<String>, Vec<EntityKey>>,
     /// For each derived view, what it has of all those events.
     derived: Vec<Events>,
+}
+
+impl Found {
+    /// Whether the erasure keeps the event's last version that has values.
+    fn survives(&self, event: &StreamEvent) -> bool {
+        let last = event.versions.iter().rfind(|(_, values)| values.is_some());
+        last.zip(self.replaced.get(&event.id))
+            .is_some_and(|((version, _), erased)| !erased.contains(&version.row))
+    }
 }
 
 /// Where the events of a stored stream have the entities' join keys; `None` for any other view.
@@ -238,12 +247,19 @@ async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView])
         .chain(found.replaced.keys())
         .cloned()
         .collect();
+    let mut survivors = BTreeSet::new();
     while !pending.is_empty() {
         for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
             for values in event.versions.iter().filter_map(|(_, values)| values.as_ref()) {
                 add_version(&mut found.derived, &event.id, values);
             }
+            if found.survives(&event) {
+                survivors.insert(event.id);
+            }
         }
+    }
+    for ids in found.by_entity.values_mut() {
+        ids.retain(|id| !survivors.contains(id));
     }
     Ok(found)
 }
