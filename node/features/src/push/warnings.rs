@@ -9,7 +9,8 @@ use covey_state::entity::JoinKey;
 use covey_state::machine::output::RowWarning;
 
 /// The message for skipped rows in a view with an event key.
-pub(super) const SUPERSEDED: &str = "already stored, but a later correction remains in effect; to make these values current again, \
+pub(super) const SUPERSEDED: &str = "already stored, but a later correction remains in effect, which may be a later row of the same \
+                                     input; to make these values current again, \
                                      push them with a newer `created_time`, or replace the view's rows";
 /// The message for skipped rows in other views, where a correction cannot be distinguished from a tied event.
 pub(super) const TIED: &str = "already stored, and followed by another row with the same event time; this is harmless for distinct \
