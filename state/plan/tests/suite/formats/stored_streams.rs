@@ -6,7 +6,9 @@ use covey_state::governance::erasure::Erasure;
 use covey_state::row::RowVersion;
 use covey_state::rows::columnar_push::PackedRows;
 use covey_state::rows::derivation::{DerivationCursor, DerivedRows, LogTime, OutboxEntry, StreamCommand};
+use covey_state::rows::event::uploads::ProvisionalDeletion;
 use covey_state::rows::event::{Event, EventVersion};
+use covey_state::rows::marks::Upload;
 use covey_state::value::Value;
 use covey_state::{Command, Record};
 
@@ -66,6 +68,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         ("PutView.stored_stream", Command::PutView(stream)),
         ("InstallSchema.derived_in", Command::InstallSchema(view)),
         ("PushRows.entity_keys", push),
+        ("PushRows.upload", restoring_push()),
         (
             "Stream.Derive",
             Command::Stream(StreamCommand::Derive(derived.into())),
@@ -120,5 +123,37 @@ pub(super) fn records() -> Vec<(&'static str, Record)> {
         ("LogTime", STATE.into()),
         ("Derivation", cursor().into()),
         ("Event.derived_from", event.into()),
+        ("Event.uploads", uploaded_event().into()),
     ]
+}
+
+fn restoring_push() -> Command {
+    let mut push = samples::push(vec![samples::payment("c1", 0, 1.0)]);
+    if let Command::PushRows { marks, .. } = &mut push {
+        marks.upload = Some(Upload {
+            id: 7,
+            is_restore: true,
+        });
+    }
+    push
+}
+
+fn uploaded_event() -> Event {
+    let mut event = Event::default();
+    for (ordinal, deleted) in [(0, false), (1, true)] {
+        let version = EventVersion {
+            row: RowVersion { ordinal, ..VERSION },
+            deleted,
+        };
+        event.insert(version);
+        event.set_cursor(7, version);
+    }
+    let uploads = event.uploads.as_mut().unwrap();
+    uploads.provisional = Some(ProvisionalDeletion {
+        row: VERSION,
+        upload: 7,
+        entry: 8,
+    });
+    uploads.undone.push(VERSION);
+    event
 }
