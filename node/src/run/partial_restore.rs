@@ -69,6 +69,19 @@ pub(crate) struct Restored {
     pub(crate) erased_events: Option<u64>,
 }
 
+impl Restored {
+    fn view(view: &InstalledView, name: &str, rows: Option<u64>, erased: u64) -> Self {
+        let is_stream = view.definition.stores_stream();
+        Self {
+            kind: "view",
+            name: name.to_owned(),
+            count: rows,
+            erased_entities: (!is_stream).then_some(erased),
+            erased_events: is_stream.then_some(erased),
+        }
+    }
+}
+
 /// The backup's side of a restore.
 struct Origin<'a> {
     point: &'a RestorePoint,
@@ -287,15 +300,11 @@ impl Origin<'_> {
         }
         for ((view, name), definition) in views.iter().zip(definitions) {
             target.finish_view(definition).await?;
-            let erased_count = erased.get(&view.id).copied().unwrap_or(0);
-            let is_stream = view.definition.stores_stream();
-            report.restored.push(Restored {
-                kind: "view",
-                name: name.clone(),
-                count: rows.get(&view.id).copied(),
-                erased_entities: (!is_stream).then_some(erased_count),
-                erased_events: is_stream.then_some(erased_count),
-            });
+            let (rows, erased) = (
+                rows.get(&view.id).copied(),
+                erased.get(&view.id).copied().unwrap_or(0),
+            );
+            report.restored.push(Restored::view(view, name, rows, erased));
         }
         for (view, name) in derived {
             let definition = self.definition(target, view, &name).await?;
