@@ -8,7 +8,8 @@ pub mod expiry;
 pub mod outbox;
 mod projection;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -32,7 +33,7 @@ use crate::group::{Bounds, Query, Reply, StoredVersion, run_queries};
 const QUERY_EVENTS_MAX: usize = 25_000;
 /// The maximum number of commands in flight for one derivation.
 const COMMANDS_IN_FLIGHT_MAX: usize = 16;
-/// The retries while a schema or a split reaches the groups.
+/// The retries while a schema reaches the groups.
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_millis(250));
 
 /// An event, as its stream had it at one time.
@@ -140,10 +141,7 @@ async fn derive(ctx: &Context, caller: &Caller, work: &Work<'_>) -> Result<Deriv
         let delay = backoff.next_delay();
         match derive_with(ctx, caller, &catalog, work).await {
             Err(Failure::Rejected(
-                Rejection::Moved(_)
-                | Rejection::NotFound { .. }
-                | Rejection::Conflict { .. }
-                | Rejection::WrongState { .. },
+                Rejection::NotFound { .. } | Rejection::Conflict { .. } | Rejection::WrongState { .. },
             )) => {
                 if caller.remaining() <= delay {
                     return Err(Failure::unavailable(
@@ -180,25 +178,72 @@ async fn derive_with(
     let mut pending = if projections.is_empty() { Vec::new() } else { work.ids.to_vec() };
     while !pending.is_empty() {
         let events = read_some(ctx, caller, stream, &mut pending).await?;
+        send(
+            ctx,
+            caller,
+            catalog,
+            &projections,
+            &events,
+            work.dropped,
+            &mut derived,
+        )
+        .await?;
+    }
+    Ok(derived)
+}
+
+/// Sends events to the groups of the views. After a split, only the rejected rows are sent again, because starting over could fail
+/// for as long as any group splits.
+async fn send(
+    ctx: &Context,
+    caller: &Caller,
+    catalog: &ControlState,
+    projections: &[Projection<'_>],
+    events: &[StreamEvent],
+    dropped: &[(EntityKey, Vec<Value>)],
+    derived: &mut Derived,
+) -> Result<(), Failure> {
+    // The groups that rejected rows in the last round, and the catalog that routed those rows.
+    let mut rejected: Option<(BTreeSet<GroupId>, Arc<ControlState>)> = None;
+    loop {
+        let routing = ctx.control.current();
+        let route = |view: &InstalledView, entity: &EntityKey| {
+            let group_in = |catalog: &ControlState| catalog.slots.group_of_entity(view.span, entity);
+            let is_due = rejected
+                .as_ref()
+                .is_none_or(|(groups, earlier)| groups.contains(&group_in(earlier)));
+            is_due.then(|| group_in(&routing))
+        };
         let mut commands = Vec::new();
-        for projection in &projections {
-            commands.extend(projection.commands(catalog, &events, work.dropped)?);
+        for projection in projections {
+            commands.extend(projection.commands(catalog, route, events, dropped)?);
         }
         // Adjacent proposals to a group share a replication round, and so a sync.
         for concurrent in commands.chunks_mut(COMMANDS_IN_FLIGHT_MAX) {
             concurrent.sort_by_key(|(group, _)| *group);
         }
-        let mut proposals = Vec::new();
+        let (slots, mut proposals) = (&routing.slots, Vec::new());
         for (group, rows) in commands {
-            proposals.push(propose(ctx, caller, group, StreamCommand::Derive(Box::new(rows))));
+            proposals.push(async move {
+                let result = propose(ctx, caller, group, StreamCommand::Derive(Box::new(rows))).await;
+                Ok::<_, Failure>((group, ctx.groups.unless_moved(caller, slots, result).await?))
+            });
         }
         let mut results = futures::stream::iter(proposals).buffer_unordered(COMMANDS_IN_FLIGHT_MAX);
-        while let Some((group, index)) = results.try_next().await? {
+        let mut moved = BTreeSet::new();
+        while let Some((addressed, position)) = results.try_next().await? {
+            let Some((group, index)) = position else {
+                moved.insert(addressed);
+                continue;
+            };
             let newest = derived.positions.entry(group).or_default();
             *newest = index.max(*newest);
         }
+        if moved.is_empty() {
+            return Ok(());
+        }
+        rejected = Some((moved, Arc::clone(&routing)));
     }
-    Ok(derived)
 }
 
 async fn propose(

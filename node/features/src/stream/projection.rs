@@ -145,9 +145,12 @@ impl<'a> Projection<'a> {
     }
 
     /// The commands that give the view these events, with their groups.
+    ///
+    /// `route` returns the group of an entity, or `None` to leave it out.
     pub(super) fn commands(
         &self,
         catalog: &ControlState,
+        route: impl Fn(&InstalledView, &EntityKey) -> Option<GroupId>,
         events: &[StreamEvent],
         dropped: &[(EntityKey, Vec<Value>)],
     ) -> Result<Vec<(GroupId, DerivedRows)>, Failure> {
@@ -177,7 +180,9 @@ impl<'a> Projection<'a> {
             .collect();
         let (mut open, mut commands) = (BTreeMap::<GroupId, Rows<'_>>::new(), Vec::new());
         for ((entity, events), key) in by_entity.into_iter().zip(keys.chunks(self.keys.len())) {
-            let group = catalog.slots.group_of_entity(self.view.span, &entity);
+            let Some(group) = route(self.view, &entity) else {
+                continue;
+            };
             let rows = open.entry(group).or_default();
             for event in events {
                 if rows.bytes >= COMMAND_BYTES_MAX || rows.rows.len() + event.versions.len() > ROWS_MAX {
