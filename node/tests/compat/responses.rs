@@ -61,6 +61,14 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
+    fn reversed(&self) -> Self {
+        Self {
+            before: self.after.clone(),
+            after: self.before.clone(),
+            ..self.clone()
+        }
+    }
+
     /// The path of the metric, if this is one of its bounds and has moved outwards.
     fn widened_metric(&self) -> Option<&str> {
         let (before, after) = (self.before.parse::<f64>().ok()?, self.after.parse::<f64>().ok()?);
@@ -105,10 +113,27 @@ pub(crate) fn assert_compatible(
     earlier: &[CliResponse],
     run_queries: impl Fn() -> Vec<CliResponse>,
 ) {
-    let mut lost = find_regressions(release, earlier, &run_queries());
+    assert_none_lost(release, || find_regressions(release, earlier, &run_queries()));
+}
+
+/// Like [`assert_compatible`], for responses of the built binary and then of the release, which lacks the corrections.
+pub(crate) fn assert_compatible_after_rollback(
+    release: &str,
+    built: &[CliResponse],
+    run_queries: impl Fn() -> Vec<CliResponse>,
+) {
+    assert_none_lost(release, || {
+        let mut lost = differences(built, &run_queries());
+        lost.retain(|difference| !is_corrected(release, &difference.reversed()));
+        lost
+    });
+}
+
+fn assert_none_lost(release: &str, find: impl Fn() -> Vec<Difference>) {
+    let mut lost = find();
     if !lost.is_empty() && lost.iter().all(Difference::is_drift_query) {
         // Predictions may have been scored between two queries. A second run returns consistent responses.
-        lost = self::find_regressions(release, earlier, &run_queries());
+        lost = find();
     }
     let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
     assert!(lost.is_empty(), "since {release}:\n{}", lost.join("\n"));
@@ -116,14 +141,15 @@ pub(crate) fn assert_compatible(
 
 /// Returns the parts of the earlier responses that the later ones lack, except those corrected since that release.
 fn find_regressions(release: &str, earlier: &[CliResponse], later: &[CliResponse]) -> Vec<Difference> {
-    let is_corrected = |difference: &Difference| {
-        CORRECTIONS
-            .iter()
-            .any(|correction| correction.explains(release, difference))
-    };
     let mut lost = differences(earlier, later);
-    lost.retain(|difference| !is_corrected(difference));
+    lost.retain(|difference| !is_corrected(release, difference));
     lost
+}
+
+fn is_corrected(release: &str, difference: &Difference) -> bool {
+    CORRECTIONS
+        .iter()
+        .any(|correction| correction.explains(release, difference))
 }
 
 impl Correction {

@@ -7,7 +7,7 @@ use covey_testkit::terminal::Terminal;
 
 use crate::compat::fixture;
 use crate::compat::release::{self, QuerySet, Release};
-use crate::compat::responses::{CliResponse, assert_compatible};
+use crate::compat::responses::{CliResponse, assert_compatible, assert_compatible_after_rollback};
 
 /// A node on a copy of a release's data directory, and the two binaries that run it in turn.
 struct RollbackFixture<'a> {
@@ -66,7 +66,7 @@ impl RollbackFixture<'_> {
         let written = query_all(self);
         self.stop().await;
         self.start(&self.released.clone()).await;
-        assert_compatible(&self.release.commit, &written, || query_all(self));
+        assert_compatible_after_rollback(&self.release.commit, &written, || query_all(self));
         self.stop().await;
     }
 
