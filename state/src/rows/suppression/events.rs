@@ -32,8 +32,8 @@ pub(super) fn with_prefix(hash: Digest) -> Digest {
     Digest::new(bytes)
 }
 
-/// The hash of the tombstone of an event that was erased by the join keys with these names. It identifies the stream by its entity, which
-/// a restore does not rename. Exported lists depend on it, so it must never change.
+/// The hash of the tombstone of an event that was erased by the join keys with these names. It identifies the stream by its name, because
+/// other streams may use the same IDs. Exported lists depend on it, so it must never change.
 pub fn tombstone_hash(
     key: &HashKey,
     project: &str,
@@ -45,7 +45,7 @@ pub fn tombstone_hash(
     names.sort();
     let scope = format!(
         "{project}/{}/{}",
-        local_name(&stream.definition.entity),
+        local_name(&stream.definition.name),
         names.join("/")
     );
     let parts: Vec<String> = stream.join_keys.iter().map(|it| it.name.clone()).collect();
