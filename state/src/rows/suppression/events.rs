@@ -32,8 +32,8 @@ pub(super) fn with_prefix(hash: Digest) -> Digest {
     Digest::new(bytes)
 }
 
-/// The hash of the tombstone of an event that was erased by the join keys with these names. It identifies the stream by its name, because
-/// other streams may use the same IDs. Exported lists depend on it, so it must never change.
+/// The hash of the tombstone of an event that was erased by the join keys with these names. Exported
+/// lists depend on it, so it must never change.
 pub fn tombstone_hash(
     key: &HashKey,
     project: &str,
@@ -45,11 +45,19 @@ pub fn tombstone_hash(
     names.sort();
     let scope = format!(
         "{project}/{}/{}",
-        local_name(&stream.definition.name),
+        local_name(&stream.definition.entity),
         names.join("/")
     );
     let parts: Vec<String> = stream.join_keys.iter().map(|it| it.name.clone()).collect();
-    with_prefix(key.hash(&scope, &parts, id))
+    for_stream(with_prefix(key.hash(&scope, &parts, id)), &stream.definition.name)
+}
+
+/// The same event's tombstone in the stream with this name. Streams that share an entity can use one ID for different events. The
+/// name has its own bytes of the hash, so that a restore under another name can copy tombstones without knowing their IDs.
+pub fn for_stream(tombstone: Digest, stream: &str) -> Digest {
+    let (mut bytes, name) = (*tombstone.as_bytes(), Digest::of(local_name(stream).as_bytes()));
+    bytes[8..16].copy_from_slice(&name.as_bytes()[..8]);
+    Digest::new(bytes)
 }
 
 /// A write to a stored stream.
