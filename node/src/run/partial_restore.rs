@@ -112,7 +112,7 @@ pub(crate) async fn restore(
         report.notices = restore_suppression::add_newer_backup(point, &mut list);
     }
     list.merge(applied.clone());
-    let inheritance = Inheritance::new(&list, &live);
+    let inheritance = Inheritance::new(&list, live);
     if matches!(selection.object, Object::View(_)) && inheritance.is_incomplete() {
         warn(
             "this cluster's suppression list lacks erasures of the backup's cluster: before you declare a source for the view, add \
@@ -166,7 +166,13 @@ impl Origin<'_> {
             .ok_or_else(|| self.lacks("view", name))?;
         target.load_catalog().await?;
         self.copy_views(target, &[(view, new_name.to_owned())], report)
-            .await
+            .await?;
+        if view.definition.stores_stream() {
+            self.inheritance
+                .copy_tombstones(target.cluster, name, new_name)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn restore_project(

@@ -1,4 +1,4 @@
-//! Gives a restored project a snapshot of the original's suppression entries.
+//! Gives a restored project a snapshot of the original's suppression entries, and a restored stream its tombstones.
 //!
 //! Invariant: entries that the running cluster lacks are added only to the snapshot, so they affect no other project.
 
@@ -7,6 +7,7 @@ use covey_client::{Client, with_long_timeout};
 use covey_proto::v1;
 use covey_state::Timestamp;
 use covey_state::access::project::{Project, ProjectOrigin};
+use covey_state::rows::suppression::events::{for_stream, is_tombstone};
 use covey_state::rows::suppression::{ListFile, snapshot_hash};
 
 /// What a restored project inherits.
@@ -15,11 +16,13 @@ pub(super) struct Inheritance {
     restored_at: Timestamp,
     /// The entries that the running cluster lacks, as one that did not write the backup does.
     missing: ListFile,
+    /// The entries of the running cluster.
+    live: ListFile,
 }
 
 impl Inheritance {
     /// Compares all known entries with those of the running cluster.
-    pub(super) fn new(known: &ListFile, live: &ListFile) -> Self {
+    pub(super) fn new(known: &ListFile, live: ListFile) -> Self {
         let times = known.entries.values().map(|entry| entry.at.plus_micros(1));
         let mut missing = known.clone();
         missing
@@ -28,6 +31,7 @@ impl Inheritance {
         Self {
             restored_at: times.fold(covey_cli_core::clock::now(), Ord::max),
             missing,
+            live,
         }
     }
 
@@ -64,14 +68,39 @@ impl Inheritance {
                 saved.entries.extend(entry.map(|entry| (hash, *entry)));
             }
         }
-        if saved.entries.is_empty() {
-            return Ok(());
-        }
-        for content in saved.encode_requests() {
-            let request = with_long_timeout(v1::ImportSuppressionListRequest { content });
-            let imported = cluster.features().import_suppression_list(request).await;
-            imported.context("adding the original's suppression entries")?;
-        }
-        Ok(())
+        add_entries(cluster, &saved).await
     }
+
+    /// Gives the copy of a stored stream the tombstones of the original.
+    pub(super) async fn copy_tombstones(
+        &self,
+        cluster: &Client,
+        original: &str,
+        copy: &str,
+    ) -> anyhow::Result<()> {
+        let own = self
+            .live
+            .entries
+            .iter()
+            .filter(|(hash, _)| is_tombstone(hash) && for_stream(**hash, original) == **hash);
+        let copied = ListFile {
+            keys: self.live.keys.clone(),
+            entries: own
+                .map(|(hash, entry)| (for_stream(*hash, copy), *entry))
+                .collect(),
+        };
+        add_entries(cluster, &copied).await
+    }
+}
+
+async fn add_entries(cluster: &Client, saved: &ListFile) -> anyhow::Result<()> {
+    if saved.entries.is_empty() {
+        return Ok(());
+    }
+    for content in saved.encode_requests() {
+        let request = with_long_timeout(v1::ImportSuppressionListRequest { content });
+        let imported = cluster.features().import_suppression_list(request).await;
+        imported.context("adding the original's suppression entries")?;
+    }
+    Ok(())
 }
