@@ -68,7 +68,7 @@ impl Inheritance {
                 saved.entries.extend(entry.map(|entry| (hash, *entry)));
             }
         }
-        add_entries(cluster, &saved).await
+        add_entries(cluster, saved).await
     }
 
     /// Gives the copy of a stored stream the tombstones of the original.
@@ -89,11 +89,11 @@ impl Inheritance {
                 .map(|(hash, entry)| (for_stream(*hash, copy), *entry))
                 .collect(),
         };
-        add_entries(cluster, &copied).await
+        add_entries(cluster, copied).await
     }
 }
 
-async fn add_entries(cluster: &Client, saved: &ListFile) -> anyhow::Result<()> {
+async fn add_entries(cluster: &Client, saved: ListFile) -> anyhow::Result<()> {
     if saved.entries.is_empty() {
         return Ok(());
     }
