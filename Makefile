@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 # The two development builds. The full one adds the leaf crates, and reuses every library of the core one.
 WORKSPACE := --locked --workspace --no-default-features
-LEAVES := covey-bench covey-kafka covey-lake covey-neural
+LEAVES := covey-bench covey-kafka covey-lake covey-neural covey-sql
 MINIMAL_BUILD := $(WORKSPACE) $(addprefix --exclude ,$(LEAVES))
 export CORE_BUILD := $(MINIMAL_BUILD) --features covey/demo
 export FULL_BUILD := $(WORKSPACE) --features covey/full

@@ -1,0 +1,1 @@
+//! Reads and writes databases through ADBC drivers.
