@@ -6,14 +6,16 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::frame::strings::StringValues;
 
-/// With fewer rows per known string, binary search is as fast as building a hash table.
-const ROWS_PER_NAME_MIN: usize = 4;
+/// Marks a key that does not identify its string.
+const HASHED: u64 = 1 << 63;
 
 /// Maps distinct strings to indices.
 #[derive(Debug, Default)]
 pub(crate) struct Dictionary<'a> {
     strings: Vec<&'a str>,
-    /// Hash table keyed by the low hash bits. A slot holds an index plus 1, or 0 if empty. At most half full.
+    /// The [`key`] of each string.
+    keys: Vec<u64>,
+    /// The hash table. A slot holds an index plus 1, or 0 if empty. At most half full.
     slots: Vec<u32>,
 }
 
@@ -26,6 +28,7 @@ impl<'a> Dictionary<'a> {
         let slot = self.slot(text);
         if self.slots[slot] == 0 {
             self.strings.push(text);
+            self.keys.push(key(text));
             self.slots[slot] = self.strings.len() as u32;
         }
         self.slots[slot] as usize - 1
@@ -46,11 +49,12 @@ impl<'a> Dictionary<'a> {
 
     /// The slot that holds, or would hold, a string.
     fn slot(&self, text: &str) -> usize {
-        let mut hasher = DefaultHasher::new();
-        text.hash(&mut hasher);
-        let mask = self.slots.len() - 1;
-        let mut slot = hasher.finish() as usize & mask;
-        while self.slots[slot] > 0 && self.strings[self.slots[slot] as usize - 1] != text {
+        let (key, mask) = (key(text), self.slots.len() - 1);
+        let holds =
+            |index: usize| self.keys[index] == key && (key & HASHED == 0 || self.strings[index] == text);
+        let product = u128::from(key) * 0x9e37_79b9_7f4a_7c15;
+        let mut slot = ((product >> 32) ^ (product >> 64)) as usize & mask;
+        while self.slots[slot] > 0 && !holds(self.slots[slot] as usize - 1) {
             slot = (slot + 1) & mask;
         }
         slot
@@ -63,6 +67,16 @@ impl<'a> Dictionary<'a> {
             self.slots[slot] = index as u32 + 1;
         }
     }
+}
+
+/// A short string itself, after a leading 1, or the hash of a longer one.
+fn key(text: &str) -> u64 {
+    if text.len() < size_of::<u64>() {
+        return text.bytes().fold(1, |key, byte| key << 8 | u64::from(byte));
+    }
+    let mut hasher = DefaultHasher::new();
+    text.hash(&mut hasher);
+    hasher.finish() | HASHED
 }
 
 /// The count of each string, in no particular order.
@@ -84,7 +98,8 @@ pub(crate) fn lookup_indices<'a>(
     values: &'a StringValues,
 ) -> impl Iterator<Item = Option<usize>> + 'a {
     let mut dictionary = Dictionary::default();
-    if values.len() >= ROWS_PER_NAME_MIN * names.len() {
+    // For fewer rows, binary search is as fast as building the table.
+    if values.len() >= names.len().max(32) {
         names.iter().for_each(|name| {
             dictionary.intern(name);
         });
@@ -119,6 +134,27 @@ mod tests {
         assert_eq!(actual.len(), expected.len());
         assert_eq!(actual.into_iter().collect::<BTreeMap<_, _>>(), expected);
         assert!(counts(&vec![None].into()).is_empty());
+    }
+
+    #[test]
+    fn zero_bytes_and_lengths_distinguish_strings() {
+        let texts = [
+            "",
+            "\0",
+            "\0\0",
+            "\u{1}",
+            "a",
+            "\0a",
+            "a\0",
+            "1234567",
+            "\u{1}1234567",
+            "12345678",
+            "123456789",
+        ];
+        let mut dictionary = Dictionary::default();
+        for (index, text) in texts.iter().enumerate().chain(texts.iter().enumerate()) {
+            assert_eq!(dictionary.intern(text), index);
+        }
     }
 
     #[test]

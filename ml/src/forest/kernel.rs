@@ -12,6 +12,7 @@
 //!
 //! All of them sum a row's leaves in tree order and at the forest's precision.
 
+mod bin_classes;
 mod bits;
 mod byte_codes;
 mod conditions;

@@ -8,6 +8,7 @@
 //! Ancestors split at `low` and `high`, so a top-down pass computes every set. A row's leaf index is the number of sets that
 //! contain it. Its Gray code is cheap: bit `j` is the parity of the sets whose `k` is an odd multiple of `2^j`.
 
+use super::bin_classes;
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
 use super::leaves::{BYTE_LEAVES, Leaves, NodeSpan};
@@ -41,8 +42,10 @@ struct Step {
 /// A forest compiled for the bitset kernel.
 #[derive(Debug)]
 pub(super) struct BitsetKernel {
-    /// All conditions, by list of cuts.
+    /// All conditions, by list of cuts. Sets hold classes instead of bins.
     conditions: Vec<Condition>,
+    /// For each list of cuts with set conditions, the class of each bin and the last class.
+    classes: Vec<Option<(Vec<u16>, u16)>>,
     steps: Vec<Step>,
     simd: SimdLevel,
 }
@@ -100,8 +103,19 @@ impl BitsetKernel {
                 children += 2;
             }
         }
+        let mut merged = conditions.all.clone();
+        let mut classes = vec![None; conditions.cuts.len()];
+        for list in merged.chunk_by_mut(|one, other| one.cuts == other.cuts) {
+            if matches!(list[0].right, Right::Among(_)) {
+                let index = list[0].cuts;
+                let class_of = bin_classes::merge(list, conditions.cuts[index].missing());
+                let last = *class_of.iter().max()?;
+                classes[index] = Some((class_of, last));
+            }
+        }
         Some(BitsetKernel {
-            conditions: conditions.all.clone(),
+            conditions: merged,
+            classes,
             steps,
             simd,
         })
@@ -169,8 +183,15 @@ impl BitsetKernel {
             let values = block.values(cuts.column);
             let mut bins = [0; ROWS];
             cuts.bins(values, &mut bins[..values.len()], self.simd);
+            let mut last = cuts.missing();
+            if let Some((class_of, last_class)) = &self.classes[index] {
+                for bin in &mut bins[..values.len()] {
+                    *bin = class_of[usize::from(*bin)];
+                }
+                last = *last_class;
+            }
             scratch.bins.clear();
-            scratch.bins.resize((cuts.missing() as usize + 1) * W, 0);
+            scratch.bins.resize((usize::from(last) + 1) * W, 0);
             let rows: &mut [Rows<W>] = scratch.bins.as_chunks_mut().0;
             // Use a stride, because consecutive rows often update the same word and would stall on each other.
             for row in (0..8).flat_map(|first| (first..values.len()).step_by(8)) {
@@ -185,7 +206,9 @@ impl BitsetKernel {
 
     /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.conditions) + size_of_val(&*self.steps)
+        let classes = self.classes.iter().flatten();
+        let classes: usize = classes.map(|(class_of, _)| size_of_val(&**class_of)).sum();
+        size_of_val(&*self.conditions) + classes + size_of_val(&*self.steps)
     }
 }
 
@@ -194,7 +217,7 @@ impl BitsetKernel {
 fn evaluate_conditions<const W: usize>(conditions: &[Condition], bins: &[Rows<W>], right: &mut [Rows<W>]) {
     let missing = bins[bins.len() - 1];
     let mut above = [0; W];
-    let mut next = bins.len() - 2;
+    let mut next = bins.len().saturating_sub(2);
     for (condition, right) in conditions.iter().zip(right) {
         match &condition.right {
             Right::Above(bin, missing_right) => {
@@ -208,12 +231,16 @@ fn evaluate_conditions<const W: usize>(conditions: &[Condition], bins: &[Rows<W>
                 }
             }
             Right::Among(bits) => {
-                *right = [0; W];
-                for (index, rows) in bins.iter().enumerate() {
-                    if bits[index / 64] >> (index % 64) & 1 == 1 {
-                        union_into(right, rows);
+                // A split names the categories that go left, which are usually few.
+                let mut left = [0; W];
+                for (word, bins) in bits.iter().zip(bins.chunks(64)) {
+                    let mut members = !word;
+                    while members != 0 {
+                        union_into(&mut left, &bins[members.trailing_zeros() as usize]);
+                        members &= members - 1;
                     }
                 }
+                *right = left.map(|word| !word);
             }
         }
     }

@@ -25,7 +25,7 @@ pub(super) struct Condition {
 pub(super) enum Right {
     /// Bins above this one. The flag says whether missing values go right.
     Above(Reverse<u16>, bool),
-    /// Bins whose bits are set.
+    /// Bins whose bits are set. The bits after the last bin are set too.
     Among(Box<[u64]>),
 }
 
