@@ -1,8 +1,12 @@
 //! Source addresses and the operator's allowlist check.
 
+mod database;
+
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
+
+pub use self::database::DatabaseName;
 
 /// The location of a data source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +17,8 @@ pub enum Address {
     Topic(TopicName),
     /// The URL of a schema registry or catalog, without a trailing slash. It is only valid in the allowlist.
     Http(String),
+    /// A SQL database.
+    Database(DatabaseName),
 }
 
 /// A directory or a single file.
@@ -43,6 +49,9 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("file", text));
+        if DatabaseName::has_scheme(scheme) {
+            return DatabaseName::parse(scheme, rest).map(Self::Database);
+        }
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
         if scheme != "file" && host.contains('@') {
             return Err("an address must not contain credentials; set them in the environment".to_owned());
@@ -124,6 +133,7 @@ impl Address {
             (Self::Http(url), Self::Http(root)) => url
                 .strip_prefix(root.as_str())
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+            (Self::Database(name), Self::Database(allowed)) => name.is_within(allowed),
             (_, _) => false,
         }
     }
@@ -134,7 +144,10 @@ impl Address {
             (
                 Self::Directory(StorageLocation::Local(path)),
                 Self::Directory(StorageLocation::Local(root)),
-            ) => path.starts_with(root) || path.starts_with(resolve_symlinks(root)),
+            )
+            | (Self::Database(DatabaseName::Sqlite(path)), Self::Database(DatabaseName::Sqlite(root))) => {
+                path.starts_with(root) || path.starts_with(resolve_symlinks(root))
+            }
             (_, _) => self.is_within(root),
         }
     }
@@ -162,6 +175,7 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(location) => location.fmt(f),
+            Self::Database(name) => name.fmt(f),
             Self::Http(url) => f.write_str(url),
             Self::Topic(TopicName {
                 brokers,

@@ -1,12 +1,15 @@
-//! Named connections: credentials that the operator binds to Kafka brokers and HTTP services.
+//! Named connections: credentials that the operator binds to Kafka brokers, databases and HTTP services.
 //!
 //! Invariants: credentials are returned only for the address that they are bound to; secrets appear in no error or debug output.
+
+mod database;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+pub use self::database::DatabaseLogin;
 use crate::address::Address;
 
 /// The settings of an entry for Kafka brokers, besides `address`.
@@ -46,6 +49,10 @@ pub struct Credentials {
     pub cert: Option<PathBuf>,
     /// The private key of `cert`.
     pub key: Option<PathBuf>,
+    /// The options of a database driver.
+    pub options: BTreeMap<String, Secret>,
+    /// The projects that may use a database entry, besides the default project.
+    pub projects: Vec<String>,
 }
 
 /// A SASL mechanism.
@@ -78,9 +85,14 @@ impl Connection {
         let (known, has_tls) = match &address {
             Address::Topic(brokers) => (KAFKA_SETTINGS, brokers.has_tls),
             Address::Http(url) => (HTTP_SETTINGS, url.starts_with("https://")),
+            Address::Database(name) => {
+                let credentials = database::credentials(name, settings)?;
+                self.0.push((address, credentials));
+                return Ok(());
+            }
             Address::Directory(_) => {
                 return Err(format!(
-                    "address `{address}` must start with kafka://, kafkas://, http:// or https://"
+                    "address `{address}` must start with kafka://, kafkas://, http:// or https://, or name a database"
                 ));
             }
         };
@@ -179,6 +191,7 @@ impl Credentials {
             ca: take("ca").map(PathBuf::from),
             cert: take("cert").map(PathBuf::from),
             key: take("key").map(PathBuf::from),
+            ..Self::default()
         };
         match credentials.conflict(has_tls) {
             Some(conflict) => Err(conflict.to_owned()),

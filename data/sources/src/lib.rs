@@ -5,11 +5,13 @@
 //! files that belong to each version. Backups in an object store are written and read through [`Bucket`].
 //!
 //! Topics and table logs are read by `covey-kafka` and `covey-lake`, which the binary registers in [`kafka`] and [`lake`].
+//! Databases are accessed by `covey-sql`, which it registers in [`database`].
 //!
 //! Invariants: nothing outside the given address and its [`Access`] is read, whatever a table's metadata says; a table's files are read
 //! only through its log.
 
 mod bucket;
+pub mod database;
 pub mod http;
 pub mod kafka;
 pub mod lake;

@@ -11,6 +11,8 @@ pub enum MissingFeature {
     Kafka,
     /// Delta Lake and Iceberg tables.
     Lake,
+    /// SQL databases.
+    Sql,
 }
 
 impl From<MissingFeature> for FileReadError {
@@ -18,6 +20,7 @@ impl From<MissingFeature> for FileReadError {
         let (name, feature) = match missing {
             MissingFeature::Kafka => ("Kafka", "kafka"),
             MissingFeature::Lake => ("Delta Lake or Iceberg", "lake"),
+            MissingFeature::Sql => ("database", "sql"),
         };
         Self::new(
             format!("this build of Covey has no {name} support"),

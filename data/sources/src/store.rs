@@ -303,7 +303,7 @@ fn parse_absolute(path: &str) -> Option<StorageLocation> {
     let hadoop = path.strip_prefix("file:").filter(|rest| !rest.starts_with("//"));
     match hadoop.unwrap_or(path).parse::<Address>() {
         Ok(Address::Directory(location)) => Some(location),
-        Ok(Address::Topic(_) | Address::Http(_)) | Err(_) => None,
+        Ok(Address::Topic(_) | Address::Http(_) | Address::Database(_)) | Err(_) => None,
     }
 }
 

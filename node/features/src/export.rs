@@ -140,7 +140,7 @@ fn allowed(ctx: &Context, text: &str) -> Result<StorageLocation, Failure> {
         .any(|root| address.is_within(root));
     match address {
         Address::Directory(location) if is_allowed => Ok(location),
-        Address::Directory(_) | Address::Topic(_) | Address::Http(_) => {
+        Address::Directory(_) | Address::Topic(_) | Address::Http(_) | Address::Database(_) => {
             let node = ctx.groups.node();
             let reason = format!(
                 "node {node} may not write to `{text}`; start every node with --allow-export for this location"

@@ -5,12 +5,14 @@
 mod certificate;
 mod cluster_wide;
 mod connections;
+mod databases;
 mod display;
 mod key;
 mod mail;
 mod options;
 mod receivers;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -125,6 +127,8 @@ pub struct Config {
     pub allowed_exports: Vec<Address>,
     /// The locations that scheduled backups may write to.
     pub allowed_backups: Vec<Address>,
+    /// The libraries of the database drivers that may be loaded, by driver name.
+    pub allowed_drivers: BTreeMap<String, PathBuf>,
     /// The file with the keys of scheduled backups and of a restore.
     pub backup_key_file: Option<PathBuf>,
     /// The credentials of ingestion sources.
@@ -168,6 +172,7 @@ impl Config {
             allowed_sources: addresses("allow-source", &options.allow_source)?,
             allowed_exports: addresses("allow-export", &options.allow_export)?,
             allowed_backups: addresses("allow-backup", &options.allow_backup)?,
+            allowed_drivers: databases::drivers(&options.allow_driver)?,
             backup_key_file: options.backup_key_file,
             connections: Connections::open(options.connections.as_deref())?,
             key: KeySource::choose(options.key_file, options.key_command, &data_dir)?,

@@ -38,6 +38,11 @@ impl fmt::Display for Config {
         writeln!(f, "allow-source = {sources:?}")?;
         let exports: Vec<String> = self.allowed_exports.iter().map(Address::to_string).collect();
         writeln!(f, "allow-export = {exports:?}")?;
+        let drivers = self.allowed_drivers.iter();
+        let drivers: Vec<String> = drivers
+            .map(|(name, library)| format!("{name}={}", library.display()))
+            .collect();
+        writeln!(f, "allow-driver = {drivers:?}")?;
         let backups: Vec<String> = self.allowed_backups.iter().map(Address::to_string).collect();
         writeln!(f, "allow-backup = {backups:?}")?;
         if let Some(file) = &self.backup_key_file {

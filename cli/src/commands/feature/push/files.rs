@@ -44,6 +44,12 @@ impl Files {
                     "declare it as `kind: Source`",
                 ));
             }
+            Some(Ok(Address::Database(_))) => {
+                return Err(CliError::usage(
+                    "cannot push from a database",
+                    "declare it as `kind: Source`",
+                ));
+            }
             Some(Ok(Address::Http(_))) => {
                 return Err(CliError::usage(
                     "cannot push from an HTTP address",
