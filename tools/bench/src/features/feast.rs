@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use super::values::{COLUMNS, ENTITIES, entity_values, name};
-use crate::serving::feast::FeastServer;
+use crate::serving::feast::{FeastServer, feature_list};
 use crate::serving::http::Http;
 use crate::serving::target::ONLINE_FEATURES;
 
@@ -27,7 +27,8 @@ fn csv() -> String {
 
 /// The request body for these entities' features.
 fn request_body(entities: &[u64]) -> String {
-    format!(r#"{{"feature_service":"numbers","entities":{{"id":{entities:?}}}}}"#)
+    let features = feature_list((0..COLUMNS).map(name));
+    format!(r#"{{"features":{features},"entities":{{"id":{entities:?}}}}}"#)
 }
 
 /// A connection.

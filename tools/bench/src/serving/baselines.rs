@@ -1,5 +1,5 @@
 //! The server processes with which Covey is compared. `deploy/prerequisites.sh --bench` installs them. MLServer runs inference in
-//! process, which is its fastest setting.
+//! process and without metrics, which is its fastest setting.
 //!
 //! Invariant: dropping a server kills its process.
 
@@ -55,7 +55,7 @@ impl BaselineServer {
             "host": "127.0.0.1",
             "grpc_port": port,
             "http_port": free_port()?,
-            "metrics_port": free_port()?,
+            "metrics_endpoint": null,
             "parallel_workers": 0,
             "debug": false,
         });

@@ -81,6 +81,12 @@ impl FeastServer {
     }
 }
 
+/// The JSON list that requests these features. Feast serves one entity faster from a list than from a feature service.
+pub(crate) fn feature_list(names: impl Iterator<Item = String>) -> String {
+    let references: Vec<String> = names.map(|name| format!("numbers:{name}")).collect();
+    serde_json::Value::from(references).to_string()
+}
+
 async fn send(address: &str, request: &str) -> Result<()> {
     let mut connection = Http::connect(address).await?;
     connection.post(ONLINE_FEATURES, request).await.map(drop)

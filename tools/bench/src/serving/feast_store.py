@@ -8,7 +8,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pandas as pd
-from feast import Entity, FeatureService, FeatureStore, FeatureView, Field, FileSource, ValueType
+from feast import Entity, FeatureStore, FeatureView, Field, FileSource, ValueType
 from feast.types import Float64
 
 SETTINGS = """project: bench
@@ -25,7 +25,7 @@ entity_key_serialization_version: 3
 
 
 def main() -> None:
-    """Declares an entity, a view with the columns of the file, and the service `numbers`, and stores the rows."""
+    """Declares an entity and the view `numbers` with the columns of the file, and stores the rows."""
     Path("feature_store.yaml").write_text(SETTINGS.format(redis=sys.argv[1]))
     rows = pd.read_csv("rows.csv").assign(event_timestamp=pd.Timestamp.now("UTC"))
     rows.to_parquet("rows.parquet")
@@ -40,11 +40,8 @@ def main() -> None:
         source=FileSource(path="rows.parquet", timestamp_field="event_timestamp"),
     )
     store = FeatureStore(".")
-    # Feast recommends precomputed vectors, one Redis field per entity, for latency-critical services.
-    service = FeatureService(name="numbers", features=[numbers], precompute_online=True, precompute_omit_names=True)
-    store.apply([entity, numbers, service])
+    store.apply([entity, numbers])
     store.write_to_online_store("numbers", rows)
-    store.precompute_feature_service("numbers")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ use covey_proto::inference::{InferTensorContents, ModelInferRequest, ModelInferR
 use serde::Deserialize;
 use tonic::transport::{Channel, Endpoint};
 
+use super::feast::feature_list;
 use super::http::Http;
 use super::rows;
 
@@ -166,7 +167,8 @@ struct Column {
 
 /// The request to Feast's server for the features of a place.
 pub(super) fn feast_request(place: &str) -> String {
-    format!(r#"{{"feature_service":"numbers","entities":{{"place":["{place}"]}}}}"#)
+    let features = feature_list((0..rows::FEATURES).map(rows::feature));
+    format!(r#"{{"features":{features},"entities":{{"place":["{place}"]}}}}"#)
 }
 
 /// The stored features of a place, in the order of the model's inputs.
