@@ -119,10 +119,10 @@ impl TailSurvey {
             let FeatureShape::Categorical(shape) = &feature.shape else {
                 continue;
             };
-            for value in frame.texts(&feature.name)?.iter().flatten() {
+            for (value, rows) in crate::dictionary::counts(frame.texts(&feature.name)?) {
                 let hash = hash(value);
                 if column.tail.find(&shape.categories, value, hash).is_none() {
-                    column.add(hash);
+                    column.add(hash, rows);
                 }
             }
         }
@@ -177,13 +177,13 @@ impl ColumnSurvey {
         }
     }
 
-    fn add(&mut self, hash: u64) {
-        self.buckets[bucket(hash)] += 1;
+    fn add(&mut self, hash: u64, rows: u64) {
+        self.buckets[bucket(hash)] += rows;
         if is_tracked(hash, self.tail.sampling) {
             let entry = self.is_repeated.entry(hash);
             entry
                 .and_modify(|is_repeated| *is_repeated = true)
-                .or_insert(false);
+                .or_insert(rows > 1);
         }
         while self.is_repeated.len() > TRACKED_MAX {
             self.tail.sampling += 1;
@@ -286,7 +286,7 @@ mod tests {
     fn beyond_the_limit_a_sample_is_tracked_whatever_the_order() {
         let survey = |keys: &mut dyn Iterator<Item = u64>| {
             let mut column = ColumnSurvey::new(0, &[]);
-            keys.for_each(|key| column.add(mix(key)));
+            keys.for_each(|key| column.add(mix(key), 1));
             (column.tail.scale(), column.is_repeated)
         };
         let keys = 0..TRACKED_MAX as u64 + 10;

@@ -41,7 +41,10 @@ const HISTORY_ROWS_MAX: usize = 1 << 22;
 
 /// The state of a pass that samples a training set.
 struct Sampler {
-    parts: Vec<Frame>,
+    /// `None` if all rows have one time.
+    parts: Option<Vec<Frame>>,
+    /// `None` if no feature has a long tail.
+    tails: Option<TailSurvey>,
     profile: ReferenceProfile,
     spec: TrainingSpec,
     /// The event time column.
@@ -85,12 +88,11 @@ pub async fn complete(
         dataset_sha256: if omits_hash { String::new() } else { dataset.content.to_string() },
     }));
     profile.vectors = vectors(&profile).into_keys().collect();
-    let profile = add_tails(context, dataset, spec, profile).await?;
-    add_history(context, dataset, spec, artifact.clone(), profile).await
+    add_tails_and_history(context, dataset, spec, artifact.clone(), profile).await
 }
 
-/// Records how the windows of the training period differ, from a sample of the rows.
-async fn add_history(
+/// Records the rare categories of all rows and, from a sample, how the windows of the training period differ.
+async fn add_tails_and_history(
     context: &Context,
     dataset: &DatasetManifest,
     spec: &TrainingSpec,
@@ -106,12 +108,16 @@ async fn add_history(
         .run(move || DatasetFile::open(file))
         .await?
         .span(&time);
-    if span.is_none_or(|(first, last)| first == last) {
+    let parts = span.is_some_and(|(first, last)| first != last).then(Vec::new);
+    let tails = TailSurvey::new(&profile);
+    if parts.is_none() && tails.is_none() {
         return Ok(profile);
     }
-    let (vectors, rows) = (vectors(&profile), HISTORY_ROWS_MAX.min(dataset.rows as usize));
+    let rows_max = if tails.is_some() { usize::MAX } else { HISTORY_ROWS_MAX };
+    let (vectors, rows) = (vectors(&profile), rows_max.min(dataset.rows as usize));
     let state = Sampler {
-        parts: Vec::new(),
+        parts,
+        tails,
         profile,
         spec: spec.clone(),
         time,
@@ -119,10 +125,17 @@ async fn add_history(
     };
     let Sampler {
         parts,
+        tails,
         mut profile,
         time,
         ..
-    } = read(context, dataset, vectors, HISTORY_ROWS_MAX, state, sample_part).await?;
+    } = read(context, dataset, vectors, rows_max, state, sample_part).await?;
+    if let Some(tails) = tails {
+        tails.finish(&mut profile);
+    }
+    let Some(parts) = parts else {
+        return Ok(profile);
+    };
     let record = move || -> Result<ReferenceProfile, Failure> {
         let sample = Frame::concat(&parts).map_err(count_error)?;
         drop(parts);
@@ -137,16 +150,23 @@ async fn add_history(
     context.compute.run(record).await
 }
 
-/// Samples the inputs and event times of one part.
+/// Counts the rare categories of one part, and samples its inputs and event times.
 fn sample_part(sampler: &mut Sampler, part: &Frame, span: &PartitionSpan) -> Result<(), Failure> {
     let Sampler {
         parts,
+        tails,
         profile,
         spec,
         time,
         rows,
     } = sampler;
     let inputs = spec.reference_inputs(part, span).map_err(count_error)?;
+    if let Some(tails) = tails {
+        tails.add(profile, &inputs).map_err(count_error)?;
+    }
+    let Some(parts) = parts else {
+        return Ok(());
+    };
     let mask = profile.history_sample(span.first..span.first + inputs.rows(), *rows);
     let sample = inputs.filter(&mask).map_err(count_error)?;
     let columns = sample
@@ -155,35 +175,6 @@ fn sample_part(sampler: &mut Sampler, part: &Frame, span: &PartitionSpan) -> Res
         .filter(|it| it.name == *time || profile.position(&it.name).is_some());
     parts.push(Frame::new(columns.cloned().collect()).map_err(count_error)?);
     Ok(())
-}
-
-/// Records the rare categories of the features that have a long tail.
-async fn add_tails(
-    context: &Context,
-    dataset: &DatasetManifest,
-    spec: &TrainingSpec,
-    profile: ReferenceProfile,
-) -> Result<ReferenceProfile, Failure> {
-    let vectors = vectors(&profile);
-    let Some(survey) = TailSurvey::new(&profile) else {
-        return Ok(profile);
-    };
-    let state = (survey, profile, spec.clone());
-    let (survey, mut profile, _) = read(
-        context,
-        dataset,
-        vectors,
-        usize::MAX,
-        state,
-        |state, part, span| {
-            let (survey, profile, spec) = state;
-            let inputs = spec.reference_inputs(part, span).map_err(count_error)?;
-            survey.add(profile, &inputs).map_err(count_error)
-        },
-    )
-    .await?;
-    survey.finish(&mut profile);
-    Ok(profile)
 }
 
 /// The training set of a version that Covey trained, unless it was deleted or erased, or is in another cluster.
@@ -296,10 +287,10 @@ pub async fn read<T: Send + 'static>(
         .collect();
     let spans = PartitionSpan::from_sizes(sizes);
     let stride = rows.div_ceil(rows_max).max(1);
+    let file = context.compute.run(move || DatasetFile::open(file)).await?;
+    let file = file.with_vectors(vectors);
     for span in spans.into_iter().rev().step_by(stride) {
-        let file = file.clone();
-        let data = context.compute.run(move || DatasetFile::open(file)).await?;
-        let data = data.with_vectors(vectors.clone());
+        let data = file.clone();
         let bytes = data.memory_bytes() / dataset.rows * span.rows as u64;
         let (owner, deadline) = (
             LeaseOwner::unique("drift reference"),
