@@ -4,7 +4,8 @@
 //! scores move towards the middle, the expected AUC falls. A change in the probability at a given score is invisible.
 //!
 //! The interval predicts the measured value. It covers the noise of the missing labels and of the calibration, and widens by as much
-//! as the calibration's own periods deviate beyond their noise.
+//! as the calibration's own periods deviate beyond their noise. More rows do not average that deviation out, and neither do more
+//! days, because consecutive days share their conditions.
 
 use super::curve::Curve;
 use super::interval::Z;
@@ -44,6 +45,15 @@ pub struct CalibratedScores<'a> {
     groups: Vec<ScoreGroup>,
     /// How far their design effect exceeds that of the calibration.
     added_effect: f64,
+}
+
+/// How far the labeled periods deviate from the curve beyond their noise, in one metric.
+#[derive(Default)]
+struct Deviation {
+    /// As a multiple of the variance of independent labels.
+    ratio: f64,
+    /// As the variance between a new period and the mean of the labeled ones.
+    variance: f64,
 }
 
 impl Calibrator {
@@ -155,11 +165,12 @@ impl Calibrator {
         self.calibrate(scores)?.estimate(metric)
     }
 
-    /// The factor by which a metric's variance exceeds that of independent labels.
-    fn dispersion(&self, metric: &Metric) -> f64 {
+    fn deviation(&self, metric: &Metric) -> Deviation {
+        let (mut rows, mut unsampled_variances) = (0.0_f64, 0.0_f64);
         let (mut count, mut squared_errors, mut variances) = (0.0_f64, 0.0_f64, 0.0_f64);
         for (period, groups) in &self.periods {
-            let Ok(expected) = metric.expected(groups) else {
+            let all: Vec<ScoreGroup> = groups.iter().map(|group| self.before_sampling(group)).collect();
+            let (Ok(expected), Ok(unsampled)) = (metric.expected(groups), metric.expected(&all)) else {
                 continue;
             };
             let terms = period.groups.iter().zip(groups).zip(&expected.slopes);
@@ -167,15 +178,32 @@ impl Calibrator {
                 .map(|((seen, group), slope)| slope * (seen.positives - group.positives))
                 .sum();
             count += 1.0;
+            rows += period.rows();
+            unsampled_variances += period.rows() * unsampled.variance(&all);
             squared_errors += period.rows() * error * error;
             variances += period.rows() * expected.variance(groups);
         }
         if count < PERIODS_MIN || variances <= 0.0 {
-            return self.design_effect;
+            return Deviation::default();
         }
         let excess = squared_errors / variances * count / (count - 1.0) - self.design_effect;
         // Approximates Student's t quantile for the part that only the periods show.
-        self.design_effect + excess.max(0.0) * (1.0 + 3.0 / (count - 1.0))
+        let ratio = excess.max(0.0) * (1.0 + 3.0 / (count - 1.0));
+        Deviation {
+            ratio,
+            variance: ratio * unsampled_variances / rows * (1.0 + 1.0 / count),
+        }
+    }
+
+    /// A group with the rows that sampling by label has removed.
+    fn before_sampling(&self, group: &ScoreGroup) -> ScoreGroup {
+        let factor = libm::exp(self.offset);
+        let positives = group.positives / factor.min(1.0);
+        ScoreGroup {
+            score: group.score,
+            rows: positives + (group.rows - group.positives) * factor.max(1.0),
+            positives,
+        }
     }
 }
 
@@ -190,7 +218,10 @@ impl CalibratedScores<'_> {
         let variance =
             expected.variance(groups) + calibrator.curve.squared_error(groups, &expected.slopes)?;
         let added = expected.variance(groups).max(0.0) * self.added_effect;
-        let standard_error = (variance.max(0.0) * calibrator.dispersion(metric) + added).sqrt();
+        let (noise, deviation) = (variance.max(0.0), calibrator.deviation(metric));
+        // A window with fewer rows than a period may be a few hours, which deviate more than their day.
+        let by_time = (noise * deviation.ratio).max(deviation.variance);
+        let standard_error = (noise * calibrator.design_effect + by_time + added).sqrt();
         // The Cornish-Fisher correction extends the interval towards rare events.
         let skew = (Z * Z - 1.0) / 6.0 * expected.third_moment(groups) / variance.max(f64::MIN_POSITIVE);
         let (lowest, highest) = metric.range();

@@ -159,3 +159,23 @@ fn scoring_each_entity_ten_times_does_not_narrow_an_interval() {
         assert!((error(copies) / expected - 1.0).abs() < 0.05, "{copies}");
     }
 }
+
+#[test]
+fn more_rows_do_not_average_out_the_differences_between_days() {
+    let rows = |errors: usize| {
+        let mut rows: Vec<(f64, f64)> = [(0.0, 0.2), (1.0, 0.8)].repeat(1_000 - errors);
+        rows.extend([(1.0, 0.2), (0.0, 0.8)].repeat(errors));
+        summarize(rows)
+    };
+    // Daily accuracies of 0.7 and 0.9 have a standard deviation of 0.1.
+    for (errors, expected) in [([100, 300], 0.1..0.12), ([200, 200], 0.0..0.01)] {
+        let days: Vec<LabeledScores> = errors.repeat(14).into_iter().map(rows).collect();
+        let calibrator = Calibrator::fit(&LabeledScores::concat(&days)).unwrap();
+        for pairs in [1_000, 50_000] {
+            let estimate = calibrator
+                .estimate(&Metric::Accuracy, &[0.2, 0.8].repeat(pairs))
+                .unwrap();
+            assert!(expected.contains(&estimate.standard_error), "{estimate:?}");
+        }
+    }
+}
