@@ -47,16 +47,35 @@ impl EntityCounts {
 
     /// The number of rows that count as one, for the key that repeats most; at least 1. `previous` may be empty.
     pub fn repetition(&self, previous: &EntityCounts) -> f64 {
-        let mut largest: f64 = 1.0;
-        for (key, counts) in self.0.iter().enumerate() {
+        self.largest(|key, counts| {
             if counts.iter().filter(|rows| **rows > 0).count() < OCCUPIED_MIN {
-                continue;
+                return 1.0;
             }
-            let alone = dispersion(counts, &[u64::from(u32::MAX); BUCKETS]);
-            let earlier = previous.0.get(key).filter(|it| it.iter().any(|rows| *rows > 0));
-            largest = largest.max(earlier.map_or(alone, |earlier| alone.min(dispersion(counts, earlier))));
-        }
-        if largest < REPETITION_MIN { 1.0 } else { largest }
+            previous
+                .of(key)
+                .map_or(f64::MAX, |earlier| dispersion(counts, earlier))
+        })
+    }
+
+    /// The number of rows that count as one because their entities were assigned to this version, and those of `others` were not;
+    /// at least 1. It applies to keys with any number of values: a region that all versions serve cancels out.
+    pub fn assignment(&self, others: &EntityCounts) -> f64 {
+        self.largest(|key, counts| others.of(key).map_or(1.0, |other| dispersion(counts, other)))
+    }
+
+    /// The largest estimate of any key. None exceeds the rows per entity.
+    fn largest(&self, estimate: impl Fn(usize, &[u64]) -> f64) -> f64 {
+        let estimates = (0..self.0.len()).filter_map(|key| {
+            let counts = self.of(key)?;
+            Some(estimate(key, counts).min(dispersion(counts, &[u64::from(u32::MAX); BUCKETS])))
+        });
+        estimates.filter(|it| *it >= REPETITION_MIN).fold(1.0, f64::max)
+    }
+
+    /// The counts of a key, if any row has it.
+    fn of(&self, key: usize) -> Option<&[u64]> {
+        let counts = self.0.get(key)?;
+        counts.iter().any(|rows| *rows > 0).then_some(counts.as_slice())
     }
 }
 

@@ -29,7 +29,7 @@ pub const PREDICTION: &str = "prediction";
 pub const SIGNIFICANCE_LEVEL: f64 = 0.004;
 /// The smallest part of the significance level that is spent on the prediction. The features share the rest.
 const PREDICTION_WEIGHT_MIN: f64 = 0.1;
-/// Repeated entities never reduce a sample below this many rows.
+/// Repeated visits never reduce a sample below this many rows, so that one dominant entity cannot hide a change.
 const EFFECTIVE_ROWS_MIN: f64 = 20.0;
 /// The model uses an input if its [reliance](super::effect::reliance) is at least this.
 const USED_RELIANCE: f64 = 0.02;
@@ -88,6 +88,8 @@ pub struct Conditions<'a> {
     pub noise: Option<&'a Noise>,
     /// The number of rows that [count as one](super::entities::EntityCounts::repetition). Less than 1 means 1.
     pub repetition: f64,
+    /// The same for the [assignment](super::entities::EntityCounts::assignment) of entities to versions, which can leave one row.
+    pub assignment: f64,
     /// The model's [reliance](super::effect::reliance) on features, where it is known.
     pub reliance: Option<&'a BTreeMap<String, f64>>,
 }
@@ -95,7 +97,8 @@ pub struct Conditions<'a> {
 impl Conditions<'_> {
     /// The repetition that applies to a sample of this size.
     pub fn repetition_in(&self, rows: u64) -> f64 {
-        self.repetition.min(rows as f64 / EFFECTIVE_ROWS_MIN).max(1.0)
+        let by_visits = self.repetition.min(rows as f64 / EFFECTIVE_ROWS_MIN);
+        by_visits.max(self.assignment.min(rows as f64)).max(1.0)
     }
 
     /// Clears the findings that do not matter to the model.

@@ -220,3 +220,51 @@ fn a_shift_away_from_zero_is_no_unit_change() {
         );
     }
 }
+
+#[test]
+fn a_canary_with_few_entities_alerts_only_on_a_broken_input() {
+    let columns = |stores: &[u8], factor: f64| -> [Vec<f64>; 3] {
+        let values: Vec<f64> = stores
+            .repeat(200)
+            .into_iter()
+            .map(|store| factor * (100.0 + f64::from(store)))
+            .collect();
+        [values.clone(), values.clone(), values]
+    };
+    // The second key is a channel, which every store has.
+    let entities = |stores: &[u8]| {
+        let mut counts = EntityCounts::default();
+        for store in stores {
+            counts.observe(
+                &[0, 1]
+                    .map(|channel| [Some(*store), Some(channel), None, None])
+                    .repeat(100),
+            );
+        }
+        counts
+    };
+    let (mut random, mut stores) = (Random(78), (0..40).collect::<Vec<u8>>());
+    let rows = frame(columns(&stores, 1.0));
+    let profile = ReferenceProfile::build(
+        &NAMES.map(FeatureSpec::numeric),
+        &rows,
+        rows.floats(NAMES[0]).unwrap(),
+    )
+    .unwrap();
+    assert_eq!(entities(&stores[..3]).assignment(&entities(&stores[..3])), 1.0);
+    let mut false_alerts = 0;
+    for size in [1_usize, 2, 3, 5, 10, 18].repeat(10) {
+        stores.sort_by_cached_key(|_| random.uniform().to_bits());
+        let (own, others) = stores.split_at(size);
+        let conditions = Conditions {
+            assignment: entities(own).assignment(&entities(others)),
+            ..Conditions::default()
+        };
+        assert!((180.0..=200.0).contains(&conditions.assignment));
+        let verdict =
+            |factor: f64| report(&profile, &counts(&profile, columns(own, factor)), conditions).verdict;
+        false_alerts += usize::from(verdict(1.0) == Verdict::Drifted);
+        assert!(size < 5 || verdict(100.0) == Verdict::Drifted, "{size}");
+    }
+    assert!(false_alerts <= 1, "{false_alerts}");
+}

@@ -1,11 +1,9 @@
 //! Evaluates the windows of one deployment: reads each window, its reference and, for the effects of drifted features, its model.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
-use covey_ml::drift::entities::EntityCounts;
 use covey_registry::registry::reference::in_process_model;
 use covey_registry::scorer::Scorer;
 use covey_runtime::caller::Caller;
@@ -19,7 +17,8 @@ use covey_state::{Key, Record, Timestamp};
 use super::WINDOW_MICROS_DEFAULT;
 use super::counts::SegmentedCounts;
 use super::first_windows::{FirstWindows, is_replaced};
-use super::references::{Baseline, BaselineQuery, Period, ProfiledVersion, References, merge_period};
+use super::references::{Baseline, BaselineQuery, Period, ProfiledVersion, References};
+use super::repetition::Repetition;
 use super::verdict::{Comparison, has_drifted_inputs};
 use super::windows::Windows;
 
@@ -48,7 +47,7 @@ struct Inputs {
     baseline: Arc<Baseline>,
     counts: SegmentedCounts,
     window_micros: i64,
-    repetition: f64,
+    repetition: Repetition,
 }
 
 impl<'a> Evaluation<'a> {
@@ -116,7 +115,7 @@ impl<'a> Evaluation<'a> {
             windows: self.windows,
         };
         let baseline = self.baseline(&caller, &profiled, query).await?;
-        let repetition = repetition(context, &caller, &profiled.id, query, window).await?;
+        let repetition = Repetition::read(context, &caller, &profiled.id, query, window).await?;
         let inputs = Arc::new(Inputs {
             counts: SegmentedCounts::from_log(&profiled.profile, window)?,
             profiled: Arc::clone(&profiled),
@@ -242,61 +241,6 @@ pub(super) fn monitor_for_version(
     let features = &profiled.profile.features;
     let is_input = |name: &str| features.iter().any(|it| component::feature(&it.name) == name);
     context.control.current().monitor_for_model(monitor, is_input)
-}
-
-/// The number of a window's rows that count as one. Other windows are read only if entities repeat.
-///
-/// A canary assigns each entity to one version. That sampling error is the same in every window, so the difference from the previous
-/// window would hide it.
-async fn repetition(
-    context: &Context,
-    caller: &Caller,
-    version: &VersionId,
-    query: BaselineQuery<'_>,
-    window: &DriftWindow,
-) -> Result<f64, Failure> {
-    let own = entities(window);
-    let alone = own.repetition(&EntityCounts::default());
-    if alone <= 1.0 || is_split(context, caller, version, query).await? {
-        return Ok(alone);
-    }
-    let start = query.start.floor_to(query.window_micros);
-    let period = (start.plus_micros(-query.window_micros), start);
-    let previous = merge_period(context, caller, version, period, query).await?;
-    Ok(own.repetition(&entities(&previous)))
-}
-
-/// Whether another version of the model served rows in a window's period. The other models of an ensemble do not count.
-async fn is_split(
-    context: &Context,
-    caller: &Caller,
-    version: &VersionId,
-    query: BaselineQuery<'_>,
-) -> Result<bool, Failure> {
-    let from = query.start.floor_to(query.window_micros);
-    let (until, mut found) = (from.plus_micros(query.window_micros), false);
-    let check = |start: Timestamp, served: VersionId, window: DriftWindow| {
-        if start >= until {
-            return ControlFlow::Break(());
-        }
-        found |= served.model == version.model && served.number != version.number && window.counts.rows > 0;
-        ControlFlow::Continue(())
-    };
-    query
-        .windows
-        .visit(context, caller, query.deployment, from, check)
-        .await?;
-    Ok(found)
-}
-
-fn entities(window: &DriftWindow) -> EntityCounts {
-    EntityCounts(
-        window
-            .details
-            .as_ref()
-            .map(|details| details.entities.clone())
-            .unwrap_or_default(),
-    )
 }
 
 fn score_error(error: covey_ml::Error) -> Failure {

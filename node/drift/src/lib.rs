@@ -22,6 +22,7 @@ mod model_task;
 mod prediction_buffer;
 mod quality;
 mod references;
+mod repetition;
 mod replay;
 mod row_keys;
 mod scorer;

@@ -20,6 +20,7 @@ use covey_state::registry::VersionId;
 use super::counts::SegmentedCounts;
 use super::first_windows::is_replaced;
 use super::references::Baseline;
+use super::repetition::Repetition;
 
 /// The maximum number of drifted features whose effect is estimated, in a window and its segments together.
 const EFFECTS_MAX: usize = 256;
@@ -34,8 +35,7 @@ pub(super) struct Comparison<'a> {
     pub(super) baseline: &'a Baseline,
     pub(super) counts: &'a SegmentedCounts,
     pub(super) window_micros: i64,
-    /// The number of rows that count as one.
-    pub(super) repetition: f64,
+    pub(super) repetition: Repetition,
     /// How much the model relies on the drifted inputs, once that is known.
     pub(super) reliance: Option<&'a BTreeMap<String, f64>>,
 }
@@ -191,7 +191,8 @@ impl Comparison<'_> {
         let learned = self.baseline.learned.as_ref();
         let conditions = Conditions {
             noise: learned.or_else(|| self.profile.noise(self.window_micros)),
-            repetition: self.repetition,
+            repetition: self.repetition.visits,
+            assignment: self.repetition.assignment,
             reliance: self.reliance,
         };
         let mut scores: Vec<FeatureScore> = Vec::new();
@@ -390,7 +391,7 @@ mod tests {
             baseline,
             counts,
             window_micros: monitor.window_micros,
-            repetition: 1.0,
+            repetition: Repetition::NONE,
             reliance: None,
         };
         comparison.report().unwrap()
