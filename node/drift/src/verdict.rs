@@ -1,29 +1,26 @@
 //! Turns a window and its reference into a report and an alert. Pure.
 
+mod convert;
+mod impact;
+
 use std::collections::BTreeMap;
 
-use covey_ml::drift::effect::{effects, reliance};
-use covey_ml::drift::evidence::Reason;
-use covey_ml::drift::fault::Fault;
 use covey_ml::drift::reference::Reference;
 use covey_ml::drift::score::{Conditions, PREDICTION, assess};
 use covey_ml::profile::segments::Segmenter;
-use covey_ml::{FeatureDrift, Frame, ReferenceProfile, Thresholds, Verdict};
-use covey_registry::scorer::Scorer;
+use covey_ml::{ReferenceProfile, Thresholds, Verdict};
 use covey_state::Timestamp;
 use covey_state::monitoring::monitor::{
-    Alert, DriftReason, DriftReport, DriftStatus, FeatureScore, InputFault, MeasuredNoise, Monitor,
-    ReportDetails, ScoreEvidence, segment_column,
+    Alert, DriftReport, DriftStatus, FeatureScore, MeasuredNoise, Monitor, ReportDetails, segment_column,
 };
 use covey_state::registry::VersionId;
 
+use self::convert::{feature_score, thresholds};
 use super::counts::SegmentedCounts;
 use super::first_windows::is_replaced;
 use super::references::Baseline;
 use super::repetition::Repetition;
 
-/// The maximum number of drifted features whose effect is estimated, in a window and its segments together.
-const EFFECTS_MAX: usize = 256;
 /// The value reported for a segment column that the version cannot be divided by.
 const UNAVAILABLE: &str = "(unavailable)";
 
@@ -71,90 +68,6 @@ impl Comparison<'_> {
             }
         }
         Ok(report)
-    }
-
-    /// Repeats a report with the model, which shows whether the drifted inputs matter.
-    pub(super) fn refine(&self, first: &DriftReport, model: &Scorer) -> covey_ml::Result<DriftReport> {
-        let monitored = self.profile.monitored();
-        let has_drifted = |position: &usize| {
-            let mut parts = first.segments().iter().map(|(_, part)| part).chain([first]);
-            parts.any(|part| part.scores.get(*position).is_some_and(|score| score.drifted))
-        };
-        let positions: Vec<usize> = (0..monitored.len())
-            .filter(has_drifted)
-            .take(EFFECTS_MAX)
-            .collect();
-        let predict = |rows: &Frame| model.predict(rows).ok().map(|scores| scores.predictions);
-        let found = positions
-            .iter()
-            .zip(reliance(self.profile, &positions, model.output(), predict));
-        let known: BTreeMap<String, f64> = found
-            .filter_map(|(position, found)| Some((monitored[*position].name.to_owned(), found?)))
-            .collect();
-        // The prediction is only the first of several targets.
-        let is_complete = model.has_class_outputs() || model.outputs().len() <= 1;
-        let informed = Comparison {
-            reliance: is_complete.then_some(&known),
-            ..*self
-        };
-        let mut report = informed.report()?;
-        self.add_effects(&mut report, model);
-        Ok(report)
-    }
-
-    /// Estimates the effects of the drifted features in a report, and ranks them by it.
-    fn add_effects(&self, report: &mut DriftReport, model: &Scorer) {
-        let mut budget = EFFECTS_MAX;
-        self.add_part_effects(None, &mut *report, model, &mut budget);
-        for (segment, part) in report
-            .details
-            .iter_mut()
-            .flat_map(|details| &mut details.segments)
-        {
-            self.add_part_effects(Some(segment.as_str()), part, model, &mut budget);
-        }
-    }
-
-    fn add_part_effects(
-        &self,
-        segment: Option<&str>,
-        report: &mut DriftReport,
-        model: &Scorer,
-        budget: &mut usize,
-    ) {
-        let (Some(reference), Some(counts)) = (self.baseline.of(segment), self.counts.of(segment)) else {
-            return;
-        };
-        let inputs = report
-            .scores
-            .iter()
-            .take(self.profile.monitored().len())
-            .enumerate();
-        let drifted = inputs
-            .filter(|(_, score)| score.drifted)
-            .map(|(position, _)| position);
-        let positions: Vec<usize> = drifted.take(*budget).collect();
-        if positions.is_empty() {
-            return;
-        }
-        *budget -= positions.len();
-        let predict = |rows: &Frame| model.predict(rows).ok().map(|scores| scores.predictions);
-        let found = effects(
-            self.profile,
-            reference.counts(),
-            counts,
-            &positions,
-            model.output(),
-            predict,
-        );
-        for (position, effect) in positions.into_iter().zip(found) {
-            if let Some(evidence) = &mut report.scores[position].evidence {
-                evidence.effect = effect;
-            }
-        }
-        if let Some(details) = &mut report.details {
-            details.features = ranking(&report.scores);
-        }
     }
 
     fn status(&self, segment: Option<&str>, rows_min: u64) -> DriftStatus {
@@ -281,61 +194,6 @@ pub(super) fn alert(
 pub(super) fn remove_v3_results(report: &mut DriftReport) {
     report.details = None;
     report.scores.iter_mut().for_each(|score| score.evidence = None);
-}
-
-/// A monitor's thresholds, or the defaults without a monitor.
-fn thresholds(monitor: Option<&Monitor>) -> Thresholds {
-    let defaults = Thresholds::default();
-    let Some(monitor) = monitor else {
-        return defaults;
-    };
-    let (psi, jensen_shannon) = if monitor.defaults.thresholds {
-        (defaults.psi, defaults.jensen_shannon)
-    } else {
-        (Some(monitor.psi_threshold), Some(monitor.js_threshold))
-    };
-    Thresholds {
-        psi,
-        jensen_shannon,
-        kolmogorov_smirnov: monitor.ks_threshold,
-        new_category_share: monitor.new_category_share,
-        twofold_shares: monitor.defaults.thresholds,
-        drift_share: monitor.drift_share,
-        critical_changes: monitor.defaults.drift_share,
-        watched: monitor.watch.iter().cloned().collect(),
-        rows_min: monitor.rows_min,
-        weight: defaults.weight,
-    }
-}
-
-fn feature_score(drift: &FeatureDrift) -> FeatureScore {
-    let reason = drift.reason.map(|reason| match reason {
-        Reason::Distribution => DriftReason::Distribution,
-        Reason::Tail => DriftReason::Tail,
-        Reason::Value => DriftReason::Value,
-        Reason::Missing => DriftReason::Missing,
-        Reason::NewCategories => DriftReason::NewCategories,
-    });
-    FeatureScore {
-        feature: drift.feature.clone(),
-        psi: drift.psi,
-        js: drift.jensen_shannon,
-        ks: drift.kolmogorov_smirnov,
-        new_categories: drift.new_category_share,
-        drifted: drift.drifted,
-        evidence: Some(ScoreEvidence {
-            p_value: drift.p_value,
-            excess_psi: drift.psi_surplus,
-            reason,
-            effect: None,
-            fault: drift.fault.map(|fault| match fault {
-                Fault::UnitChange => InputFault::UnitChange,
-                Fault::StuckValue => InputFault::StuckValue,
-                Fault::NullJump => InputFault::NullJump,
-            }),
-            is_usual: drift.is_usual,
-        }),
-    }
 }
 
 /// The drifted features: the prediction, then the inputs by the size of their effect, and then of their change.
