@@ -7,6 +7,7 @@ mod dataset;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use covey_cluster::Consistency;
 use covey_ml::drift::score::PREDICTION;
 use covey_ml::profile::segments::Segmenter;
 use covey_proto::v1;
@@ -14,14 +15,15 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::Timestamp;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::monitoring::monitor::{DriftWindow, Monitor, check_window, segment_column};
 use covey_state::registry::VersionId;
 use covey_state::time_span::format_time_span;
+use covey_state::{Key, Record, Timestamp};
 use futures::future::BoxFuture;
 
 use super::evaluation::{Evaluation, monitor_for_version};
+use super::listing::visit;
 use super::references::{ProfiledVersion, References};
 use super::window_close::is_over;
 use super::windows::{WindowMap, Windows};
@@ -61,13 +63,7 @@ pub fn replay<'a>(
         loop {
             let page = read_page(context, caller, name, windows, period.clone()).await?;
             if page.is_empty() {
-                return match unknown.first().filter(|_| !reports.is_empty()) {
-                    Some((field, name)) => Err(Failure::invalid(
-                        *field,
-                        format!("`{name}` is not an input of a replayed version"),
-                    )),
-                    None => Ok(reports),
-                };
+                break;
             }
             for ((start, version), window) in page {
                 period.start = start.plus_micros(length);
@@ -95,7 +91,59 @@ pub fn replay<'a>(
                 reports.push(v1::DriftReport::from((version, start, report)));
             }
         }
+        if let Some((field, name)) = unknown.first().filter(|_| !reports.is_empty()) {
+            return Err(Failure::invalid(
+                *field,
+                format!("`{name}` is not an input of a replayed version"),
+            ));
+        }
+        if manifest.is_none() {
+            mark_differences(context, caller, name, &mut reports).await?;
+        }
+        Ok(reports)
     })
+}
+
+/// Marks the reports, given in time order, whose rows have the opposite stored verdict. The monitor repeats a verdict only if the
+/// window itself gets late rows, but its reference, the previous window and other versions can get them too.
+async fn mark_differences(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    reports: &mut [v1::DriftReport],
+) -> Result<(), Failure> {
+    let (Some(first), Some(last)) = (reports.first(), reports.last()) else {
+        return Ok(());
+    };
+    let (first, last) = (
+        Timestamp::from_micros(first.window_start_micros),
+        last.window_start_micros,
+    );
+    let length = reports[0].window_micros;
+    let mark = |key: Key, record: Record| {
+        let (Key::DriftReport(_, start, version), Record::DriftReport(stored)) = (key, record) else {
+            return ControlFlow::Break(());
+        };
+        let start = start.floor_to(length).micros();
+        if start > last {
+            return ControlFlow::Break(());
+        }
+        let is_comparable = !stored.is_preliminary()
+            && stored
+                .details
+                .as_ref()
+                .is_none_or(|it| it.window_micros == length);
+        let same = reports.iter_mut().find(|it| {
+            (it.window_start_micros, it.version, it.rows) == (start, version.number, stored.rows)
+                && it.model == version.model
+        });
+        if let Some(report) = same.filter(|_| is_comparable) {
+            report.differs_from_stored = report.drifted != stored.drifted;
+        }
+        ControlFlow::Continue(())
+    };
+    let from = Key::DriftReport(deployment.to_owned(), first, VersionId::default());
+    visit(context, caller, from, Consistency::Linearizable, mark).await
 }
 
 /// A version with its profile; `None` if it is deleted or has none. The cache alone would also return deleted versions.

@@ -180,6 +180,7 @@ impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
                 .to_owned(),
             noise_windows: noise.map_or(0, |it| it.windows),
             effective_rows: details.and_then(|it| it.effective_rows),
+            differs_from_stored: false,
             version: version.number,
             model: version.model,
             window_start_micros: window.micros(),

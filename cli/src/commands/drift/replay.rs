@@ -58,6 +58,12 @@ impl Replay {
         let listing = if self.features { per_feature(&reports, output) } else { per_window(&reports) };
         listing.print(output);
         print_notice(&summary(&reports));
+        let differing = reports.iter().filter(|it| it.differs_from_stored).count();
+        if differing > 0 {
+            print_notice(&format!(
+                "the stored result differs for {differing} of them: it had other settings, or the rows of other versions or windows have changed since"
+            ));
+        }
         Ok(())
     }
 
@@ -122,7 +128,7 @@ const fn would_alert(report: &v1::DriftReport) -> bool {
 
 fn per_window(reports: &[v1::DriftReport]) -> Listing {
     let mut listing = Listing::new(&[
-        "window", "model", "version", "rows", "alert", "status", "features", "faults", "segments",
+        "window", "model", "version", "rows", "alert", "status", "features", "faults", "segments", "differs",
     ]);
     for report in reports {
         listing.row([
@@ -135,6 +141,7 @@ fn per_window(reports: &[v1::DriftReport]) -> Listing {
             report.drifted_features.clone().into(),
             report.faults.clone().into(),
             drifted_segments(&report.segments),
+            report.differs_from_stored.into(),
         ]);
     }
     listing

@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from ..calls.references import DatasetVersion, DeploymentName, ModelName
 from ..definitions.monitor import Monitor
-from ..errors import InvalidError, PermissionDeniedError
+from ..errors import InvalidError, PermissionDeniedError, warn
 from ..frame import Frame
 from ..offline.datasets import parse_reference
 from ..transport import api, effects
@@ -114,7 +114,7 @@ def replay_drift(
 
     Args:
         monitor: The settings to try. Its deployment must exist. A deployment name selects its current
-            monitor, or the default settings.
+            monitor, or the default settings, and warns if a stored result differs.
         dataset: A training set to score with the deployment's model. Defaults to the served rows.
         since: The earliest window start.
         until: The exclusive end of the window starts.
@@ -133,6 +133,12 @@ def replay_drift(
     if dataset is not None:
         request.dataset, request.dataset_version = parse_reference(dataset)
     reply = yield from effects.call(api.REPLAY_DRIFT, request, is_long=True)
+    differing = sum(report.differs_from_stored for report in reply.reports)
+    if differing and isinstance(monitor, str):
+        warn(
+            f"the result in `drift` differs for {differing} of {len(reply.reports)} windows: it had other "
+            "settings, or the rows of other versions or windows have changed since"
+        )
     rows = [row for report in reply.reports for row in _report_rows(report)]
     return Frame(pa.Table.from_pylist(rows, schema=_COLUMNS))
 
