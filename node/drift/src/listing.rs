@@ -10,6 +10,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::monitoring::monitor::DriftReport;
 use covey_state::registry::VersionId;
+use covey_state::time_span::format_timestamp;
 use covey_state::{Key, Record, Timestamp};
 
 use super::window_micros_of;
@@ -221,7 +222,11 @@ fn check_request(request: &v1::ListDriftRequest) -> Result<(), Failure> {
     {
         return Err(Failure::invalid(
             "until",
-            format!("{until}us is not after the start, {from}us"),
+            format!(
+                "{} is not after the start, {}",
+                format_timestamp(until),
+                format_timestamp(from)
+            ),
         ));
     }
     let segment = &request.segment;

@@ -21,6 +21,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
+use covey_state::time_span::format_timestamp;
 use futures::future::BoxFuture;
 use prost::Message;
 use tokio::time::Instant;
@@ -61,9 +62,9 @@ pub fn performance<'a>(
         let until = query.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
         if from >= until {
             let reason = format!(
-                "{}us is not after the start of the range, {}us",
-                until.micros(),
-                from.micros()
+                "{} is not after the start of the range, {}",
+                format_timestamp(until.micros()),
+                format_timestamp(from.micros())
             );
             return Err(Failure::invalid("quality.until_micros", reason));
         }

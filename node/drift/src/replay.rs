@@ -18,7 +18,7 @@ use covey_runtime::error::Failure;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::monitoring::monitor::{DriftWindow, Monitor, check_window, segment_column};
 use covey_state::registry::VersionId;
-use covey_state::time_span::format_time_span;
+use covey_state::time_span::{format_time_span, format_timestamp};
 use covey_state::{Key, Record, Timestamp};
 use futures::future::BoxFuture;
 
@@ -186,7 +186,11 @@ fn parse(
         .until_micros
         .map_or(Timestamp::MAX, Timestamp::from_micros);
     if from >= until {
-        let reason = format!("{}us is not after the start, {}us", until.micros(), from.micros());
+        let reason = format!(
+            "{} is not after the start, {}",
+            format_timestamp(until.micros()),
+            format_timestamp(from.micros())
+        );
         return Err(Failure::invalid("until", reason));
     }
     Ok((monitor, from..until))

@@ -24,7 +24,10 @@ pub(super) fn training(
         .map_or(first, |lookback| end.plus_micros(-lookback));
     let cutoff = end.plus_micros(-pipeline.holdout_micros);
     if from >= cutoff {
-        let mut reason = format!("{}us leaves no data to train on", pipeline.holdout_micros);
+        let mut reason = format!(
+            "{} leaves no data to train on",
+            format_time_span(pipeline.holdout_micros)
+        );
         if maturity > 0 {
             reason = format!(
                 "{reason} before the label maturity of {}",
