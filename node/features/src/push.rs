@@ -7,6 +7,7 @@
 mod columns;
 mod commands;
 mod completion;
+mod deferral;
 mod fanout;
 mod fragments;
 mod limit;
@@ -20,7 +21,7 @@ mod validation;
 mod view_write;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::pin;
 
@@ -201,7 +202,7 @@ pub struct ViewCounts {
 }
 
 /// The result of a push. For a stream, a row counts once for each view.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct PushSummary {
     /// The number of written rows.
     pub accepted: u64,
@@ -217,6 +218,10 @@ pub struct PushSummary {
     pub supports_created_times: bool,
     /// For a view of a stream, the rows whose event it already had, each with whether it corrects or deletes the event.
     pub known: BTreeMap<u64, bool>,
+    /// The deletions that wait for the rest of their upload. They count as present.
+    deferred: BTreeSet<u64>,
+    /// The pushes that the caller must write at the end of the upload; see [`Push::conclusion`].
+    pub conclusions: Vec<Push>,
     /// The rows that became dead letters, each with the reason, in the order of the request.
     pub rejected: Vec<(u64, String)>,
     /// Likely mistakes in the rows that were not rejected.
@@ -230,8 +235,15 @@ pub struct PushSummary {
 }
 
 /// Writes rows. When this returns, they are durable on a quorum of every group involved.
-pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary, Failure> {
-    commit(ctx, caller, prepare(ctx, caller, &push).await?).await
+pub fn push<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    push: Push,
+) -> BoxFuture<'a, Result<PushSummary, Failure>> {
+    Box::pin(async move {
+        caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes(ctx))?;
+        deferral::write(ctx, caller, push).await
+    })
 }
 
 /// Like [`push`], for replayed dead letters of a view. It needs cluster version 3.
@@ -292,6 +304,10 @@ async fn prepare_reserved(ctx: &Context, caller: &Caller, push: &Push) -> Result
             return Err(Failure::invalid("view_copies", reason));
         }
     };
+    if stream.is_some() && push.deferred_token().is_some() {
+        // The other views have stored these rows already.
+        writes.retain(|write| !write.view.definition.event_key.is_empty());
+    }
     if let Some(first) = writes.first_mut() {
         first.add_notes(push);
     }
@@ -418,8 +434,7 @@ pub async fn push_all(
                     .await?;
                 let caller = caller.attempt();
                 caller.hold(memory);
-                let prepared = prepare_reserved(ctx, &caller, &batch).await?;
-                Ok::<_, Failure>((start, commit(ctx, &caller, prepared).await?))
+                Ok::<_, Failure>((start, deferral::write(ctx, &caller, batch).await?))
             })
             .buffered(BATCHES_IN_FLIGHT_MAX)
     );
@@ -434,6 +449,7 @@ pub async fn push_all(
             }
         }
     }
+    deferral::conclude(ctx, caller, &mut totals).await?;
     Ok(totals)
 }
 
@@ -488,6 +504,9 @@ impl PushSummary {
             total.count += rows.count;
             total.first = total.first.min(first);
         }
+        self.deferred
+            .extend(other.deferred.into_iter().map(|row| start + row));
+        self.conclusions.extend(other.conclusions);
         self.entries.extend(other.entries);
         for (group, index) in other.positions {
             let newest = self.positions.entry(group).or_default();

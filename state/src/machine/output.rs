@@ -45,11 +45,14 @@ pub struct KnownEvents {
     /// Those that repeat a version.
     #[n(1)]
     pub repeated: Vec<u32>,
+    /// The [deferred deletions](crate::rows::event::uploads::DeferredDeletion). A view without a stream reports them too.
+    #[cbor(n(2), skip_if = "Vec::is_empty")]
+    pub deferred: Vec<u32>,
 }
 
 impl KnownEvents {
     pub const fn is_empty(&self) -> bool {
-        self.corrected.is_empty() && self.repeated.is_empty()
+        self.corrected.is_empty() && self.repeated.is_empty() && self.deferred.is_empty()
     }
 }
 

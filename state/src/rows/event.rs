@@ -45,9 +45,15 @@ pub struct Replacement {
 }
 
 impl EventVersion {
-    /// The order of versions: by created time, then by position in the log.
-    const fn rank(&self) -> (Timestamp, u64, u32) {
-        (self.row.created_time, self.row.log_index, self.row.ordinal)
+    /// The order of versions: by created time, then by position in the log. A [deferred](uploads::DeferredDeletion) deletion shares the
+    /// position of the row after it.
+    const fn rank(&self) -> (Timestamp, u64, u32, bool) {
+        (
+            self.row.created_time,
+            self.row.log_index,
+            self.row.ordinal,
+            !self.deleted,
+        )
     }
 }
 
@@ -81,7 +87,7 @@ impl Event {
             .versions
             .partition_point(|existing| existing.rank() < version.rank());
         self.versions.insert(index, version);
-        (self.versions.len() > VERSIONS_MAX).then(|| self.evict())
+        (self.versions.len() > VERSIONS_MAX).then(|| self.versions.remove(0))
     }
 }
 

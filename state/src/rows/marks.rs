@@ -34,6 +34,21 @@ pub struct Upload {
     /// Whether it copies stored events, to which [tombstones](crate::rows::suppression::events) do not apply.
     #[n(1)]
     pub is_restore: bool,
+    /// Without it, each deletion is decided within its log entry.
+    #[n(2)]
+    pub deferral: Option<Deferral>,
+}
+
+/// A request's part in [deferred deletions](crate::rows::event::uploads::DeferredDeletion). The number is a hash of the deferring
+/// request's ID, which a resumed upload repeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Deferral {
+    /// Deletions may be deferred.
+    #[n(0)]
+    Allow(#[n(0)] u64),
+    /// The upload has ended. The rows repeat deferred deletions, and apply those that still wait.
+    #[n(1)]
+    Conclude(#[n(0)] u64),
 }
 
 impl Upload {
@@ -41,6 +56,7 @@ impl Upload {
         Self {
             id,
             is_restore: false,
+            deferral: None,
         }
     }
 }

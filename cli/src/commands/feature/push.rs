@@ -220,10 +220,36 @@ impl Push {
                 else => break,
             }
         }
+        self.conclude(client, load, upload_id, &mut tally).await?;
         bar.finish_and_clear();
         notices.iter().for_each(|text| print_notice(text));
         tally.print_warnings();
         Ok(tally)
+    }
+
+    /// Sends back the deletions that waited for the end of the input.
+    async fn conclude(
+        &self,
+        client: &Client,
+        load: u32,
+        upload_id: u64,
+        tally: &mut Tally,
+    ) -> Result<(), CliError> {
+        for deferred in std::mem::take(&mut tally.deferred) {
+            let request = v1::PushRequest {
+                view: self.view.clone(),
+                rows: deferred.rows,
+                request_id: uuid::Uuid::new_v4().as_bytes().to_vec().into(),
+                load,
+                partial: self.partial,
+                upload_id,
+                deferred_token: deferred.token,
+                ..v1::PushRequest::default()
+            };
+            let reply = call(client, request).await;
+            tally.add_concluded(reply.map_err(|error| error.during("deleting recreated events"))?);
+        }
+        Ok(())
     }
 
     /// Finds the files and builds their reader.
@@ -333,6 +359,7 @@ impl Push {
             explicit_created_times,
             upload_id,
             restores_events: false,
+            deferred_token: 0,
         };
         (request, page.sent)
     }

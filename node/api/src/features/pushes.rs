@@ -11,7 +11,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX, is_upload};
-use covey_state::rows::marks::Upload;
+use covey_state::rows::marks::{Deferral, Upload};
 use tonic::{Code, Extensions, Status};
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
@@ -58,6 +58,7 @@ pub(crate) fn parse_push(
         explicit_created_times,
         upload_id,
         restores_events,
+        deferred_token,
     } = request;
     let may_have_nulls = explicit_created_times || converted.is_some();
     let (rows, bad_cells, notes) = match converted {
@@ -108,14 +109,25 @@ pub(crate) fn parse_push(
         partial,
         timed,
         is_recorded: false,
-        upload: upload(upload_id, restores_events),
+        upload: upload(upload_id, restores_events, deferred_token)?,
         bad_cells,
         notes,
     })
 }
 
-fn upload(id: u64, is_restore: bool) -> Option<Upload> {
-    (id > 0).then_some(Upload { id, is_restore })
+fn upload(id: u64, is_restore: bool, token: u64) -> Result<Option<Upload>, Failure> {
+    let deferral = (token > 0).then_some(Deferral::Conclude(token));
+    if id == 0 && deferral.is_some() {
+        return Err(Failure::invalid(
+            "deferred_token",
+            "it needs the `upload_id` of its upload",
+        ));
+    }
+    Ok((id > 0).then_some(Upload {
+        id,
+        is_restore,
+        deferral,
+    }))
 }
 
 pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &Extensions) -> v1::PushReply {
@@ -149,6 +161,10 @@ pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &E
         supports_bulk: outcome.supports_bulk,
         supports_partial: outcome.supports_partial,
         supports_created_times: outcome.supports_created_times,
+        deferred: outcome.conclusions.pop().map(|push| v1::DeferredDeletions {
+            token: push.deferred_token().unwrap_or_default(),
+            rows: Some(push.rows.into_wire()),
+        }),
         refused: rejected.collect(),
         warnings: warnings.collect(),
         views: views.collect(),

@@ -8,13 +8,13 @@ use covey_state::catalog::InstalledView;
 use covey_state::row::IncomingRow;
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
-use covey_state::rows::marks::{RowMarks, Upload};
+use covey_state::rows::marks::{Deferral, RowMarks, Upload};
 use covey_state::slot::slot_of;
 use covey_state::{ClusterFeature, ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
 
 use super::mapping::{self, InputColumns, MappedRows};
 use super::routing::{self, Part};
-use super::{Push, Trace, fanout, packing, partial};
+use super::{Push, PushId, Trace, fanout, packing, partial};
 
 /// Commands with fewer rows are not encoded by column, because that would save little.
 const COLUMNAR_ROWS_MIN: usize = 64;
@@ -89,6 +89,16 @@ impl RowMetadata {
             entity_keys: Vec::new(),
             keyless: None,
             version,
+        }
+    }
+
+    /// Lets the groups defer the deletions of an upload. A restore repeats nothing.
+    pub(super) fn allow_deferral(&mut self, id: &PushId) {
+        if let Some(upload) = &mut self.upload
+            && !upload.is_restore
+            && !self.deleted.is_empty()
+        {
+            upload.deferral.get_or_insert_with(|| Deferral::Allow(id.token()));
         }
     }
 }

@@ -225,14 +225,18 @@ fn summarize(
     let mut summary = PushSummary {
         accepted: u64::from(*accepted),
         present: u64::from(*present),
+        deferred: known.deferred.iter().map(|row| origin(*row)).collect(),
         ..PushSummary::default()
     };
     summary
         .known
         .extend(known.corrected.iter().map(|row| (origin(*row), true)));
-    summary
-        .known
-        .extend(known.repeated.iter().map(|row| (origin(*row), false)));
+    summary.known.extend(
+        known
+            .repeated
+            .iter()
+            .map(|row| (origin(*row), known.deferred.binary_search(row).is_ok())),
+    );
     for row in refused {
         summary.rejected.push((origin(row.ordinal), row.reason.clone()));
     }

@@ -224,6 +224,7 @@ impl ViewWrite {
         caller: &Caller,
         id: &PushId,
     ) -> (PushSummary, Option<Failure>) {
+        self.metadata.allow_deferral(id);
         let suppressed = if self.may_be_suppressed {
             Box::pin(suppression::filter(
                 ctx,

@@ -272,7 +272,7 @@ def _send(
     in_flight = (yield from _in_flight(template.view, table, types)) if numbered[1:] else 1
     requests = (totals.request(template, page) for page in numbered)
     yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
-    return totals
+    return (yield from totals.conclude(template))
 
 
 def _in_flight(view: str, table: pa.Table, types: Types) -> Plan[int]:
@@ -311,7 +311,7 @@ def _send_to_stream(
     numbered = list(_numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None))
     in_flight = (yield from _in_flight(template.view, table, types)) if numbered[1:] else 1
     yield from effects.call_each(api.PUSH, map(request, numbered), totals.add, in_flight=in_flight)
-    return totals
+    return (yield from totals.conclude(template))
 
 
 def _send_by_entity(
@@ -342,7 +342,7 @@ def _send_by_entity(
     yield from effects.call_each(api.PUSH, (totals.request(template, it) for it in first_round()), totals.add)
     for later in rounds.values():
         yield from effects.call_each(api.PUSH, (totals.request(template, it) for it in later), totals.add)
-    return totals
+    return (yield from totals.conclude(template))
 
 
 def _numbered(
@@ -364,6 +364,7 @@ class _PushTotals:
         # The row numbers of the requests that await a response.
         self._pending: deque[bulk.RowNumbers] = deque()
         self._upload_id = uuid.uuid4().int % 2**64
+        self._deferred: list[features.DeferredDeletions] = []
         self._accepted = self._present = 0
         self._rejected: dict[int, str] = {}
         self._views: dict[str, dict[str, int]] = {}
@@ -389,6 +390,8 @@ class _PushTotals:
     def add(self, reply: features.PushReply) -> None:
         """Adds the next page's response."""
         rows = self._pending.popleft()
+        if reply.HasField("deferred"):
+            self._deferred.append(reply.deferred)
         self._accepted += reply.accepted
         self._present += reply.present
         for counts in reply.views:
@@ -400,6 +403,28 @@ class _PushTotals:
             count, first = self._warnings.get(warning.message, (0, int(rows[warning.first_row])))
             self._warnings[warning.message] = (count + warning.rows, first)
         self.positions = by_group([*to_wire(self.positions), *reply.positions])
+
+    def conclude(self, template: features.PushRequest) -> Plan[_PushTotals]:
+        """Sends back the deletions that waited for the last page. They were counted as present."""
+        for deferred in self._deferred:
+            request = features.PushRequest(
+                rows=deferred.rows,
+                deferred_token=deferred.token,
+                upload_id=self._upload_id,
+                request_id=uuid.uuid4().bytes,
+                view=template.view,
+                load=template.load,
+                partial=template.partial,
+            )
+            reply = yield from effects.call(api.PUSH, request)
+            self._accepted += reply.accepted
+            self._present -= reply.accepted
+            for counts in reply.views:
+                if counts.accepted:
+                    self._views[counts.view]["accepted"] += counts.accepted
+                    self._views[counts.view]["present"] -= counts.accepted
+            self.positions = by_group([*to_wire(self.positions), *reply.positions])
+        return self
 
     def rejection(self) -> str | None:
         """Describes the rejected rows."""

@@ -172,7 +172,7 @@ fn events(
     let mut has_events = false;
     for (key, event) in stored {
         let is_kept = is_kept(&event, until, oldest);
-        let mut remaining = Event::default();
+        let mut remaining = event.without_versions();
         for version in event.versions().iter().filter(|it| it.row.event_time > until) {
             if is_kept {
                 remaining.insert(*version);

@@ -191,7 +191,7 @@ pub(crate) fn erase_versions(
         let Some(stored) = draft.get::<Event>(&key)?.filter(|it| it.is_retained(oldest)) else {
             continue;
         };
-        let mut remaining = Event::default();
+        let mut remaining = stored.without_versions();
         for version in stored.versions() {
             if erased.contains(&version.row) && stored.current() != Some(version) {
                 draft.delete(Key::Replaced(id.clone(), view, Reverse(version.row)));

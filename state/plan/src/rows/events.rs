@@ -123,7 +123,7 @@ pub(super) fn resolve_versions(
         && draft.version.supports(ClusterFeature::EventIdentity);
     let mut changes = EventChanges::default();
     let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
-    let upload = (!is_ordered && draft.version.supports(ClusterFeature::EventIdentity))
+    let mut upload = (!is_ordered && draft.version.supports(ClusterFeature::EventIdentity))
         .then(|| UploadPart::new(&pending, batch, incoming, identity, &positions));
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, Some(&positions)).unwrap_or(EntityKey(Vec::new()));
@@ -134,7 +134,11 @@ pub(super) fn resolve_versions(
         let (ordinal, created_time) = (row.ordinal, row.created_time);
         let has_created_time = incoming.marks.has_created_time(&row);
         let is_reported = reports_known && pending.event.current().is_some();
-        let is_added = match upload.as_ref().filter(|_| !has_created_time) {
+        let is_added = match upload.as_mut() {
+            Some(upload) if has_created_time => {
+                upload.before_timed(pending, &row);
+                pending.add_version(identity, row, has_created_time, is_deletion)
+            }
             Some(upload) if is_deletion => upload.delete(pending, row),
             Some(upload) => upload.write(pending, row),
             None => pending.add_version(identity, row, has_created_time, is_deletion),
@@ -154,13 +158,14 @@ pub(super) fn resolve_versions(
                 .insert((current.log_index, current.ordinal), ordinal);
         }
     }
+    changes.known.deferred = upload.map(|it| it.deferred).unwrap_or_default();
     for ordinal in pending.values().filter_map(|pending| pending.superseded) {
         changes.warn(RowWarning::Superseded, ordinal);
     }
     // Repeats move cursors too.
     for update in pending
         .values()
-        .filter(|it| it.new.is_empty() && it.event.uploads.is_some())
+        .filter(|it| !it.is_changed() && it.event.uploads.is_some())
     {
         draft.put(update.key.clone(), update.event.clone());
     }
@@ -181,7 +186,7 @@ fn write_events(
     draft.reserve(pending.len() + 3 * batch.entities.len());
     batch.rows.reserve(pending.len());
     let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
-    for mut pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
+    for mut pending in pending.into_values().filter(|pending| pending.is_changed()) {
         let entity = pending.entity;
         pending.add_refilled(draft.position.index, &mut unused_ordinal);
         if let Some(replacement) = pending.write(draft, view, batch, changes) {
@@ -289,6 +294,11 @@ fn repeats(identity: &RowIdentity, versions: &[&Row], old: &Row, row: &Row) -> b
 }
 
 impl EventUpdate {
+    /// Whether it has a new version. A deferred deletion has no row.
+    fn is_changed(&self) -> bool {
+        !self.new.is_empty() || self.event.current().map(|it| it.row) != self.previous_current
+    }
+
     /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
     fn add_version(
         &mut self,
@@ -403,7 +413,7 @@ impl EventUpdate {
             self.event
                 .versions()
                 .iter()
-                .find(|existing| existing.row == row.version())
+                .rfind(|existing| existing.row == row.version())
         };
         // An expired row can be the entity's current row, whether or not this replica still has it in history.
         if let Some(expired) = self

@@ -136,6 +136,13 @@ impl EarlierRows<'_, '_> {
         let Some(stored) = stored.filter(|event| event.is_retained(self.oldest)) else {
             return Ok(current.is_some_and(|current| current.created_time <= row.created_time));
         };
+        if self
+            .marks
+            .upload
+            .is_some_and(|upload| stored.has_deferred(upload.id))
+        {
+            return Ok(false);
+        }
         let has_created_time = self.marks.has_created_time(row);
         let mut newest_first = stored.versions().iter().rev();
         let previous = newest_first.find(|it| !has_created_time || it.row.created_time <= row.created_time);

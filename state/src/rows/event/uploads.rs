@@ -3,34 +3,31 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Event, EventVersion};
-use crate::id::Digest;
-use crate::row::{IncomingRow, RowVersion};
+use crate::id::{Digest, Timestamp};
 
 /// The maximum number of uploads whose cursors an event keeps. Any other starts again at the oldest version.
 const CURSORS_MAX: usize = 4;
+/// The maximum number of deferred deletions per event. The oldest is dropped, because an abandoned upload never concludes its own.
+const DEFERRED_MAX: usize = 64;
 
 /// See [`Event::uploads`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Uploads {
     /// By upload ID, the version that its last row repeated or added. The most recent upload is last.
     cursors: Vec<(u64, EventVersion)>,
-    pub provisional: Option<ProvisionalDeletion>,
-    /// The provisional deletions that were undone, and the copies that undid them.
-    pub undone: Vec<RowVersion>,
+    /// Oldest first, and at most one per upload.
+    deferred: Vec<DeferredDeletion>,
 }
 
-/// A deletion that is undone if its upload's next row for the event shows it to be a repeat.
+/// A deletion that may be a repeat. It waits for its upload's next row for the event, or else for the upload's end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProvisionalDeletion {
-    pub row: RowVersion,
+pub struct DeferredDeletion {
     pub upload: u64,
-    /// The [`fingerprint`] of its log entry, which identifies the retry of an interrupted upload.
-    pub entry: u64,
-}
-
-/// A hash of the rows of a log entry.
-pub fn fingerprint(rows: &[IncomingRow]) -> u64 {
-    short_hash(&postcard::to_extend(rows, Vec::<u8>::new()).unwrap_or_default())
+    /// See [`crate::rows::marks::Deferral`].
+    pub request: u64,
+    pub event_time: Timestamp,
+    /// Whether another upload has had a row for the event since. That one may have resumed this one.
+    pub is_continued: bool,
 }
 
 /// The first 64 bits of the SHA-256 hash.
@@ -64,27 +61,52 @@ impl Event {
         &self.versions[self.versions.partition_point(is_passed)..]
     }
 
-    /// The first deletion at or after a cursor that was not undone.
+    /// The first deletion at or after a cursor.
     pub fn next_deletion(&self, cursor: Option<EventVersion>) -> Option<EventVersion> {
-        let mut versions = self.versions_from(cursor).iter();
-        versions.find(|it| it.deleted && !self.is_undone(it)).copied()
+        self.versions_from(cursor).iter().find(|it| it.deleted).copied()
     }
 
-    /// Removes the oldest version that a repeated upload has left, or else the oldest of all. The newest two stay, because they may be
-    /// a provisional deletion and the version that it replaced.
-    pub(super) fn evict(&mut self) -> EventVersion {
-        let older = &self.versions[..self.versions.len() - 2];
-        let position = older.iter().position(|it| self.is_undone(it)).unwrap_or(0);
-        let evicted = self.versions.remove(position);
-        if let Some(uploads) = &mut self.uploads {
-            uploads.undone.retain(|it| *it != evicted.row);
+    pub fn defer(&mut self, deletion: DeferredDeletion) {
+        let deferred = &mut self.uploads.get_or_insert_default().deferred;
+        deferred.retain(|it| it.upload != deletion.upload);
+        if deferred.len() == DEFERRED_MAX {
+            deferred.remove(0);
         }
-        evicted
+        deferred.push(deletion);
     }
 
-    fn is_undone(&self, version: &EventVersion) -> bool {
-        self.uploads
-            .as_ref()
-            .is_some_and(|it| it.undone.contains(&version.row))
+    pub fn has_deferred(&self, upload: u64) -> bool {
+        let mut deferred = self.uploads.iter().flat_map(|it| &it.deferred);
+        deferred.any(|it| it.upload == upload)
+    }
+
+    /// Notes another row of an upload, and takes the deletion that waited for it.
+    pub fn continue_upload(&mut self, upload: u64) -> Option<DeferredDeletion> {
+        let deferred = &mut self.uploads.as_mut()?.deferred;
+        deferred.iter_mut().for_each(|it| it.is_continued = true);
+        let position = deferred.iter().position(|it| it.upload == upload)?;
+        Some(deferred.remove(position))
+    }
+
+    /// Removes the deletions that a request deferred. Returns whether one applies at the end of `upload`, which is the request's own or
+    /// has resumed it.
+    pub fn conclude_upload(&mut self, upload: u64, request: u64) -> bool {
+        let Some(uploads) = &mut self.uploads else {
+            return false;
+        };
+        let mut own = uploads.deferred.iter().filter(|it| it.request == request);
+        let applies = own.any(|it| it.upload == upload || !it.is_continued);
+        uploads.deferred.retain(|it| it.request != request);
+        applies
+    }
+
+    /// An event with only the deferred deletions of this one, which must outlast the erasure of versions.
+    #[must_use]
+    pub fn without_versions(&self) -> Self {
+        let mut event = Self::default();
+        for deletion in self.uploads.iter().flat_map(|it| &it.deferred) {
+            event.defer(*deletion);
+        }
+        event
     }
 }

@@ -99,6 +99,15 @@ impl ViewTotals {
         }
     }
 
+    /// Counts the deferred deletions that applied as accepted instead of present.
+    pub(super) fn add_concluded(&mut self, views: Vec<v1::PushedView>) {
+        for counts in views {
+            let total = self.0.entry(counts.view).or_default();
+            total.accepted += counts.accepted;
+            total.present = total.present.saturating_sub(counts.accepted);
+        }
+    }
+
     /// The first view that has new dead letters.
     pub(super) fn first_with_dead_letters(&self) -> Option<&str> {
         let found = self.0.iter().find(|(_, counts)| counts.refused > 0);

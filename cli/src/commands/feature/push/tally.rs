@@ -91,6 +91,8 @@ pub(super) struct Tally {
     /// For each group the highest log position of an accepted row.
     positions: BTreeMap<u64, u64>,
     views: ViewTotals,
+    /// The deletions to send back after the last row.
+    pub(super) deferred: Vec<v1::DeferredDeletions>,
     /// The number of files that were not read, and a message for each of the first ones.
     skipped: (u64, Vec<String>),
     /// Whether any file was read.
@@ -188,10 +190,8 @@ impl Tally {
         self.present += reply.present;
         self.compared = reply.compared;
         self.views.add(reply.views);
-        for v1::LogPosition { group, index, .. } in reply.positions {
-            let last = self.positions.entry(group).or_insert(index);
-            *last = index.max(*last);
-        }
+        self.deferred.extend(reply.deferred);
+        self.add_positions(reply.positions);
         for warning in reply.warnings {
             let line = sent.position(warning.first_row).line;
             if sent.lane.is_some() {
@@ -217,6 +217,21 @@ impl Tally {
             self.reject(sent.position(rejected.row), reason);
         }
         sent.rows()
+    }
+
+    /// Counts the deferred deletions that applied as accepted instead of present.
+    pub(super) fn add_concluded(&mut self, reply: v1::PushReply) {
+        self.accepted += reply.accepted;
+        self.present = self.present.saturating_sub(reply.accepted);
+        self.views.add_concluded(reply.views);
+        self.add_positions(reply.positions);
+    }
+
+    fn add_positions(&mut self, positions: Vec<v1::LogPosition>) {
+        for v1::LogPosition { group, index, .. } in positions {
+            let last = self.positions.entry(group).or_insert(index);
+            *last = index.max(*last);
+        }
     }
 
     /// Prints the server's warnings about rows that it did not reject.

@@ -365,7 +365,7 @@ async fn read_file(
         Err(reason) => return Ok(Outcome::Skipped(reason)),
     };
     let (caller, mut copies) = (Caller::internal(READER), DuplicateCounter::default());
-    let (mut counts, mut present) = (Counts::default(), 0);
+    let (mut counts, mut present, mut conclusions) = (Counts::default(), 0_u64, Vec::new());
     let upload = Upload::new(Uuid::new_v4().as_u64_pair().1);
     while let Some(batch) = rows.next().await? {
         // With an event key, a group recognizes a repeated row by itself.
@@ -383,7 +383,12 @@ async fn read_file(
             .await?;
         counts.merge(&written.counts);
         present += written.present;
+        for conclusion in written.conclusions {
+            covey_features::push::reserve(&session.context, &caller, &conclusion.rows)?;
+            conclusions.push(conclusion);
+        }
     }
+    let present = present.saturating_sub(session.conclude(conclusions).await?);
     Ok(Outcome::Read { counts, present })
 }
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use covey_features::push::{
-    self, CREATED_TIME, EVENT_TIME, NamedColumns, PushId, PushSummary, SourceTrace, Trace, ViewRows,
+    self, CREATED_TIME, EVENT_TIME, NamedColumns, Push, PushId, PushSummary, SourceTrace, Trace, ViewRows,
     ViewWrite,
 };
 use covey_features::schema;
 use covey_files::{Batch, ColumnSelection, DuplicateCounter, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::InstalledView;
 use covey_state::producer::SOURCE_PREFIX;
@@ -56,6 +57,8 @@ pub(in crate::sources) struct Written {
     pub(in crate::sources) suppressed: u64,
     /// The rows that became dead letters.
     pub(in crate::sources) rejected: Vec<RowLocation>,
+    /// For [`Delivery::Events`], the pushes for [`IngestSession::conclude`].
+    pub(in crate::sources) conclusions: Vec<Push>,
 }
 
 /// What is needed to interpret the response of one view.
@@ -63,6 +66,8 @@ struct SentRows {
     locations: Vec<RowLocation>,
     /// The rows that delete their event.
     deletions: BTreeSet<u64>,
+    /// The view's name and rows, if deletions may be deferred.
+    deferrable: Option<(String, TableRows, Upload)>,
 }
 
 /// A row of a push, by its position among the batch's rows or its unreadable rows.
@@ -126,12 +131,32 @@ impl IngestSession {
         if let Some(failure) = failure {
             return Err(failure);
         }
-        for (summary, rows) in summaries.iter().zip(sent) {
+        for (summary, mut rows) in summaries.iter().zip(sent) {
+            if let Some((view, rows, upload)) = rows.deferrable.take() {
+                let push = Push {
+                    upload: Some(upload),
+                    ..Push::new(view, rows, id.clone())
+                };
+                written.conclusions.extend(push.conclusion(summary));
+            }
             self.count(summary, rows, &mut written);
         }
         written.counts.stored = written.accepted + written.present;
         written.counts.dead_lettered = written.rejected.len() as u64;
         Ok(written)
+    }
+
+    /// Ends an upload, and returns the number of deferred deletions that applied. They were counted as present.
+    pub(in crate::sources) async fn conclude(&self, conclusions: Vec<Push>) -> Result<u64, Failure> {
+        let mut applied = 0;
+        for conclusion in conclusions {
+            self.check_owner()?;
+            self.heartbeat().await?;
+            applied += push::push(&self.context, &Caller::internal(READER), conclusion)
+                .await?
+                .accepted;
+        }
+        Ok(applied)
     }
 
     /// What each view takes from a batch, with the view's current schema.
@@ -188,7 +213,7 @@ impl IngestSession {
             (matches!(value, Value::Bool(true)) && !is_skipped).then_some(row)
         };
         let deleted = rows.column(DELETED).filter(|_| has_events).unwrap_or_default();
-        let deletions = (0..).zip(deleted).filter_map(is_deletion).collect();
+        let deletions: BTreeSet<u64> = (0..).zip(deleted).filter_map(is_deletion).collect();
         let raw = |row: usize| raw_content(origin, &batch, inputs[row]);
         let trace = self
             .has_details()
@@ -205,9 +230,20 @@ impl IngestSession {
             },
             skipped: skipped.as_deref(),
         };
+        let (name, upload) = (view.definition.name.clone(), input.upload);
         let write = ViewWrite::new(&self.context, view, input, trace)?;
         write.record_usage(&self.context, &rows);
-        Ok(Some((write, SentRows { locations, deletions })))
+        let deferrable = upload
+            .filter(|_| !deletions.is_empty())
+            .map(|it| (name, rows, it));
+        Ok(Some((
+            write,
+            SentRows {
+                locations,
+                deletions,
+                deferrable,
+            },
+        )))
     }
 
     /// Adds the response of one view.

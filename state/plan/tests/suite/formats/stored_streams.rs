@@ -6,9 +6,9 @@ use covey_state::governance::erasure::Erasure;
 use covey_state::row::RowVersion;
 use covey_state::rows::columnar_push::PackedRows;
 use covey_state::rows::derivation::{DerivationCursor, DerivedRows, LogTime, OutboxEntry, StreamCommand};
-use covey_state::rows::event::uploads::ProvisionalDeletion;
+use covey_state::rows::event::uploads::DeferredDeletion;
 use covey_state::rows::event::{Event, EventVersion};
-use covey_state::rows::marks::Upload;
+use covey_state::rows::marks::{Deferral, Upload};
 use covey_state::value::Value;
 use covey_state::{Command, Record};
 
@@ -133,6 +133,7 @@ fn restoring_push() -> Command {
         marks.upload = Some(Upload {
             id: 7,
             is_restore: true,
+            deferral: Some(Deferral::Conclude(8)),
         });
     }
     push
@@ -148,12 +149,11 @@ fn uploaded_event() -> Event {
         event.insert(version);
         event.set_cursor(7, version);
     }
-    let uploads = event.uploads.as_mut().unwrap();
-    uploads.provisional = Some(ProvisionalDeletion {
-        row: VERSION,
+    event.defer(DeferredDeletion {
         upload: 7,
-        entry: 8,
+        request: 8,
+        event_time: VERSION.event_time,
+        is_continued: false,
     });
-    uploads.undone.push(VERSION);
     event
 }
