@@ -126,8 +126,12 @@ def test_exports_and_partial_restores_carry_erased_events(
 
     def restore(on: str, backup: str) -> None:
         run("restore", tmp_path / backup, "--only", "project/default", "--as", backup, on=on)
+        again = tmp_path / f"{backup}-{on.rpartition(':')[2]}"
+        run("backup", "create", again, on=on)
+        run("restore", again, "--project", backup, "--only", "view/payments", "--as", "renamed", on=on)
         with covey.connect(on, project=backup) as copy:
             check(copy)
+            check(copy, "renamed")
 
     endpoint = cluster.nodes[0].endpoint
     cluster.cli("backup", "create", str(tmp_path / "before"))

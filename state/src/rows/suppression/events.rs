@@ -19,6 +19,8 @@ use crate::value::Value;
 
 /// How the hash of every tombstone begins.
 const PREFIX: [u8; 8] = [0xff; 8];
+/// The length of the prefix and of the bytes that identify the stream.
+const HEADER_BYTES: usize = 16;
 
 /// Whether the entry with this hash is a tombstone.
 pub fn is_tombstone(hash: &Digest) -> bool {
@@ -26,7 +28,7 @@ pub fn is_tombstone(hash: &Digest) -> bool {
 }
 
 /// Turns a hash into that of a tombstone.
-pub(super) fn with_prefix(hash: Digest) -> Digest {
+fn with_prefix(hash: Digest) -> Digest {
     let mut bytes = *hash.as_bytes();
     bytes[..PREFIX.len()].copy_from_slice(&PREFIX);
     Digest::new(bytes)
@@ -56,7 +58,15 @@ pub fn tombstone_hash(
 /// name has its own bytes of the hash, so that a restore under another name can copy tombstones without knowing their IDs.
 pub fn for_stream(tombstone: Digest, stream: &str) -> Digest {
     let (mut bytes, name) = (*tombstone.as_bytes(), Digest::of(local_name(stream).as_bytes()));
-    bytes[8..16].copy_from_slice(&name.as_bytes()[..8]);
+    bytes[PREFIX.len()..HEADER_BYTES].copy_from_slice(&name.as_bytes()[..8]);
+    Digest::new(bytes)
+}
+
+/// Replaces the bytes that identify a tombstone's event with their hash. It commutes with [`for_stream`].
+pub(super) fn rehash_event(tombstone: &Digest, hash: impl Fn(&[u8]) -> Digest) -> Digest {
+    let mut bytes = *tombstone.as_bytes();
+    let event = hash(&bytes[HEADER_BYTES..]);
+    bytes[HEADER_BYTES..].copy_from_slice(&event.as_bytes()[HEADER_BYTES..]);
     Digest::new(bytes)
 }
 

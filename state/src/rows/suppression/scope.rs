@@ -6,7 +6,7 @@
 //!
 //! Invariant: a change to a project's entries does not affect the projects that were restored from it earlier.
 
-use super::events::{is_tombstone, with_prefix};
+use super::events::{is_tombstone, rehash_event};
 use super::{HashKey, Suppression, SuppressionList};
 use crate::access::project::ProjectOrigin;
 use crate::id::{Digest, Timestamp};
@@ -20,8 +20,12 @@ pub const SNAPSHOTS_MAX: usize = 10_000;
 
 /// Where an entry is saved for the snapshot at this time. Exported lists depend on it, so it must never change.
 pub fn snapshot_hash(hash: &Digest, time: Timestamp) -> Digest {
-    let saved = Digest::of(&[hash.as_bytes().as_slice(), &time.micros().to_be_bytes()].concat());
-    if is_tombstone(hash) { with_prefix(saved) } else { saved }
+    let saved = |bytes: &[u8]| Digest::of(&[bytes, &time.micros().to_be_bytes()].concat());
+    if is_tombstone(hash) {
+        rehash_event(hash, saved)
+    } else {
+        saved(hash.as_bytes().as_slice())
+    }
 }
 
 /// Finds the entries that suppress a project's writes.
