@@ -4,6 +4,7 @@
 //! were written. Retries with the same id are idempotent. The response counts every row exactly once per view: as accepted,
 //! rejected, already present, skipped or suppressed.
 
+mod batches;
 mod columns;
 mod commands;
 mod completion;
@@ -23,7 +24,6 @@ mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::pin::pin;
 
 use covey_files::BadCell;
 use covey_state::catalog::{InstalledView, stream};
@@ -31,10 +31,9 @@ use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX};
 use covey_state::rows::marks::Upload;
 use covey_state::{GroupId, RequestId, ViewId};
 use futures::future::{BoxFuture, join_all};
-use futures::stream::{Stream, StreamExt};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+pub use batches::push_all;
 pub use columns::with_created_times;
 pub use columns::{NamedColumns, cell_errors, timed_rows};
 pub use commands::ViewRows;
@@ -51,7 +50,7 @@ pub use view_write::ViewWrite;
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{self, LeaseOwner, Purpose};
+use covey_runtime::memory::{self, Purpose};
 use covey_runtime::rows::TableRows;
 
 use crate::load;
@@ -60,8 +59,6 @@ use warnings::{AffectedRows, Warnings};
 
 /// The maximum number of rows in a request.
 pub const PUSH_ROWS_MAX: usize = 100_000;
-/// The maximum number of in-flight batches per stream.
-const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
 /// The purpose of the reserved memory, for error messages.
 const PUSHING: Purpose = Purpose {
@@ -157,16 +154,6 @@ impl Push {
             bad_cells: Vec::new(),
             notes: Vec::new(),
         }
-    }
-
-    /// Whether it writes to a view with an event key, or may do so because this node does not know its destination yet.
-    fn has_events(&self, ctx: &Context) -> bool {
-        let catalog = ctx.control.current();
-        let views = catalog.views.values().map(|view| &view.definition);
-        let mut written = views
-            .filter(|it| it.name == self.view || it.stream.as_ref() == Some(&self.view))
-            .peekable();
-        written.peek().is_none() || written.any(|it| !it.event_key.is_empty())
     }
 
     /// The memory that is needed while the rows are written, in addition to the push itself.
@@ -399,58 +386,6 @@ fn memory_bytes(rows: &TableRows) -> u64 {
     let columns = rows.columns();
     let row = ROW_BYTES + VALUE_BYTES * columns.len() as u64;
     rows.len() as u64 * row + memory::string_bytes(columns.iter().flatten())
-}
-
-/// Writes many batches, a limited number of them at a time. Each one begins when there is free memory for it. The row numbers in
-/// the response span all batches. Batches of events are written in sequence, because the later of two versions wins.
-pub async fn push_all(
-    ctx: &Context,
-    caller: &Caller,
-    batches: impl Stream<Item = Result<Push, Failure>>,
-) -> Result<PushSummary, Failure> {
-    let mut offset = 0;
-    let mut last: Option<oneshot::Receiver<()>> = None;
-    let numbered = batches.map(|batch| {
-        let start = offset;
-        offset += batch.as_ref().map_or(0, |batch| batch.rows.len() as u64);
-        let (running, ended) = oneshot::channel::<()>();
-        let has_events = batch.as_ref().is_ok_and(|batch| batch.has_events(ctx));
-        let previous = if has_events { last.replace(ended) } else { None };
-        batch.map(|batch| (start, batch, previous, running))
-    });
-    let mut results = pin!(
-        numbered
-            .map(|batch| async move {
-                let (start, batch, previous, _running) = batch?;
-                if let Some(previous) = previous {
-                    // The channel closes when that batch ends.
-                    let _ = previous.await;
-                }
-                // Each batch is a separate request, and waits for memory as such.
-                let (holder, deadline) = (LeaseOwner::unique(&caller.by), caller.deadline);
-                let budget = &ctx.memory.requests;
-                let memory = budget
-                    .reserve_or_wait(holder, PUSHING, batch.memory_bytes(ctx), deadline)
-                    .await?;
-                let caller = caller.attempt();
-                caller.hold(memory);
-                Ok::<_, Failure>((start, deferral::write(ctx, &caller, batch).await?))
-            })
-            .buffered(BATCHES_IN_FLIGHT_MAX)
-    );
-    let mut totals = PushSummary::default();
-    while let Some(result) = results.next().await {
-        match result {
-            Ok((start, summary)) => totals.add(summary, start),
-            Err(failure) if totals.is_empty() => return Err(failure),
-            Err(failure) => {
-                let next = "resend the unacknowledged batches with their original ids";
-                return Err(failure.partial(totals.accepted, next.to_owned()));
-            }
-        }
-    }
-    deferral::conclude(ctx, caller, &mut totals).await?;
-    Ok(totals)
 }
 
 impl PushSummary {

@@ -9,10 +9,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::ClusterFeature;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::{ClusterFeature, Value};
 use futures::stream::{self, StreamExt};
 
 use super::commands::{RowMetadata, ViewRows, split_into_parts};
@@ -42,6 +42,8 @@ pub struct ViewWrite {
     reasons: BTreeMap<usize, String>,
     /// For a view of a stream, the number of rows without its join key.
     skipped: Option<u64>,
+    /// For a stored stream, the IDs of the events.
+    events: Option<Vec<EntityKey>>,
 }
 
 impl ViewWrite {
@@ -102,7 +104,12 @@ impl ViewWrite {
         let is_ordered = input.bulk
             || metadata.copies.iter().any(|copy| *copy > 1)
             || !view.definition.event_key.is_empty();
+        let events = view
+            .definition
+            .stores_stream()
+            .then(|| event_ids(&view, input.rows, &parts));
         Ok(Self {
+            events,
             reasons: BTreeMap::new(),
             warnings: PendingWarnings::padded_keys(&view.join_keys, input.rows),
             notes: Warnings::new(),
@@ -159,6 +166,7 @@ impl ViewWrite {
             warnings: PendingWarnings::default(),
             notes: Warnings::new(),
             skipped: Some(rows as u64),
+            events: None,
         }
     }
 
@@ -199,24 +207,6 @@ impl ViewWrite {
         account.record_values(columns.flat_map(|(_, values)| values));
     }
 
-    /// The distinct valid join keys of the rows, which in a stored stream are the IDs of their events.
-    fn event_ids(&self) -> Vec<EntityKey> {
-        let mut ids = Vec::new();
-        for part in &self.parts {
-            let unpacked = part.packed.as_ref().and_then(|it| it.unpack().ok());
-            let rows = unpacked.as_ref().map_or(&part.rows, |(rows, _)| rows);
-            ids.extend(rows.iter().filter_map(|row| {
-                routing::entity_key(
-                    row.key.iter(),
-                    self.view.join_keys.iter().map(|key| key.data_type),
-                )
-            }));
-        }
-        ids.sort_unstable();
-        ids.dedup();
-        ids
-    }
-
     /// Proposes the commands, and derives the views of a stored stream. Returns what was written, and the first failure.
     pub(super) async fn commit(
         mut self,
@@ -237,7 +227,7 @@ impl ViewWrite {
         } else {
             None
         };
-        let events = self.view.definition.stores_stream().then(|| self.event_ids());
+        let events = self.events.take();
         let (view, metadata) = (&*self.view, &self.metadata);
         let name = &view.definition.name;
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
@@ -290,6 +280,32 @@ impl ViewWrite {
         }
         (summary, first_error)
     }
+}
+
+/// The distinct valid join keys of the parts' rows, which in a stored stream are the IDs of their events.
+fn event_ids(stream: &InstalledView, table: &TableRows, parts: &[Part]) -> Vec<EntityKey> {
+    let data_types = || stream.join_keys.iter().map(|key| key.data_type);
+    let columns: Vec<&[Value]> = stream
+        .join_keys
+        .iter()
+        .filter_map(|key| table.column(&key.name))
+        .collect();
+    let mut ids = Vec::with_capacity(table.len());
+    for part in parts {
+        for row in &part.rows {
+            ids.extend(routing::entity_key(row.key.iter(), data_types()));
+        }
+        // Packed rows have the table's values unchanged.
+        for row in part.origins.iter().filter(|_| part.packed.is_some()) {
+            ids.extend(routing::entity_key(
+                columns.iter().map(|column| &column[*row]),
+                data_types(),
+            ));
+        }
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    ids
 }
 
 /// Writes parts one at a time, up to the first failure.

@@ -275,19 +275,32 @@ fn check_rows(
     deleted: &BTreeSet<u32>,
 ) -> (Batch, Vec<RefusedRow>) {
     let checker = RowChecker::new(head, head.stored(), draft.now, draft.version).at_any_time();
-    let (mut batch, mut rejected, mut indexes) = (Batch::default(), Vec::new(), BTreeMap::new());
+    let (mut batch, mut rejected) = (Batch::default(), Vec::new());
+    let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
+    batch.rows.reserve(rows.len());
     for (ordinal, row) in (0u32..).zip(rows) {
         let is_deletion = deleted.contains(&ordinal);
-        let checked = checker.check(row, is_deletion).or_else(|reason| {
+        // The rows are sorted by entity, so most need no key check and no lookup.
+        let has_same_key = |valid: &&ValidRow| rows[valid.row.ordinal as usize].has_same_key(row);
+        let previous = batch.rows.last().filter(has_same_key).map(|valid| valid.entity);
+        let mut check = |is_deletion: bool| match previous {
+            Some(entity) => checker.values(row, is_deletion).map(|values| (entity, values)),
+            None => checker.check(row, is_deletion).map(|(key, values)| {
+                let entity = *indexes.entry(key).or_insert_with_key(|key| {
+                    batch.entities.push(key.clone());
+                    batch.entities.len() - 1
+                });
+                (entity, values)
+            }),
+        };
+        let checked = check(is_deletion).or_else(|reason| {
             rejected.extend((!is_deletion).then_some(RefusedRow { ordinal, reason }));
-            checker.check(row, true)
+            check(true)
         });
-        let Ok((key, mut values)) = checked else { continue };
+        let Ok((entity, mut values)) = checked else {
+            continue;
+        };
         head.narrow(&mut values);
-        let entity = *indexes.entry(key).or_insert_with_key(|key| {
-            batch.entities.push(key.clone());
-            batch.entities.len() - 1
-        });
         let row = Row {
             schema_version: head.schema_version,
             event_time: row.event_time,

@@ -122,14 +122,14 @@ pub(super) fn resolve_versions(
         && !head.definition.stores_stream()
         && draft.version.supports(ClusterFeature::EventIdentity);
     let mut changes = EventChanges::default();
-    let mut pending = load_events(draft, head, batch, current, &positions, is_ordered)?;
+    let ids: BTreeSet<EventId> = batch.rows.iter().map(|it| event_id(it, &positions)).collect();
+    let updates = load_events(draft, head, batch, current, ids.iter(), &positions, is_ordered)?;
+    let mut pending: Events = ids.into_iter().zip(updates.into_iter().map(Box::new)).collect();
     let mut upload = (!is_ordered && draft.version.supports(ClusterFeature::EventIdentity))
         .then(|| UploadPart::new(&pending, batch, incoming, identity, &positions));
-    for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
-        let event = event_of(&row, Some(&positions)).unwrap_or(EntityKey(Vec::new()));
-        let pending = pending
-            .get_mut(&(entity, event))
-            .expect("every row's event was looked up");
+    for valid in std::mem::take(&mut batch.rows) {
+        let (id, row) = (event_id(&valid, &positions), valid.row);
+        let pending = pending.get_mut(&id).expect("every row's event was looked up");
         let is_deletion = incoming.deleted.contains(&row.ordinal);
         let (ordinal, created_time) = (row.ordinal, row.created_time);
         let has_created_time = incoming.marks.has_created_time(&row);
@@ -170,7 +170,8 @@ pub(super) fn resolve_versions(
         draft.put(update.key.clone(), update.event.clone());
     }
     let unused_ordinal = u32::try_from(incoming.rows.len()).unwrap_or(u32::MAX);
-    write_events(draft, schema.id, pending, unused_ordinal, batch, &mut changes)?;
+    let updates = pending.into_values().map(|it| *it);
+    write_events(draft, schema.id, updates, unused_ordinal, batch, &mut changes)?;
     Ok(changes)
 }
 
@@ -178,7 +179,7 @@ pub(super) fn resolve_versions(
 fn write_events(
     draft: &mut Draft<'_>,
     view: ViewId,
-    pending: Events,
+    pending: impl ExactSizeIterator<Item = EventUpdate>,
     mut unused_ordinal: u32,
     batch: &mut Batch,
     changes: &mut EventChanges,
@@ -186,7 +187,7 @@ fn write_events(
     draft.reserve(pending.len() + 3 * batch.entities.len());
     batch.rows.reserve(pending.len());
     let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
-    for mut pending in pending.into_values().filter(|pending| pending.is_changed()) {
+    for mut pending in pending.filter(EventUpdate::is_changed) {
         let entity = pending.entity;
         pending.add_refilled(draft.position.index, &mut unused_ordinal);
         if let Some(replacement) = pending.write(draft, view, batch, changes) {
@@ -205,35 +206,35 @@ fn write_events(
     Ok(())
 }
 
-type Events = BTreeMap<(usize, EntityKey), Box<EventUpdate>>;
+/// The position of an event's entity in the batch, and its event key.
+type EventId = (usize, EntityKey);
+type Events = BTreeMap<EventId, Box<EventUpdate>>;
 
-/// Loads the stored state of the batch's events.
-fn load_events(
+fn event_id(valid: &ValidRow, positions: &[usize]) -> EventId {
+    let event = event_of(&valid.row, Some(positions));
+    (valid.entity, event.unwrap_or(EntityKey(Vec::new())))
+}
+
+/// Loads the stored state of distinct events of the batch, in their order.
+fn load_events<'a>(
     draft: &Draft<'_>,
     head: &InstalledView,
     batch: &Batch,
     current: &[Option<Row>],
+    ids: impl Iterator<Item = &'a EventId> + Clone,
     positions: &[usize],
     is_ordered: bool,
-) -> Result<Events, PlanError> {
+) -> Result<Vec<EventUpdate>, PlanError> {
     let (view, oldest) = (head.id, oldest(draft, head));
-    let event = |valid: &ValidRow| {
-        (
-            valid.entity,
-            event_of(&valid.row, Some(positions)).unwrap_or(EntityKey(Vec::new())),
-        )
-    };
-    let events: BTreeSet<(usize, EntityKey)> = batch.rows.iter().map(event).collect();
-    let key = |(entity, event): &(usize, EntityKey)| {
-        Key::Event(batch.entities[*entity].clone(), view, event.clone())
-    };
-    let keys: Vec<Key> = events.iter().map(key).collect();
+    let key = |(entity, event): &EventId| Key::Event(batch.entities[*entity].clone(), view, event.clone());
+    let keys: Vec<Key> = ids.clone().map(key).collect();
     let stored = draft.get_many::<Event>(&keys)?;
     let mut updates = Vec::with_capacity(keys.len());
-    for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
+    for ((id, key), stored) in ids.zip(keys).zip(stored) {
+        let (entity, event) = (id.0, &id.1);
         let stored = stored.filter(|it| it.is_retained(oldest)).unwrap_or_default();
         let is_expired =
-            |row: &&Row| row.event_time < oldest && event_of(row, Some(positions)).as_ref() == Some(&event);
+            |row: &&Row| row.event_time < oldest && event_of(row, Some(positions)).as_ref() == Some(event);
         let pending = EventUpdate {
             entity,
             key,
@@ -247,9 +248,9 @@ fn load_events(
             is_ordered,
             oldest,
         };
-        updates.push(((entity, event), Box::new(pending)));
+        updates.push(pending);
     }
-    Ok(Events::from_iter(updates))
+    Ok(updates)
 }
 
 /// An event's stored rows, oldest first.
@@ -407,7 +408,7 @@ impl EventUpdate {
         batch: &mut Batch,
         changes: &mut EventChanges,
     ) -> Option<Replacement> {
-        let (index, entity) = (self.entity, batch.entities[self.entity].clone());
+        let (index, entity) = (self.entity, &batch.entities[self.entity]);
         let current = self.event.current().expect("a version was just added").row;
         let version = |row: &Row| {
             self.event
@@ -431,13 +432,13 @@ impl EventUpdate {
                 changes.dropped.push((entity.clone(), row.values.clone()));
             }
             if was_current && row.version() != current {
-                draft.delete(row_key(&entity, view, row.version(), was_current));
+                draft.delete(row_key(entity, view, row.version(), was_current));
                 changes.removed.entry(index).or_default().insert(row.version());
                 if is_retained {
-                    draft.put(row_key(&entity, view, row.version(), false), row);
+                    draft.put(row_key(entity, view, row.version(), false), row);
                 }
             } else if !was_current && !is_retained {
-                draft.delete(row_key(&entity, view, row.version(), false));
+                draft.delete(row_key(entity, view, row.version(), false));
             }
         }
         for row in self.new {
@@ -446,7 +447,7 @@ impl EventUpdate {
                     batch.rows.push(ValidRow { entity: index, row });
                 }
                 Some(existing) if !existing.deleted => {
-                    draft.put(row_key(&entity, view, existing.row, false), row)
+                    draft.put(row_key(entity, view, existing.row, false), row)
                 }
                 Some(_) | None => {}
             }

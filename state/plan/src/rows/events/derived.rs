@@ -6,16 +6,14 @@
 use std::collections::BTreeSet;
 
 use covey_state::catalog::InstalledView;
-use covey_state::entity::EntityKey;
 use covey_state::id::Timestamp;
 use covey_state::row::Row;
 use covey_state::rows::derivation::LogTime;
 use covey_state::rows::event::EventVersion;
-use covey_state::rows::read::event_of;
 
-use super::{EventChanges, EventUpdate, load_events, write_events};
+use super::{EventChanges, EventId, EventUpdate, event_id, load_events, write_events};
 use crate::draft::{Draft, PlanError};
-use crate::rows::{Batch, ValidRow};
+use crate::rows::Batch;
 
 /// The rows of a command, by their ordinals.
 pub(in crate::rows) struct Target<'a> {
@@ -23,7 +21,7 @@ pub(in crate::rows) struct Target<'a> {
     pub(in crate::rows) states: &'a [LogTime],
 }
 
-/// Like [`super::resolve_versions`], for a batch in which the versions of each event are adjacent.
+/// Like [`super::resolve_versions`], for a batch that has all versions of each event, oldest first.
 pub(in crate::rows) fn resolve(
     draft: &mut Draft<'_>,
     head: &InstalledView,
@@ -33,24 +31,19 @@ pub(in crate::rows) fn resolve(
 ) -> Result<EventChanges, PlanError> {
     let positions = head.stored().event_positions().unwrap_or_default();
     let declared: Vec<usize> = head.columns().map(|(position, _)| position).collect();
-    let mut pending = load_events(draft, head, batch, current, &positions, false)?;
     let mut ordinal = u32::try_from(target.states.len()).unwrap_or(u32::MAX);
-    let id = |valid: &ValidRow| {
-        (
-            valid.entity,
-            event_of(&valid.row, Some(&positions)).unwrap_or(EntityKey(Vec::new())),
-        )
-    };
-    let mut rows = std::mem::take(&mut batch.rows)
-        .into_iter()
-        .map(|valid| (id(&valid), valid.row))
-        .peekable();
-    while let Some((id, first)) = rows.next() {
-        let (state, mut versions) = (target.states[first.ordinal as usize], vec![first]);
-        while let Some((_, row)) = rows.next_if(|(next, _)| *next == id) {
-            versions.push(row);
-        }
-        let update = pending.get_mut(&id).expect("every row's event was looked up");
+    let rows = std::mem::take(&mut batch.rows).into_iter();
+    let mut rows: Vec<(EventId, Row)> = rows.map(|it| (event_id(&it, &positions), it.row)).collect();
+    // The rows arrive by entity, so sorting them is cheaper than a map.
+    rows.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let events = rows.chunk_by(|(one, _), (other, _)| one == other);
+    let (ids, counts): (Vec<&EventId>, Vec<usize>) = events.map(|it| (&it[0].0, it.len())).unzip();
+    let mut pending = load_events(draft, head, batch, current, ids.into_iter(), &positions, false)?;
+    let (mut rows, mut versions) = (rows.into_iter().map(|(_, row)| row), Vec::<Row>::new());
+    for (update, count) in pending.iter_mut().zip(counts) {
+        versions.clear();
+        versions.extend(rows.by_ref().take(count));
+        let state = target.states[versions[0].ordinal as usize];
         if update.event.derived_from.is_some_and(|known| known > state) {
             continue;
         }
@@ -59,13 +52,13 @@ pub(in crate::rows) fn resolve(
             .derived_from
             .replace(state)
             .is_none_or(|known| known.index != state.index);
-        update.follow(versions, target.deleted, &declared, &mut ordinal);
+        update.follow(&mut versions, target.deleted, &declared, &mut ordinal);
         if update.new.is_empty() && is_later {
             draft.put(update.key.clone(), update.event.clone());
         }
     }
     let mut changes = EventChanges::default();
-    write_events(draft, head.id, pending, ordinal, batch, &mut changes)?;
+    write_events(draft, head.id, pending.into_iter(), ordinal, batch, &mut changes)?;
     Ok(changes)
 }
 
@@ -73,7 +66,7 @@ impl EventUpdate {
     /// Adds a version at each created time as of which the event differs from `versions` in the `declared` columns.
     fn follow(
         &mut self,
-        mut versions: Vec<Row>,
+        versions: &mut Vec<Row>,
         deleted: &BTreeSet<u32>,
         declared: &[usize],
         ordinal: &mut u32,
