@@ -20,7 +20,7 @@ use source::create;
 /// Subcommands of `covey backup`.
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupCommand {
-    /// Back up a running cluster to a directory or S3 bucket
+    /// Back up a running cluster to a directory or object store
     #[command(after_help = "Examples:\n  \
         covey backup create /backups/fraud --backup-key-file backup.key\n  \
         covey backup create s3://backups/fraud --backup-key-file backup.key\n  \
@@ -28,10 +28,10 @@ pub enum BackupCommand {
         A backup includes every write acknowledged before it started. Backups are incremental: data\n\
         already stored at the destination is reused. Without --backup-key-file, anyone with access to the\n\
         backup can read it, including any personal data.\n\n\
-        Configure S3 with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.\n\
-        An http:// endpoint also needs AWS_ALLOW_HTTP=true.")]
+        Configure S3 with AWS_PROFILE, or with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.\n\
+        An http:// endpoint also needs AWS_ALLOW_HTTP=true. gs:// and abfss:// use the GOOGLE_* and AZURE_* variables.")]
     Create {
-        /// Destination directory or s3://BUCKET/PREFIX, which can hold multiple backups
+        /// Destination directory or {s3,gs,abfss}://BUCKET/PREFIX, which can hold multiple backups
         folder: PathBuf,
         #[command(flatten)]
         key: KeyFile,
@@ -39,10 +39,10 @@ pub enum BackupCommand {
         #[arg(long)]
         allow_missing: bool,
     },
-    /// List the backups in a directory or S3 bucket
+    /// List the backups in a directory or object store
     #[command(after_help = "Examples:\n  covey backup list /backups/fraud")]
     List {
-        /// Backup directory or s3://BUCKET/PREFIX
+        /// Backup directory or {s3,gs,abfss}://BUCKET/PREFIX
         folder: PathBuf,
         #[command(flatten)]
         key: KeyFile,
@@ -52,7 +52,7 @@ pub enum BackupCommand {
         covey backup verify /backups/fraud                           verify the latest backup\n  \
         covey backup verify /backups/fraud/2026-12-20T21-40-16Z")]
     Verify {
-        /// Path or s3://BUCKET/PREFIX of a backup, or of a directory of backups
+        /// Path or {s3,gs,abfss}://BUCKET/PREFIX of a backup, or of a directory of backups
         backup: PathBuf,
         #[command(flatten)]
         key: KeyFile,

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
 pub use self::database::DatabaseName;
+use crate::bucket::BucketName;
 
 /// The location of a data source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +26,9 @@ pub enum Address {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StorageLocation {
     Local(PathBuf),
-    /// `s3://bucket/prefix`, or Hadoop's `s3a://` and `s3n://`.
+    /// A URL such as `s3://bucket/prefix`.
     Bucket {
-        name: String,
+        name: BucketName,
         /// The key prefix, without leading or trailing slash; empty for the whole bucket.
         prefix: String,
     },
@@ -53,20 +54,24 @@ impl FromStr for Address {
             return DatabaseName::parse(scheme, rest).map(Self::Database);
         }
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-        if scheme != "file" && host.contains('@') {
+        let bucket = BucketName::parse(scheme, host).transpose()?;
+        let has_credentials = match &bucket {
+            // A shared access signature.
+            Some(BucketName::Azure { .. }) => path.contains("?sig=") || path.contains("&sig="),
+            _ => scheme != "file" && host.contains('@'),
+        };
+        if has_credentials {
             return Err("an address must not contain credentials; set them in the environment".to_owned());
         }
         let path = path.trim_end_matches('/');
         let is_safe = path.is_empty() || is_safe_relative_path(path);
+        if let Some(name) = bucket.filter(|_| is_safe) {
+            let prefix = path.to_owned();
+            return Ok(Self::Directory(StorageLocation::Bucket { name, prefix }));
+        }
         match scheme {
             "file" if rest.starts_with('/') && is_safe => {
                 Ok(Self::Directory(StorageLocation::Local(rest.into())))
-            }
-            "s3" | "s3a" | "s3n" if is_name(host) && is_safe => {
-                Ok(Self::Directory(StorageLocation::Bucket {
-                    name: host.to_owned(),
-                    prefix: path.to_owned(),
-                }))
             }
             "kafka" | "kafkas" if host.split(',').all(is_broker) && (path.is_empty() || is_name(path)) => {
                 Ok(Self::Topic(TopicName {
@@ -80,7 +85,7 @@ impl FromStr for Address {
                 Ok(Self::Http(url.trim_end_matches('/').to_owned()))
             }
             _ => Err(format!(
-                "`{text}` must be /path, s3://bucket/path or kafka://host:port/topic, without `..`"
+                "`{text}` must be /path, an s3://, gs:// or abfss:// URL, or kafka://host:port/topic, without `..`"
             )),
         }
     }
@@ -91,7 +96,7 @@ pub fn is_safe_relative_path(path: &str) -> bool {
     path.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
-fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
     is_safe_relative_path(text) && text.chars().all(is_allowed)
 }
@@ -166,7 +171,7 @@ impl fmt::Display for StorageLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Local(path) => write!(f, "{}", path.display()),
-            Self::Bucket { name, prefix } => write!(f, "s3://{name}/{prefix}"),
+            Self::Bucket { name, prefix } => write!(f, "{name}/{prefix}"),
         }
     }
 }

@@ -6,6 +6,7 @@ mod decoder;
 mod keys;
 mod pages;
 mod projection;
+mod ranges;
 mod rows;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use parquet::schema::types::ColumnDescriptor;
 
 use super::array;
 pub use keys::RowKeys;
+pub use ranges::{column_ranges, footer_range};
 pub(crate) use rows::ParquetRowReader;
 
 /// Loads a file's metadata, set up to mark UUIDs, and to read strings as views and INT96 timestamps as microseconds, because

@@ -92,7 +92,7 @@ impl Connection {
             }
             Address::Directory(_) => {
                 return Err(format!(
-                    "address `{address}` must start with kafka://, kafkas://, http:// or https://, or name a database"
+                    "address `{address}` must start with kafka://, kafkas://, http:// or https://, or name a database or a bucket"
                 ));
             }
         };

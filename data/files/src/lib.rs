@@ -7,6 +7,7 @@ pub mod address;
 mod array;
 mod batch;
 mod boolean;
+pub mod bucket;
 mod cell;
 mod cell_parser;
 pub mod chunks;
@@ -47,7 +48,7 @@ pub use array::type_choice::{check_type, file_type, model_input_type, request_ty
 pub use array::{arrow_array, arrow_type, infer_type, inputs, written_type};
 pub use batch::{BadCell, BadRow, Batch, RowLocation};
 pub use cell::{column_from_json, to_json, value_from_json};
-pub use columnar::{RowKeys, read_parquet_metadata};
+pub use columnar::{RowKeys, column_ranges, footer_range, read_parquet_metadata};
 pub use converter::{Converter, cells};
 pub use duplicates::{CopyNumbers, DuplicateCounter};
 pub use entity_batcher::{

@@ -62,6 +62,19 @@ impl ColumnSelection {
         }
     }
 
+    /// The columns from which conventions are inferred.
+    pub(crate) fn with_evidence(&self) -> Self {
+        Self {
+            types: self
+                .evidence
+                .clone()
+                .into_iter()
+                .chain(self.types.clone())
+                .collect(),
+            ..self.clone()
+        }
+    }
+
     /// Whether a rename reads the column `name` or a field nested in it.
     pub fn renames_from(&self, name: &str) -> bool {
         let mut sources = self.renames.iter().map(|(from, _)| from);

@@ -336,13 +336,7 @@ impl Input {
         options: &ReadOptions,
         raw_rows: RawRows,
     ) -> Result<(Source, ReadState), FileReadError> {
-        let (input, mut surveyed, survey_options) = (self.clone(), selection.clone(), options.clone());
-        surveyed.types = selection
-            .evidence
-            .clone()
-            .into_iter()
-            .chain(surveyed.types)
-            .collect();
+        let (input, surveyed, survey_options) = (self.clone(), selection.with_evidence(), options.clone());
         let surveyor = Arc::new(move || input.survey(surveyed.clone(), &survey_options));
         let parser = CellParser::for_file(&options.format, surveyor);
         let mut state = ReadState::new(selection, parser);

@@ -8,6 +8,7 @@ mod catalog;
 mod delete_files;
 mod delete_index;
 mod directory;
+mod hint;
 mod literal;
 mod manifest;
 mod metadata;

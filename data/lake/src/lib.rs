@@ -57,7 +57,7 @@ mod tests {
     fn open(directory: &Path) -> Table {
         register();
         let location = StorageLocation::Local(directory.to_owned());
-        Table::open(location, Access::Listed(Vec::new())).unwrap()
+        Table::open(location, Access::default()).unwrap()
     }
 
     fn write(directory: &Path, name: &str, content: &str) {

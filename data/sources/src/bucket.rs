@@ -3,40 +3,50 @@
 //! Invariant: writes are atomic, no matter when the writer stops.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::{Buf as _, Bytes};
 use covey_files::FileReadError;
+use covey_files::bucket::{BucketConnections, BucketName};
 use futures::TryStreamExt as _;
-use object_store::aws::AmazonS3;
 use object_store::path::Path as ObjectPath;
-use object_store::{MultipartUpload, ObjectStore as _, ObjectStoreExt as _};
+use object_store::{MultipartUpload, ObjectStoreExt as _};
 use tokio::runtime::Handle;
 
-use crate::store;
+use crate::client::Client;
 
 /// Part size for large objects. Each part gets its own request timeout. S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
 
-/// A bucket of an S3-compatible store. Clones share their connections.
+/// A bucket of an object store. Clones share their connections.
 #[derive(Debug, Clone)]
 pub struct Bucket {
-    objects: AmazonS3,
+    client: Arc<Client>,
     runtime: Handle,
 }
 
 impl Bucket {
-    /// Opens a bucket in the store configured by the environment. Requires a multi-threaded runtime.
-    pub fn open(name: &str) -> Result<Self, FileReadError> {
+    /// Opens a bucket for the objects under `prefix`. Requires a multi-threaded runtime.
+    pub fn open(
+        name: &BucketName,
+        prefix: &str,
+        connections: &BucketConnections,
+    ) -> Result<Self, FileReadError> {
         Ok(Self {
-            objects: store::connect(name)?,
+            client: Arc::new(Client::new(name, connections.find(name, prefix)?)?),
             runtime: Handle::current(),
         })
     }
 
+    /// What to check if a request fails.
+    pub fn hint(&self) -> &str {
+        &self.client.hint
+    }
+
     /// Whether there is an object with this key.
     pub fn exists(&self, key: &str) -> io::Result<bool> {
-        match self.block_on(self.objects.head(&parse_key(key)?)) {
+        match self.block_on(self.client.objects.head(&parse_key(key)?)) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -45,14 +55,14 @@ impl Bucket {
 
     /// Lists the directory names directly under `prefix`.
     pub fn list_directories(&self, prefix: &str) -> io::Result<Vec<String>> {
-        let listed = self.block_on(self.objects.list_with_delimiter(Some(&parse_key(prefix)?)))?;
+        let listed = self.block_on(self.client.objects.list_with_delimiter(Some(&parse_key(prefix)?)))?;
         let names = listed.common_prefixes.iter().filter_map(ObjectPath::filename);
         Ok(names.map(str::to_owned).collect())
     }
 
     /// Lists the key, size and modification time of every object under `prefix`.
     pub fn list_objects(&self, prefix: &str) -> io::Result<Vec<(String, u64, SystemTime)>> {
-        let listed = self.objects.list(Some(&parse_key(prefix)?));
+        let listed = self.client.objects.list(Some(&parse_key(prefix)?));
         let listed = listed.map_ok(|object| {
             (
                 object.location.to_string(),
@@ -65,14 +75,17 @@ impl Bucket {
 
     /// Deletes an object, if it exists.
     pub fn remove(&self, key: &str) -> io::Result<()> {
-        self.block_on(self.objects.delete(&parse_key(key)?))
+        match self.block_on(self.client.objects.delete(&parse_key(key)?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            deleted => deleted,
+        }
     }
 
     /// Opens an object for reading.
     pub fn read(&self, key: &str) -> io::Result<ObjectReader> {
         let key = parse_key(key)?;
         let (size, part) = self.block_on(async {
-            let object = self.objects.get(&key).await?;
+            let object = self.client.objects.get(&key).await?;
             let size = object.meta.size;
             if size > PART_BYTES as u64 {
                 return Ok((size, Bytes::new()));
@@ -127,7 +140,7 @@ impl Read for ObjectReader {
             let range = self.fetched..self.size.min(self.fetched + PART_BYTES as u64);
             self.part = self
                 .bucket
-                .block_on(self.bucket.objects.get_range(&self.key, range))?;
+                .block_on(self.bucket.client.objects.get_range(&self.key, range))?;
             self.fetched += self.part.len() as u64;
         }
         let count = self.part.len().min(buffer.len());
@@ -151,7 +164,7 @@ impl ObjectWriter {
     pub fn finish(mut self) -> io::Result<()> {
         let (bucket, last) = (&self.bucket, std::mem::take(&mut self.part));
         match &mut self.upload {
-            None => bucket.block_on(bucket.objects.put(&self.key, last.into()))?,
+            None => bucket.block_on(bucket.client.objects.put(&self.key, last.into()))?,
             Some(upload) => {
                 bucket.block_on(upload.put_part(last.into()))?;
                 bucket.block_on(upload.complete())?
@@ -165,7 +178,7 @@ impl ObjectWriter {
         let bucket = &self.bucket;
         let upload = match self.upload.take() {
             Some(upload) => upload,
-            None => bucket.block_on(bucket.objects.put_multipart(&self.key))?,
+            None => bucket.block_on(bucket.client.objects.put_multipart(&self.key))?,
         };
         let part = std::mem::take(&mut self.part);
         bucket.block_on(self.upload.insert(upload).put_part(part.into()))

@@ -1,4 +1,4 @@
-//! Reads external data sources: directories, S3-compatible stores, Delta Lake and Iceberg tables, and Kafka topics.
+//! Reads external data sources: directories, object stores, Delta Lake and Iceberg tables, and Kafka topics.
 //!
 //! This crate finds files and messages; `covey-files` parses them into rows. An *address* names a directory, a bucket prefix or a
 //! topic. For example, `s3://lake/payments` may hold plain Parquet files, which are listed, or a Delta table, whose *log* records the
@@ -11,6 +11,7 @@
 //! only through its log.
 
 mod bucket;
+mod client;
 pub mod database;
 pub mod http;
 pub mod kafka;
@@ -21,6 +22,7 @@ mod table;
 
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
 pub use covey_files::address::{Address, StorageLocation, TopicName};
+pub use covey_files::bucket::{BucketConnections, BucketName};
 pub use missing_feature::MissingFeature;
 pub use store::Access;
 pub use table::{

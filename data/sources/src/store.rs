@@ -1,8 +1,9 @@
-//! Lists and reads the files under a local or S3-compatible directory.
+//! Lists and reads the files under a directory on disk or in an object store.
 //!
 //! A path is relative to the directory, or an absolute address. Invariant: a file outside the directory is read only if the
 //! store's [`Access`] allows it.
 
+mod download;
 mod local;
 mod objects;
 
@@ -11,14 +12,15 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use covey_files::FileReadError;
 use covey_files::address::{Address, StorageLocation, is_safe_relative_path};
-use object_store::aws::AmazonS3;
+use covey_files::bucket::{BucketConnections, BucketEntry, BucketName, Identity};
 
-pub(crate) use self::objects::connect;
+pub(crate) use self::download::NeededColumns;
+use crate::client::Client;
 
 /// Maximum number of files in a directory, log or table.
 pub const FILES_MAX: usize = 1_000_000;
@@ -30,18 +32,34 @@ const METADATA_BYTES_MAX: u64 = 256 << 20;
 /// What may be read in addition to a table's own directory.
 #[derive(Debug, Clone)]
 pub enum Access {
-    /// These locations, if the table's metadata names them. Symlinks cannot lead there.
-    Listed(Vec<Address>),
+    /// These locations, if the table's metadata names them. Symlinks cannot lead there. Buckets are accessed through these connections.
+    Listed(Vec<Address>, BucketConnections),
     /// Everything, for a command that runs with its user's own permissions.
     Any,
+}
+
+impl Default for Access {
+    /// Nothing but the directory.
+    fn default() -> Self {
+        Self::Listed(Vec::new(), BucketConnections::default())
+    }
 }
 
 impl Access {
     /// Whether an address may be read.
     pub fn allows(&self, address: &Address) -> bool {
         match self {
-            Self::Listed(allowed) => allowed.iter().any(|root| address.is_within(root)),
+            Self::Listed(allowed, _) => allowed.iter().any(|root| address.is_within(root)),
             Self::Any => true,
+        }
+    }
+
+    fn entry(&self, location: &StorageLocation) -> Result<Option<&BucketEntry>, FileReadError> {
+        match (self, location) {
+            (Self::Listed(_, connections), StorageLocation::Bucket { name, prefix }) => {
+                connections.find(name, prefix)
+            }
+            (Self::Any, _) | (_, StorageLocation::Local(_)) => Ok(None),
         }
     }
 }
@@ -54,8 +72,8 @@ pub struct Store {
     /// The directory with symlinks resolved.
     pub root: StorageLocation,
     pub(crate) access: Access,
-    /// Clients by bucket name.
-    buckets: Mutex<BTreeMap<String, AmazonS3>>,
+    /// Clients by bucket and by the prefix of their connection entry.
+    clients: Mutex<BTreeMap<(BucketName, String), Arc<Client>>>,
 }
 
 /// A listed file.
@@ -83,7 +101,7 @@ pub struct Contents {
 /// A resolved path.
 enum Target {
     Local(PathBuf),
-    Object(AmazonS3, String),
+    Object(Arc<Client>, String),
 }
 
 impl Store {
@@ -93,7 +111,7 @@ impl Store {
             root: resolve_root(&directory)?,
             directory,
             access,
-            buckets: Mutex::default(),
+            clients: Mutex::default(),
         })
     }
 
@@ -107,7 +125,7 @@ impl Store {
         let name = subdirectory.to_owned();
         let listed = match self.resolve(subdirectory)? {
             Target::Local(path) => blocking(move || local::walk(&path, &name)).await,
-            Target::Object(bucket, key) => objects::walk(&bucket, &key, &name).await,
+            Target::Object(client, key) => objects::walk(&client, &key, &name).await,
         };
         let mut contents = listed.map_err(|error| self.io_error(subdirectory, &error))?;
         self.check_count(contents.entries.len() + contents.unreadable.len())?;
@@ -120,7 +138,7 @@ impl Store {
         let after = after.to_owned();
         let listed = match self.resolve(subdirectory)? {
             Target::Local(path) => blocking(move || local::children(&path, &after)).await,
-            Target::Object(bucket, key) => objects::children(&bucket, &key, &after, FILES_MAX + 1).await,
+            Target::Object(client, key) => objects::children(&client, &key, &after, FILES_MAX + 1).await,
         };
         let mut entries = listed.map_err(|error| self.io_error(subdirectory, &error))?;
         self.check_count(entries.len())?;
@@ -143,7 +161,7 @@ impl Store {
         place: &StorageLocation,
         count: usize,
     ) -> Result<Vec<String>, FileReadError> {
-        match self.target(place.clone())?.names(count).await {
+        match self.target(place.clone(), &self.root)?.names(count).await {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Vec::new()),
             names => names.map_err(|error| self.io_error(&place.to_string(), &error)),
         }
@@ -154,16 +172,25 @@ impl Store {
         let name = path.to_owned();
         let entry = match self.resolve(path)? {
             Target::Local(file) => blocking(move || local::head(&file, name)).await,
-            Target::Object(bucket, key) => objects::head(&bucket, &key, name).await,
+            Target::Object(client, key) => objects::head(&client, &key, name).await,
         };
         entry.map_err(|error| self.io_error(path, &error))
     }
 
     /// Opens a file. A remote object is first copied to an anonymous temporary file.
     pub async fn file(&self, path: &str) -> Result<File, FileReadError> {
+        self.file_with(path, None).await
+    }
+
+    /// Like [`Self::file`], but of a remote Parquet file only `columns` can be read.
+    pub(crate) async fn file_with(
+        &self,
+        path: &str,
+        columns: Option<NeededColumns>,
+    ) -> Result<File, FileReadError> {
         let file = match self.resolve(path)? {
             Target::Local(file) => blocking(move || local::open(&file)).await,
-            Target::Object(bucket, key) => objects::download(&bucket, &key).await,
+            Target::Object(client, key) => download::download(&client, &key, columns).await,
         };
         file.map_err(|error| self.io_error(path, &error))
     }
@@ -178,7 +205,7 @@ impl Store {
         }
         let bytes = match self.resolve(path)? {
             Target::Local(file) => blocking(move || local::read(&file, range)).await,
-            Target::Object(bucket, key) => objects::read(&bucket, &key, range).await,
+            Target::Object(client, key) => objects::read(&client, &key, range).await,
         };
         bytes.map_err(|error| self.io_error(path, &error))
     }
@@ -230,25 +257,40 @@ impl Store {
             (_, root) => address.is_within(&Address::Directory(root.clone())),
         };
         let may_leave = is_absolute(path) || matches!(self.access, Access::Any);
-        if is_inside || (may_leave && self.access.allows(&address)) {
-            self.target(location)
+        if is_inside {
+            self.target(location, &self.root)
+        } else if may_leave && self.access.allows(&address) {
+            self.target(location.clone(), &location)
         } else {
             Err(self.outside_error(path))
         }
     }
 
-    fn target(&self, location: StorageLocation) -> Result<Target, FileReadError> {
+    /// Accesses a location through the connection entry of `scope`, which is in the same bucket.
+    fn target(&self, location: StorageLocation, scope: &StorageLocation) -> Result<Target, FileReadError> {
         let (name, key) = match location {
             StorageLocation::Local(path) => return Ok(Target::Local(path)),
             StorageLocation::Bucket { name, prefix } => (name, prefix),
         };
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let bucket = match buckets.get(&name) {
-            Some(bucket) => bucket.clone(),
-            None => connect(&name)?,
+        let has_own_identity = self
+            .access
+            .entry(&self.root)?
+            .is_some_and(|it| it.identity != Identity::Node);
+        let entry = match (self.access.entry(scope)?, &self.access) {
+            // A table's metadata must not lead from its own credentials to those of the node.
+            (None, Access::Listed(_, connections)) if has_own_identity => {
+                Some(connections.require(&name, &key)?)
+            }
+            (entry, _) => entry,
         };
-        buckets.insert(name, bucket.clone());
-        Ok(Target::Object(bucket, key))
+        let id = (name, entry.map(|it| it.prefix.clone()).unwrap_or_default());
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let client = match clients.get(&id) {
+            Some(client) => Arc::clone(client),
+            None => Arc::new(Client::new(&id.0, entry)?),
+        };
+        clients.insert(id, Arc::clone(&client));
+        Ok(Target::Object(client, key))
     }
 
     fn check_count(&self, files: usize) -> Result<(), FileReadError> {
@@ -262,10 +304,11 @@ impl Store {
 
     fn io_error(&self, path: &str, error: &io::Error) -> FileReadError {
         let name = self.display_name(path);
-        if name.starts_with("s3") && name.contains("://") {
-            objects::store_error(&name, error)
-        } else {
-            FileReadError::unreadable(Path::new(&name), error)
+        match self.resolve(path).or_else(|_| self.resolve("")) {
+            Ok(Target::Object(client, _)) => {
+                FileReadError::new(format!("`{name}`: {error}"), client.hint.as_str())
+            }
+            Ok(Target::Local(_)) | Err(_) => FileReadError::unreadable(Path::new(&name), error),
         }
     }
 }
@@ -274,8 +317,8 @@ impl Target {
     async fn names(self, count: usize) -> io::Result<Vec<String>> {
         match self {
             Self::Local(path) => blocking(move || local::names(&path, count)).await,
-            Self::Object(bucket, key) => {
-                let entries = objects::children(&bucket, &key, "", count).await?;
+            Self::Object(client, key) => {
+                let entries = objects::children(&client, &key, "", count).await?;
                 Ok(entries.into_iter().map(|entry| entry.path).collect())
             }
         }
@@ -346,7 +389,10 @@ mod tests {
         }
         std::os::unix::fs::symlink(path("shared/file"), path("table/link")).unwrap();
         std::os::unix::fs::symlink(path("private/file"), path("shared/link")).unwrap();
-        let access = Access::Listed(vec![path("shared").parse().unwrap()]);
+        let access = Access::Listed(
+            vec![path("shared").parse().unwrap()],
+            BucketConnections::default(),
+        );
         let store = Store::open(StorageLocation::Local(path("table").into()), access).unwrap();
         assert_eq!(store.range("file", 0..5).await.unwrap(), "table");
         assert!(store.head("missing").await.unwrap().is_none());

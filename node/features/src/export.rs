@@ -14,7 +14,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_sources::{Address, Bucket, StorageLocation};
+use covey_sources::{Address, Bucket, BucketConnections, StorageLocation};
 use covey_state::Command;
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::registry::Artifact;
@@ -54,7 +54,9 @@ impl Export {
         ctx.groups.require_inside(self.id.name())?;
         let location = allowed(ctx, location)?;
         let (shown, claim) = (location.to_string(), self.artifact.digest.to_string());
-        let open = covey_runtime::blocking::spawn(move || Target::open(location, &claim));
+        let connections = ctx.config.connections.clone();
+        let open =
+            covey_runtime::blocking::spawn(move || Target::open(location, connections.buckets(), &claim));
         let target = open
             .await
             .map_err(|error| Failure::internal("opening the location", error))??;
@@ -130,7 +132,7 @@ impl Export {
 fn allowed(ctx: &Context, text: &str) -> Result<StorageLocation, Failure> {
     let address = text.parse::<Address>();
     let Ok(address @ Address::Directory(_)) = address else {
-        let reason = "it must be /path or s3://bucket/path, without `..` or credentials";
+        let reason = "it must be /path, s3://bucket/path, gs://bucket/path or abfss://container@account.dfs.core.windows.net/path, without `..` or credentials";
         return Err(Failure::invalid("location", reason));
     };
     let is_allowed = ctx
@@ -162,13 +164,17 @@ enum Storage {
 }
 
 impl Target {
-    fn open(location: StorageLocation, claim: &str) -> Result<Self, Failure> {
+    fn open(
+        location: StorageLocation,
+        connections: &BucketConnections,
+        claim: &str,
+    ) -> Result<Self, Failure> {
         let shown = location.to_string();
         let storage = match location {
             StorageLocation::Local(path) => Storage::Directory(path),
             StorageLocation::Bucket { name, prefix } => {
-                let bucket =
-                    Bucket::open(&name).map_err(|error| Failure::invalid("location", error.to_string()))?;
+                let bucket = Bucket::open(&name, &prefix, connections)
+                    .map_err(|error| Failure::invalid("location", error.to_string()))?;
                 Storage::Bucket(bucket, prefix)
             }
         };

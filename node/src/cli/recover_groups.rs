@@ -36,7 +36,7 @@ pub(super) struct RecoverGroups {
     /// Perform the recovery, accepting the loss that the dry run shows
     #[arg(long)]
     accept_loss: bool,
-    /// Path or s3://BUCKET/PREFIX of a backup or a directory of backups, for groups without a newer replica
+    /// Path or {s3,gs,abfss}://BUCKET/PREFIX of a backup or a directory of backups, for groups without a newer replica
     #[arg(long, value_name = "BACKUP")]
     from_backup: Option<PathBuf>,
     #[command(flatten)]

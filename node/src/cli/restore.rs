@@ -28,7 +28,7 @@ use crate::run::{self, Extent};
     new cluster ID, so members of the original cluster cannot participate. Stop the original cluster\n\
     first if clients could still write to it.")]
 pub(super) struct Restore {
-    /// Path or s3://BUCKET/PREFIX of a backup, or of a directory of backups
+    /// Path or {s3,gs,abfss}://BUCKET/PREFIX of a backup, or of a directory of backups
     backup: PathBuf,
     /// Restore the cluster to this point in time, which must fall between two backups in the directory
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]

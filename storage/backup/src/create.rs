@@ -14,6 +14,7 @@ use std::path::Path;
 use bytes::Bytes;
 use covey_files::format_timestamp;
 use covey_proto::v1;
+use covey_sources::BucketConnections;
 use covey_state::{ClusterFeature, ClusterVersion, Timestamp};
 use futures::stream::BoxStream;
 use tonic::Status;
@@ -73,8 +74,10 @@ pub enum LogHistory {
 /// Describes the backup to write.
 #[derive(Debug, Clone)]
 pub struct Request<'a> {
-    /// The directory or `s3://BUCKET/PREFIX` that holds all backups.
+    /// The directory or object store URL that holds all backups.
     pub root: &'a Path,
+    /// How buckets are accessed.
+    pub connections: &'a BucketConnections,
     /// The encryption keys; empty for a plaintext backup.
     pub keys: &'a Keys,
     /// Whether to include the logs since the previous backup.
@@ -112,7 +115,7 @@ impl From<Status> for CreateError {
 ///
 /// It blocks on the destination, so a node must call it on a blocking thread.
 pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backup, CreateError> {
-    let (store, name) = (Store::for_path(request.root)?, request.name());
+    let (store, name) = (Store::open(request.root, request.connections)?, request.name());
     let path = request.root.join(&name);
     if Backup::exists_at(&store, &path)? {
         let message = format!("backup `{name}` already exists for this second");
@@ -130,7 +133,7 @@ pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backu
 
 /// Cleans up after a call of [`create`] that was dropped before it completed.
 pub fn abandon(request: &Request<'_>) -> Result<(), BackupError> {
-    Store::for_path(request.root)?.abandon(&request.root.join(request.name()))
+    Store::open(request.root, request.connections)?.abandon(&request.root.join(request.name()))
 }
 
 async fn write(source: &impl Source, request: &Request<'_>, store: &Store) -> Result<Backup, CreateError> {

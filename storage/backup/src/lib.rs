@@ -1,4 +1,4 @@
-//! The backup layout, on disk or in an S3-compatible store. Written by `covey backup` and by backup schedules, and
+//! The backup layout, on disk or in an object store. Written by `covey backup` and by backup schedules, and
 //! read by `covey restore`.
 //!
 //! A backup is a *manifest* that lists files by their hash: artifacts, *group chunks* (parts of a group's exported state) and *log
@@ -36,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use covey_sources::BucketConnections;
 use serde::{Deserialize, Serialize};
 
 pub use authentication::Authenticity;
@@ -299,8 +300,8 @@ impl Backup {
     }
 
     /// Whether the backup with this name is in `root`.
-    pub fn is_in(root: &Path, name: &str) -> Result<bool, BackupError> {
-        Self::exists_at(&Store::for_path(root)?, &root.join(name))
+    pub fn is_in(root: &Path, connections: &BucketConnections, name: &str) -> Result<bool, BackupError> {
+        Self::exists_at(&Store::open(root, connections)?, &root.join(name))
     }
 
     /// Whether a directory holds a complete backup.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use covey_sources::BucketConnections;
 use covey_state::Timestamp;
 
 use crate::encryption::Keys;
@@ -28,8 +29,13 @@ pub struct Retention<'a> {
 
 /// Deletes the expired backups in `root` with their unshared data, and returns their names. Deletes nothing if a manifest fails
 /// authentication with `keys`.
-pub fn prune(root: &Path, keys: &Keys, retention: &Retention<'_>) -> Result<Vec<String>, BackupError> {
-    let store = Store::for_path(root)?;
+pub fn prune(
+    root: &Path,
+    connections: &BucketConnections,
+    keys: &Keys,
+    retention: &Retention<'_>,
+) -> Result<Vec<String>, BackupError> {
+    let store = Store::open(root, connections)?;
     let all = Backup::all_in(&store, root)?;
     let mut authenticated = Vec::new();
     for backup in &all {

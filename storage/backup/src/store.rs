@@ -1,4 +1,4 @@
-//! Backup storage: a local disk or an S3-compatible object store, whose paths start with `s3://BUCKET`.
+//! Backup storage: a local disk or an object store, whose paths are URLs.
 //!
 //! Invariant: a file gets its final name, and a backup its manifest, only once it is complete and durable.
 
@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use covey_sources::{Address, Bucket, ObjectWriter, StorageLocation};
+use covey_sources::{Address, Bucket, BucketConnections, ObjectWriter, StorageLocation};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
@@ -19,7 +19,7 @@ use crate::in_progress::IN_PROGRESS_MARKER;
 pub enum Store {
     /// The local file system.
     Disk,
-    /// A bucket and its `s3://BUCKET` root.
+    /// A bucket and its URL, such as `s3://BUCKET`.
     Bucket(Bucket, PathBuf),
 }
 
@@ -34,18 +34,28 @@ pub enum PendingFile {
 impl Store {
     /// Selects the backend for a command-line path.
     pub fn for_path(path: &Path) -> Result<Self, BackupError> {
+        Self::open(path, &BucketConnections::default())
+    }
+
+    /// Selects the backend for a path on a node with these connections.
+    pub(crate) fn open(path: &Path, connections: &BucketConnections) -> Result<Self, BackupError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
         };
         let message = match text.parse::<Address>() {
-            Ok(Address::Directory(StorageLocation::Bucket { name, .. })) => {
-                return Ok(Self::Bucket(Bucket::open(&name)?, format!("s3://{name}").into()));
+            Ok(Address::Directory(StorageLocation::Bucket { name, prefix })) => {
+                // The scheme and the authority, as the path spells them.
+                let root = text.split('/').take(3).collect::<Vec<_>>().join("/");
+                return Ok(Self::Bucket(
+                    Bucket::open(&name, &prefix, connections)?,
+                    root.into(),
+                ));
             }
             // Do not echo a URL that may contain a password.
             Err(reason) if text.contains('@') => reason,
             _ => format!("`{text}` is not a valid backup location"),
         };
-        let hint = "specify a directory, or s3://BUCKET/PREFIX without `..`";
+        let hint = "specify a directory, s3://BUCKET/PREFIX, or a gs:// or abfss:// URL, without `..`";
         Err(BackupError::usage(message, hint))
     }
 
@@ -53,10 +63,9 @@ impl Store {
     pub fn io_error(&self, path: &Path, error: &io::Error) -> BackupError {
         match self {
             Self::Disk => BackupError::file(path, error),
-            Self::Bucket(..) => BackupError::rejected(
-                format!("`{}`: {}", path.display(), chain(error)),
-                "check the URL, AWS_ENDPOINT_URL, AWS_REGION and the credentials in the environment; a private CA needs SSL_CERT_FILE",
-            ),
+            Self::Bucket(bucket, _) => {
+                BackupError::rejected(format!("`{}`: {}", path.display(), chain(error)), bucket.hint())
+            }
         }
     }
 
@@ -255,7 +264,7 @@ mod tests {
 
     #[test]
     fn unsupported_url_is_rejected_without_leaking_the_password() {
-        for text in ["gs://lake/a", "s3://lake/a/../b", "s3://", "s3://me:secret@lake"] {
+        for text in ["ftp://lake/a", "s3://lake/a/../b", "s3://", "s3://me:secret@lake"] {
             let error = Store::for_path(Path::new(text)).unwrap_err().to_string();
             assert!(
                 error.contains("s3://BUCKET") && !error.contains("secret"),

@@ -38,7 +38,7 @@ pub enum ScheduleCommand {
 pub struct Declaration {
     /// Name of the backup schedule
     name: String,
-    /// s3://BUCKET/PREFIX, or the absolute path of a directory that all nodes share
+    /// {s3,gs,abfss}://BUCKET/PREFIX, or the absolute path of a directory that all nodes share
     destination: String,
     /// When to take backups: minute, hour, day of the month, month and day of the week
     #[arg(long, value_name = "EXPRESSION")]

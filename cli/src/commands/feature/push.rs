@@ -51,7 +51,7 @@ pub struct Push {
     /// Name of the feature view or stream
     view: String,
     /// File (Parquet, CSV, JSON or .xlsx), directory to read recursively, or Delta Lake or Iceberg table. Accepts a local path,
-    /// `-` for standard input, or s3://BUCKET/PATH, using the AWS environment variables
+    /// `-` for standard input, or {s3,gs,abfss}://BUCKET/PATH, with the credentials in the environment
     #[arg(long, value_name = "FILE_OR_FOLDER")]
     file: PathBuf,
     /// Map the file column FROM to the view column TO. FROM can be a dotted path to a nested field

@@ -39,8 +39,7 @@ impl RowKeys {
     pub fn open(file: &File, fields: &[TableField]) -> Result<Self, FileReadError> {
         let file = Arc::new(file.try_clone().map_err(|error| FileReadError::corrupt(&error))?);
         let metadata = decoder::metadata(&file)?;
-        let mut columns = projection::columns(&metadata, Some(fields));
-        columns.retain(|column| !column.has_children);
+        let columns = projection::key_columns(&metadata, fields);
         let leaves = projection::leaves(columns.iter());
         Ok(Self {
             decoder: Decoder::open(&file, metadata, leaves, STEP_ROWS_MAX)?,

@@ -12,6 +12,7 @@ use parquet::schema::types::Type;
 
 use crate::FileReadError;
 use crate::array::type_choice;
+use crate::selection::ColumnSelection;
 use crate::table_layout::TableField;
 
 /// A column, or a field of a struct.
@@ -63,8 +64,31 @@ impl StoredColumn {
     }
 }
 
+/// The columns that a selection can name. Only a rename selects a nested field, and a column whose name has dots takes precedence.
+pub(super) fn selectable(
+    metadata: &ArrowReaderMetadata,
+    table: Option<&[TableField]>,
+    selection: &ColumnSelection,
+) -> Vec<FileColumn> {
+    let mut all = columns(metadata, table);
+    let top_level = all.iter().filter(|column| !column.is_nested);
+    let top_level: Vec<String> = top_level.map(|column| column.name.clone()).collect();
+    all.retain(|column| {
+        let is_renamed = selection.renames.iter().any(|(from, _)| *from == column.name);
+        !column.is_nested || (is_renamed && !top_level.contains(&column.name))
+    });
+    all
+}
+
+/// The columns of a row key: all `fields` that have no children.
+pub(super) fn key_columns(metadata: &ArrowReaderMetadata, fields: &[TableField]) -> Vec<FileColumn> {
+    let mut all = columns(metadata, Some(fields));
+    all.retain(|column| !column.has_children);
+    all
+}
+
 /// All columns and struct fields, each struct before its fields. With a table's fields, only those are listed.
-pub(super) fn columns(metadata: &ArrowReaderMetadata, table: Option<&[TableField]>) -> Vec<FileColumn> {
+fn columns(metadata: &ArrowReaderMetadata, table: Option<&[TableField]>) -> Vec<FileColumn> {
     let root = Level {
         children: children(
             metadata.parquet_schema().root_schema(),

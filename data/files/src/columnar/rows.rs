@@ -60,14 +60,9 @@ impl ParquetRowReader {
         options: &ReadOptions,
     ) -> Result<Self, FileReadError> {
         let metadata = decoder::metadata(file)?;
-        let mut all = projection::columns(&metadata, options.fields.as_deref());
+        let all = projection::selectable(&metadata, options.fields.as_deref(), selection);
         let top_level = all.iter().filter(|column| !column.is_nested);
         let file_columns: Vec<String> = top_level.map(|column| column.name.clone()).collect();
-        // Only a rename selects a nested field, and a column whose name has dots takes precedence.
-        all.retain(|column| {
-            let is_renamed = selection.renames.iter().any(|(from, _)| *from == column.name);
-            !column.is_nested || (is_renamed && !file_columns.contains(&column.name))
-        });
         let names: Vec<String> = all.iter().map(|column| column.name.clone()).collect();
         let mut columns = Vec::new();
         for (column, name) in all.into_iter().zip(selection.names(&names)?) {

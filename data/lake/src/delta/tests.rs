@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 fn open(directory: &Path) -> Table {
     crate::register();
     let location = StorageLocation::Local(directory.to_owned());
-    Table::open(location, Access::Listed(Vec::new())).unwrap()
+    Table::open(location, Access::default()).unwrap()
 }
 
 fn commit(directory: &Path, version: u64, actions: &[Json]) {

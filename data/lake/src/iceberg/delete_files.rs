@@ -1,6 +1,6 @@
 //! Turns deletion vectors, position delete files and equality delete files into the positions of a data file's deleted rows.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
@@ -66,6 +66,20 @@ impl Deletes for FileDeletes {
             deleted |= self.equal_rows(fetched, &ids, paths).await?;
         }
         Ok(deleted)
+    }
+
+    fn key_columns(&self) -> Vec<TableField> {
+        let mut ids = BTreeSet::<i32>::new();
+        for file in self.index.files(&self.data) {
+            if let Content::Equality(key) = &file.content {
+                ids.extend(key.iter().copied());
+            }
+        }
+        // `positions` reports an unknown column.
+        let columns = ids
+            .into_iter()
+            .filter_map(|id| self.projection.key_columns(&[id], &self.data.partition).ok());
+        columns.flat_map(|(in_data, _)| in_data).collect()
     }
 }
 

@@ -6,18 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_files::FileReadError;
-use covey_sources::lake::iceberg_names::{
-    METADATA, SUFFIXES, VERSION_HINT, file_name, is_nested, metadata_stem, version,
-};
+use covey_sources::lake::iceberg_names::{METADATA, file_name, is_nested, version};
 use covey_sources::store::{Entry, Store};
 
+use super::hint::VersionHint;
 use super::metadata::{Metadata, MetadataCache, MetadataFile};
 use super::paths::Paths;
 
-/// The maximum size of `version-hint.text`.
-const HINT_BYTES_MAX: u64 = 1024;
-/// How many versions `version-hint.text` may be behind before the directory is listed instead.
-const HINT_LAG_MAX: u64 = 100;
 /// The maximum number of abandoned metadata files that are compared with the newest one.
 const LEAVES_MAX: usize = 1_000;
 
@@ -26,6 +21,7 @@ const LEAVES_MAX: usize = 1_000;
 pub(super) struct Directory {
     /// Whether it had files, but no metadata file. A new table writes its metadata first.
     is_plain: bool,
+    hint: VersionHint,
     /// The files that the newest one does not descend from.
     leaves: BTreeMap<MetadataFile, Leaf>,
 }
@@ -51,7 +47,7 @@ impl Directory {
         if self.is_plain && store.some_names(METADATA, 1).await?.is_empty() {
             return Ok(None);
         }
-        if let Some(file) = hinted(store).await? {
+        if let Some(file) = self.hint.locate(store, cache).await? {
             return Ok(Some(file));
         }
         // The whole directory, since `write.metadata.path` may have moved the metadata within it.
@@ -121,43 +117,6 @@ impl Directory {
 
 async fn is_gone(store: &Store, path: &str) -> bool {
     matches!(store.head(path).await, Ok(None))
-}
-
-/// The file that `version-hint.text` names. Writers update the hint after their commit, so later versions are probed.
-async fn hinted(store: &Store) -> Result<Option<MetadataFile>, FileReadError> {
-    let Some(entry) = store
-        .head(VERSION_HINT)
-        .await?
-        .filter(|it| it.bytes <= HINT_BYTES_MAX)
-    else {
-        return Ok(None);
-    };
-    // A writer may be replacing it.
-    let Ok(bytes) = store.range(VERSION_HINT, 0..entry.bytes).await else {
-        return Ok(None);
-    };
-    let text = String::from_utf8_lossy(&bytes).trim().to_owned();
-    let stem = metadata_stem(&text).unwrap_or(&text);
-    let Ok(first) = stem.strip_prefix('v').unwrap_or(stem).parse::<u64>() else {
-        return if stem.contains('/') { Ok(None) } else { find(store, stem).await };
-    };
-    let mut last = None;
-    for version in first..first.saturating_add(HINT_LAG_MAX) {
-        match find(store, &format!("v{version}")).await? {
-            Some(file) => last = Some(file),
-            None => return Ok(last),
-        }
-    }
-    Ok(None)
-}
-
-async fn find(store: &Store, stem: &str) -> Result<Option<MetadataFile>, FileReadError> {
-    for suffix in SUFFIXES {
-        if let Some(entry) = store.head(&format!("{METADATA}/{stem}{suffix}")).await? {
-            return Ok(Some(entry.into()));
-        }
-    }
-    Ok(None)
 }
 
 fn versions(entries: Vec<Entry>) -> Versions {
@@ -239,6 +198,7 @@ fn ambiguous(store: &Store, reason: &str) -> FileReadError {
 
 #[cfg(test)]
 mod tests {
+    use covey_sources::lake::iceberg_names::metadata_stem;
     use covey_sources::{Access, StorageLocation};
     use serde_json::json;
 
@@ -271,7 +231,7 @@ mod tests {
             std::fs::write(directory.join("version-hint.text"), hint).unwrap();
         }
         let location = StorageLocation::Local(table.path().to_owned());
-        let store = Arc::new(Store::open(location, Access::Listed(Vec::new())).unwrap());
+        let store = Arc::new(Store::open(location, Access::default()).unwrap());
         let cache = MetadataCache::default();
         let file = Directory::default().locate(&store, &cache).await?.unwrap();
         Ok(metadata_stem(file_name(&file.path)).unwrap().to_owned())
@@ -316,6 +276,18 @@ mod tests {
         for hint in ["1", "3\n", "v2.metadata.json", "", "7", "../v1"] {
             assert_eq!(locate(&files, Some(hint)).await.unwrap(), "v3", "{hint}");
         }
+    }
+
+    #[tokio::test]
+    async fn hint_that_hides_a_later_commit_is_reported() {
+        for (hinted, later) in [("1-a", "2-b"), ("v7", "0-b"), ("v1", "v3")] {
+            let files: [Written<'_>; 2] = [(hinted, "t", 1, ""), (later, "t", 2, hinted)];
+            let error = locate(&files, Some(hinted)).await.unwrap_err();
+            assert!(error.message.contains("is stale"), "{error}");
+            assert_eq!(locate(&files, Some(later)).await.unwrap(), later);
+        }
+        let copied: [Written<'_>; 2] = [("v1", "t", 5, ""), ("5-a", "t", 5, "")];
+        assert_eq!(locate(&copied, Some("1")).await.unwrap(), "v1");
     }
 
     #[test]

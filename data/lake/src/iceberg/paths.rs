@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use covey_sources::BucketName;
 use covey_sources::store::{Store, child, is_absolute};
 
 use super::metadata::Metadata;
@@ -78,9 +79,14 @@ fn normalize(path: &str) -> String {
         Some(("file", rest)) if !rest.starts_with('/') || rest.starts_with("//") => {
             format!("/{}", rest.trim_start_matches('/'))
         }
-        Some(("s3a" | "s3n", rest)) => format!("s3:/{rest}"),
-        Some(_) | None => path.to_owned(),
+        Some(_) | None => normalize_object(path).unwrap_or_else(|| path.to_owned()),
     }
+}
+
+fn normalize_object(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let (authority, key) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    Some(format!("{}{key}", BucketName::parse(scheme, authority)?.ok()?))
 }
 
 #[cfg(test)]

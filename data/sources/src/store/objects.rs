@@ -1,64 +1,24 @@
 //! Access to the objects of a bucket, for keys that have been checked.
-//!
-//! The store is configured by the AWS environment variables, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`.
 
-use std::fs::File;
-use std::io::{self, Seek as _};
+use std::io;
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
-use covey_files::{FileReadError, is_marker};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use covey_files::bucket::BucketName;
+use covey_files::is_marker;
+use object_store::list::PaginatedListOptions;
 use object_store::path::{Error as PathError, Path as ObjectPath};
-use object_store::{
-    ClientConfigKey, GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
-};
-use tokio::io::AsyncWriteExt as _;
+use object_store::{ObjectMeta, ObjectStoreExt as _};
 
 use super::{Contents, DELTA_LOG, Entry, FILES_MAX, join_path};
+use crate::client::Client;
 
-/// How long an object store request is retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Download part size. Each part gets its own request timeout.
-const PART_BYTES: u64 = 16 << 20;
 /// The maximum number of keys per listing request.
 const PAGE_KEYS_MAX: usize = 1_000;
 
-/// Creates a client for a bucket.
-pub(crate) fn connect(name: &str) -> Result<AmazonS3, FileReadError> {
-    covey_tls::external::install_crypto_provider();
-    let retry = RetryConfig {
-        retry_timeout: RETRY_TIMEOUT,
-        ..RetryConfig::default()
-    };
-    let bucket = AmazonS3Builder::from_env()
-        .with_bucket_name(name)
-        .with_retry(retry);
-    let endpoint = bucket
-        .get_config_value(&AmazonS3ConfigKey::Endpoint)
-        .unwrap_or_default();
-    let allows_http = bucket.get_config_value(&AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp));
-    if endpoint.to_ascii_lowercase().starts_with("http://") && allows_http.is_some_and(|it| it == "false") {
-        return Err(FileReadError::new(
-            format!("`s3://{name}`: the endpoint in the environment uses HTTP without TLS"),
-            "set AWS_ALLOW_HTTP=true, or use an https:// URL in AWS_ENDPOINT_URL",
-        ));
-    }
-    bucket
-        .build()
-        .map_err(|error| store_error(&format!("s3://{name}"), &error))
-}
-
-pub(super) fn store_error(name: &str, error: &dyn std::error::Error) -> FileReadError {
-    let hint = "check the address, and AWS_ENDPOINT_URL, AWS_REGION and the keys in the environment";
-    FileReadError::new(format!("`{name}`: {error}"), hint)
-}
-
 /// Lists the objects under a key recursively, with `prefix` before each path.
-pub(super) async fn walk(bucket: &AmazonS3, directory: &str, prefix: &str) -> io::Result<Contents> {
-    let (mut pages, mut contents) = (Pages::new(bucket, directory), Contents::default());
+pub(super) async fn walk(client: &Client, directory: &str, prefix: &str) -> io::Result<Contents> {
+    let (mut pages, mut contents) = (Pages::new(client, directory), Contents::default());
     while contents.entries.len() + contents.unreadable.len() <= FILES_MAX {
         match pages.next().await? {
             None => break,
@@ -87,12 +47,12 @@ pub(super) async fn walk(bucket: &AmazonS3, directory: &str, prefix: &str) -> io
 
 /// At least `count` of the objects directly under a key whose names are greater than `after`, with their names as paths.
 pub(super) async fn children(
-    bucket: &AmazonS3,
+    client: &Client,
     directory: &str,
     after: &str,
     count: usize,
 ) -> io::Result<Vec<Entry>> {
-    let (mut pages, mut entries) = (Pages::new(bucket, directory), Vec::new());
+    let (mut pages, mut entries) = (Pages::new(client, directory), Vec::new());
     pages.options.delimiter = Some("/".into());
     pages.options.offset = (!after.is_empty()).then(|| format!("{}{after}", pages.prefix));
     pages.keys = count.min(PAGE_KEYS_MAX);
@@ -100,53 +60,39 @@ pub(super) async fn children(
         match pages.next().await? {
             None => break,
             Some(Page::InvalidKey(_)) => {}
-            Some(Page::Entries(page)) => entries.extend(page),
+            // Not every store applies the offset.
+            Some(Page::Entries(page)) => {
+                entries.extend(page.into_iter().filter(|it| it.path.as_str() > after))
+            }
         }
     }
     Ok(entries)
 }
 
 /// The entry of an object, under the name `path`.
-pub(super) async fn head(bucket: &AmazonS3, key: &str, path: String) -> io::Result<Option<Entry>> {
+pub(super) async fn head(client: &Client, key: &str, path: String) -> io::Result<Option<Entry>> {
     if key.is_empty() {
         return Ok(None);
     }
-    match bucket.head(&parse_key(key)?).await {
-        Ok(object) => Ok(Some(entry(path, object))),
+    match client.objects.head(&parse_key(key)?).await {
+        Ok(object) => Ok(Some(entry(client, path, object))),
         Err(object_store::Error::NotFound { .. }) => Ok(None),
         Err(error) => Err(io_error(error)),
     }
 }
 
-pub(super) async fn read(bucket: &AmazonS3, key: &str, range: Range<u64>) -> io::Result<Bytes> {
-    bucket.get_range(&parse_key(key)?, range).await.map_err(io_error)
-}
-
-/// Copies an object to an anonymous temporary file.
-pub(super) async fn download(bucket: &AmazonS3, key: &str) -> io::Result<File> {
-    let key = parse_key(key)?;
-    let head = bucket.head(&key).await.map_err(io_error)?;
-    let mut copy = tokio::fs::File::from_std(covey_private::temp_file()?);
-    for part in 0..head.size.div_ceil(PART_BYTES) {
-        // Require the same object version for all parts.
-        let options = GetOptions {
-            if_match: head.e_tag.clone(),
-            range: Some((part * PART_BYTES..head.size.min((part + 1) * PART_BYTES)).into()),
-            ..Default::default()
-        };
-        let response = bucket.get_opts(&key, options).await.map_err(io_error)?;
-        copy.write_all(&response.bytes().await.map_err(io_error)?).await?;
-    }
-    copy.flush().await?;
-    let mut copy = copy.into_std().await;
-    copy.rewind()?;
-    Ok(copy)
+pub(super) async fn read(client: &Client, key: &str, range: Range<u64>) -> io::Result<Bytes> {
+    client
+        .objects
+        .get_range(&parse_key(key)?, range)
+        .await
+        .map_err(io_error)
 }
 
 /// A listing in progress. The client fails a whole page for one key that it cannot represent, such as `a//b`, so pages shrink
 /// until that key is alone, and the listing continues after it.
 struct Pages<'a> {
-    bucket: &'a AmazonS3,
+    client: &'a Client,
     /// Empty, or ends with a slash.
     prefix: String,
     options: PaginatedListOptions,
@@ -161,9 +107,9 @@ enum Page {
 }
 
 impl<'a> Pages<'a> {
-    fn new(bucket: &'a AmazonS3, directory: &str) -> Self {
+    fn new(client: &'a Client, directory: &str) -> Self {
         Self {
-            bucket,
+            client,
             prefix: if directory.is_empty() { String::new() } else { format!("{directory}/") },
             options: PaginatedListOptions::default(),
             keys: PAGE_KEYS_MAX,
@@ -177,7 +123,7 @@ impl<'a> Pages<'a> {
                 ..self.options.clone()
             };
             let prefix = Some(self.prefix.as_str()).filter(|prefix| !prefix.is_empty());
-            let key = match self.bucket.list_paginated(prefix, options).await {
+            let key = match self.client.pages.list_paginated(prefix, options).await {
                 Ok(page) => {
                     self.keys = match page.page_token {
                         Some(_) => (2 * self.keys).min(PAGE_KEYS_MAX),
@@ -190,7 +136,7 @@ impl<'a> Pages<'a> {
                             .as_ref()
                             .strip_prefix(self.prefix.as_str())?
                             .to_owned();
-                        Some(entry(path, object))
+                        Some(entry(self.client, path, object))
                     });
                     return Ok(Some(Page::Entries(entries.collect())));
                 }
@@ -227,8 +173,12 @@ impl<'a> Pages<'a> {
     }
 }
 
-fn entry(path: String, object: ObjectMeta) -> Entry {
-    let version = object.e_tag;
+fn entry(client: &Client, path: String, object: ObjectMeta) -> Entry {
+    let version = object.e_tag.map(|tag| match client.bucket {
+        // Azure quotes an ETag in a header, but not in a listing.
+        BucketName::Azure { .. } => tag.trim_matches('"').to_owned(),
+        BucketName::S3(_) | BucketName::Gcs(_) => tag,
+    });
     Entry {
         path,
         version: version.unwrap_or_else(|| format!("{} {}", object.size, object.last_modified)),
@@ -236,11 +186,11 @@ fn entry(path: String, object: ObjectMeta) -> Entry {
     }
 }
 
-fn parse_key(key: &str) -> io::Result<ObjectPath> {
+pub(super) fn parse_key(key: &str) -> io::Result<ObjectPath> {
     ObjectPath::parse(key).map_err(io::Error::other)
 }
 
-fn io_error(error: object_store::Error) -> io::Error {
+pub(super) fn io_error(error: object_store::Error) -> io::Error {
     // The client has no typed error for a listing that is denied.
     let message = error.to_string();
     let kind = if message.contains("403 Forbidden") {

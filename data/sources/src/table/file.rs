@@ -13,7 +13,7 @@ use covey_files::{
 use covey_state::Value;
 use roaring::RoaringTreemap;
 
-use crate::store::Store;
+use crate::store::{NeededColumns, Store};
 
 /// A file of a directory or snapshot.
 #[derive(Debug, Clone)]
@@ -36,6 +36,11 @@ pub struct DataFile {
 pub trait Deletes: Debug + Send + Sync {
     /// The zero-based positions of the deleted rows in a fetched data file.
     async fn positions(&self, fetched: &File) -> Result<RoaringTreemap, FileReadError>;
+
+    /// The columns of the data file that [`Self::positions`] reads.
+    fn key_columns(&self) -> Vec<TableField> {
+        Vec::new()
+    }
 }
 
 /// A data file that is ready to be read.
@@ -86,7 +91,28 @@ impl DataFile {
     /// # Errors
     /// If either cannot be fetched, or is outside the permitted locations.
     pub async fn fetch(&self) -> Result<FetchedFile, FileReadError> {
-        let file = self.store.file(&self.path).await?;
+        self.with_deletes(self.store.file(&self.path).await?).await
+    }
+
+    /// Like [`Self::fetch`], but fetches only the selected columns of a remote Parquet file. No others can be read.
+    ///
+    /// # Errors
+    /// As [`Self::fetch`].
+    pub async fn fetch_columns(&self, selection: ColumnSelection) -> Result<FetchedFile, FileReadError> {
+        let columns = NeededColumns {
+            selection,
+            fields: self.columns.as_ref().map(|columns| self.fields(columns)),
+            keys: self
+                .deletes
+                .as_ref()
+                .map(|it| it.key_columns())
+                .unwrap_or_default(),
+        };
+        self.with_deletes(self.store.file_with(&self.path, Some(columns)).await?)
+            .await
+    }
+
+    async fn with_deletes(&self, file: File) -> Result<FetchedFile, FileReadError> {
         let deleted = match &self.deletes {
             Some(deletes) => deletes.positions(&file).await?,
             None => RoaringTreemap::new(),
@@ -112,7 +138,7 @@ impl DataFile {
 }
 
 impl FetchedFile {
-    /// The file's bytes.
+    /// The file's bytes, with zeros for the columns that were not fetched.
     pub fn file(&self) -> &File {
         &self.file
     }

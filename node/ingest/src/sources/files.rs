@@ -64,10 +64,8 @@ pub(super) async fn read(
 }
 
 fn open(session: &IngestSession, directory: StorageLocation) -> Result<Table, IngestError> {
-    let access = Access::Listed(super::locations::readable(
-        &session.context,
-        &session.record.source,
-    ));
+    let readable = super::locations::readable(&session.context, &session.record.source);
+    let access = Access::Listed(readable, session.context.config.connections.buckets().clone());
     let Some(catalog) = &session.record.source.options.catalog else {
         return Ok(Table::open(directory, access)?);
     };

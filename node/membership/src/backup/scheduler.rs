@@ -106,7 +106,8 @@ async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: Str
     let (node, name) = (context.clone(), spec.name.clone());
     let lookup = covey_runtime::blocking::spawn(move || -> Result<bool, Failure> {
         let (root, _) = resolve(&node, &spec)?;
-        Backup::is_in(&root, &newest).map_err(|error| Failure::internal(ACTION, error))
+        Backup::is_in(&root, node.config.connections.buckets(), &newest)
+            .map_err(|error| Failure::internal(ACTION, error))
     });
     if lookup.await.map_err(|error| Failure::internal(ACTION, error))?? {
         return Ok(());
@@ -231,6 +232,7 @@ impl Job {
         };
         let request = Request {
             root: &root,
+            connections: self.source.context.config.connections.buckets(),
             keys: &keys,
             history: LogHistory::Included,
             begun_at: self.attempt.started_at,
@@ -296,7 +298,8 @@ impl Job {
             keep: self.spec.keep.max(current.keep) as usize,
             keep_after: self.attempt.started_at.plus_micros(-keep_for_micros),
         };
-        for backup in prune(root, keys, &retention).map_err(|error| error.to_string())? {
+        let connections = self.source.context.config.connections.buckets();
+        for backup in prune(root, connections, keys, &retention).map_err(|error| error.to_string())? {
             tracing::info!(schedule = self.spec.name, backup, "deleted an expired backup");
         }
         Ok(())

@@ -103,7 +103,9 @@ pub(super) fn resolve(context: &Context, spec: &BackupSchedule) -> Result<(PathB
             return Err(Failure::invalid("destination", reason));
         }
         _ => {
-            let reason = format!("`{text}` must be an absolute path or s3://bucket/path, without `..`");
+            let reason = format!(
+                "`{text}` must be an absolute path or s3://bucket/path, or a gs:// or abfss:// URL, without `..`"
+            );
             return Err(Failure::invalid("destination", reason));
         }
     };

@@ -1,4 +1,4 @@
-//! Named connections of sources, which the node's operator defines in a file:
+//! Named connections, which the node's operator defines in a file:
 //!
 //! ```yaml
 //! payments:
@@ -14,13 +14,18 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use covey_files::address::{Address, StorageLocation};
+use covey_files::bucket::BucketConnections;
 use covey_files::connection::Connection;
 
 use crate::error::Failure;
 
 /// The connections by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Connections(Arc<BTreeMap<String, Connection>>);
+pub struct Connections {
+    named: Arc<BTreeMap<String, Connection>>,
+    buckets: Arc<BucketConnections>,
+}
 
 /// An address and its credentials, by setting name.
 type Entry = BTreeMap<String, String>;
@@ -44,17 +49,35 @@ impl Connections {
             "is not valid: expected connection names, each with a list of entries that have an `address` and its credentials"
                 .to_owned()
         })?;
-        let mut connections = BTreeMap::new();
+        let (mut connections, mut buckets) = (BTreeMap::new(), BucketConnections::default());
         for (name, entries) in file {
             let mut connection = Connection::default();
-            for (number, entry) in (1_u32..).zip(entries) {
-                connection.add(entry).map_err(|reason| {
+            for (number, mut entry) in (1_u32..).zip(entries) {
+                let address = entry.get("address").and_then(|text| text.parse::<Address>().ok());
+                let added =
+                    if let Some(Address::Directory(StorageLocation::Bucket { name: bucket, prefix })) =
+                        address
+                    {
+                        entry.remove("address");
+                        buckets.add(&name, bucket, prefix, entry)
+                    } else {
+                        connection.add(entry)
+                    };
+                added.map_err(|reason| {
                     format!("is not valid at entry {number} of connection `{name}`: {reason}")
                 })?;
             }
             connections.insert(name, connection);
         }
-        Ok(Self(Arc::new(connections)))
+        Ok(Self {
+            named: Arc::new(connections),
+            buckets: Arc::new(buckets),
+        })
+    }
+
+    /// The entries for buckets, which are selected by address instead of by name.
+    pub fn buckets(&self) -> &BucketConnections {
+        &self.buckets
     }
 
     /// The connection with this name.
@@ -62,14 +85,14 @@ impl Connections {
     /// # Errors
     /// If this node has none.
     pub fn get(&self, name: &str) -> Result<&Connection, Failure> {
-        self.0.get(name).ok_or_else(|| {
+        self.named.get(name).ok_or_else(|| {
             let reason = format!("`{name}` is not defined; add it to the --connections file of every node");
             Failure::invalid("connection", reason)
         })
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.named.keys().map(String::as_str)
     }
 }
 

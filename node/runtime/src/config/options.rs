@@ -87,15 +87,15 @@ pub struct Options {
     /// Allow users with the `run` permission on jobs to run container images with Docker or Podman
     #[arg(long, env = "COVEY_ALLOW_JOB_IMAGES", value_parser = BoolishValueParser::new())]
     pub allow_job_images: bool,
-    /// Location that ingestion sources may read: a directory, s3://BUCKET/PATH, kafka://HOST:PORT, a database such as
+    /// Location that ingestion sources may read: a directory, {s3,gs,abfss}://BUCKET/PATH, kafka://HOST:PORT, a database such as
     /// postgresql://HOST:PORT/NAME, or the URL of a schema registry or table catalog. May be repeated. Use the same values on every node
     #[arg(long, env = "COVEY_ALLOW_SOURCE", value_name = "PLACE", value_delimiter = ' ')]
     pub allow_source: Vec<String>,
-    /// Location that training sets and batch predictions may be exported to: a directory, s3://BUCKET/PATH or a database such as
+    /// Location that training sets and batch predictions may be exported to: a directory, {s3,gs,abfss}://BUCKET/PATH or a database such as
     /// postgresql://HOST:PORT/NAME. May be repeated
     #[arg(long, env = "COVEY_ALLOW_EXPORT", value_name = "PLACE", value_delimiter = ' ')]
     pub allow_export: Vec<String>,
-    /// Location that scheduled backups may be written to: a directory or s3://BUCKET/PATH. May be repeated. Use the same values on
+    /// Location that scheduled backups may be written to: a directory or {s3,gs,abfss}://BUCKET/PATH. May be repeated. Use the same values on
     /// every node
     #[arg(long, env = "COVEY_ALLOW_BACKUP", value_name = "PLACE", value_delimiter = ' ')]
     pub allow_backup: Vec<String>,
@@ -113,7 +113,7 @@ pub struct Options {
     #[arg(long, env = "COVEY_BACKUP_KEY_FILE", value_name = "FILE")]
     pub backup_key_file: Option<PathBuf>,
     /// File that defines named connections: credentials for databases, Kafka brokers, schema registries and table catalogs. A source
-    /// or export selects one with `connection`. Use the same file on every node
+    /// or export selects one with `connection`. Entries for buckets are selected by address. Use the same file on every node
     #[arg(long, env = "COVEY_CONNECTIONS", value_name = "FILE")]
     pub connections: Option<PathBuf>,
     /// Cluster CA certificate, as created by `covey cert create-ca`. Together with --tls-cert and --tls-key, enforces TLS on the

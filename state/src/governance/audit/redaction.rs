@@ -115,7 +115,15 @@ impl Secret {
         };
         let is_webhook = matches!(self, Self::Webhook) && scheme.to_ascii_lowercase().starts_with("http");
         let delimiters: &[char] = if is_webhook { &['/', '?', '#'] } else { &['?', '#'] };
-        let start = rest.rfind('@').map_or(0, |at| at + 1);
+        // Azure names the container where other URLs have a user.
+        let is_container = |user: &str| {
+            matches!(scheme, "abfss" | "abfs" | "wasbs" | "wasb")
+                && user
+                    .bytes()
+                    .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        };
+        let user_end = rest.rfind('@').filter(|at| !is_container(&rest[..*at]));
+        let start = user_end.map_or(0, |at| at + 1);
         let end = rest.find(delimiters).map_or(rest.len(), |at| at + 1);
         // A delimiter before an `@` can be part of a password, or precede a secret that has an `@`.
         let Some(public) = rest.get(start..end) else {
@@ -149,6 +157,12 @@ mod tests {
             (Secret::Webhook, "HTTPS://host/services/key", "HTTPS://host/*"),
             (Secret::Webhook, "https://host/id@key/more", "https://*"),
             (Secret::Webhook, "s3://lake/risk", "s3://lake/risk"),
+            (
+                Secret::Credentials,
+                "abfss://lake@host/a?sig=k",
+                "abfss://lake@host/a?*",
+            ),
+            (Secret::Credentials, "abfss://me:key@host/a", "abfss://*@host/a"),
         ] {
             assert_eq!(secret.replace(url, "*"), expected);
         }

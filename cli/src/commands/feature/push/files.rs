@@ -20,6 +20,13 @@ pub(super) enum Files {
     Many { listing: Arc<Listing>, is_local: bool },
 }
 
+/// How much of a remote Parquet file is fetched.
+#[derive(Clone, Copy)]
+pub(super) enum Fetch {
+    Columns,
+    Whole,
+}
+
 /// The outcome of opening a file.
 pub(super) enum Opened {
     /// Its rows, and its bytes.
@@ -115,6 +122,7 @@ impl Files {
         position: usize,
         columns: &ColumnSelection,
         options: &ReadOptions,
+        fetch: Fetch,
     ) -> Result<Opened, FileReadError> {
         let name = self.name(position);
         let file = match self {
@@ -128,7 +136,11 @@ impl Files {
                 return Ok(Opened::Rows(Box::new(rows), input.file()?));
             }
         };
-        let (fetched, path) = (file.fetch().await?, Path::new(&name));
+        let fetched = match fetch {
+            Fetch::Columns => file.fetch_columns(columns.clone()).await?,
+            Fetch::Whole => file.fetch().await?,
+        };
+        let path = Path::new(&name);
         if file.needs_check()
             && let Some(reason) = skip_reason(fetched.file(), path, columns, &options.format)
         {
@@ -156,7 +168,7 @@ impl Files {
         }
         let mut total = 0;
         for position in 0..self.len() {
-            if let Opened::Rows(file, _) = self.open(position, columns, options).await? {
+            if let Opened::Rows(file, _) = self.open(position, columns, options, Fetch::Columns).await? {
                 let Some(rows) = file.rows() else { return Ok(None) };
                 total += rows;
             }

@@ -11,7 +11,7 @@ use covey_cli_core::error::CliError;
 use covey_files::{ColumnSelection, EVENT_TIME, FileFormat, HEAD_BYTES, TableFile, detect_format};
 use covey_state::row::DELETED;
 
-use super::files::Opened;
+use super::files::{Fetch, Opened};
 use super::reader::Reader;
 
 /// Fails if a JSON file of the input has a column in some objects only.
@@ -24,7 +24,11 @@ pub(super) async fn check_objects(reader: &Reader) -> Result<(), CliError> {
     options.batch_rows = 1;
     for position in 0..reader.files.len() {
         let name = reader.files.name(position);
-        let Opened::Rows(rows, bytes) = reader.files.open(position, &reader.columns, &options).await? else {
+        let Opened::Rows(rows, bytes) = reader
+            .files
+            .open(position, &reader.columns, &options, Fetch::Columns)
+            .await?
+        else {
             continue;
         };
         if !rows.is_parquet() && format(reader, Path::new(&name), &bytes)? == FileFormat::Json {

@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::files::{Files, Opened};
+use super::files::{Fetch, Files, Opened};
 use super::stream::StreamViews;
 use super::versions::Identities;
 
@@ -130,7 +130,10 @@ impl Reader {
     /// Sends a file's batches until the receiver is dropped.
     fn read(&self, position: usize, sender: &BatchSender) -> Result<(), CliError> {
         let name = self.files.name(position);
-        let opened = self.files.open(position, &self.columns, &self.options);
+        // `producer_names` hashes all bytes of the file.
+        let is_hashed = self.producer.is_some() && self.first_sequence.is_none();
+        let fetch = if is_hashed { Fetch::Whole } else { Fetch::Columns };
+        let opened = self.files.open(position, &self.columns, &self.options, fetch);
         let (mut file, bytes) = match Handle::current().block_on(opened)? {
             Opened::Rows(file, bytes) => (file, bytes),
             Opened::Skipped(reason) => {

@@ -204,7 +204,7 @@ impl<'a> FileMarks<'a> {
     }
 
     async fn ingest_file(&mut self, file: &DataFile, counts_all: bool) -> Result<(), Failure> {
-        let fetched = match file.fetch().await {
+        let fetched = match file.fetch_columns(self.session.columns()).await {
             Ok(fetched) => fetched,
             Err(error) => return self.report(file, IssueReason::Failed(error), None).await,
         };

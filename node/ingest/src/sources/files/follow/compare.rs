@@ -94,7 +94,7 @@ async fn add_file(
     index: usize,
     entries: &mut Sorter<Entry>,
 ) -> Result<(), IngestError> {
-    let mut rows = FileRows::open(session, file, file.fetch().await?).await?;
+    let mut rows = FileRows::open(session, file, file.fetch_columns(session.columns()).await?).await?;
     while let Some(batch) = rows.next().await? {
         // Otherwise every row would be rejected, and deleted from the view.
         if let Some(column) = shape.missing_column(&batch) {

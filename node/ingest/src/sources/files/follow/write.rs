@@ -184,7 +184,12 @@ impl Writer<'_> {
         index: usize,
         writes: &mut Sorted<Write>,
     ) -> Result<(), IngestError> {
-        let mut rows = FileRows::open(self.session, file, file.fetch().await?).await?;
+        let mut rows = FileRows::open(
+            self.session,
+            file,
+            file.fetch_columns(self.session.columns()).await?,
+        )
+        .await?;
         while writes.peek().await?.is_some_and(|write| write.place.0 == index) {
             let Some(mut batch) = rows.next().await? else {
                 let message = format!("file `{}` has changed while it was read", file.name());

@@ -1,0 +1,144 @@
+//! Reads the profile that `AWS_PROFILE` names from the AWS config and credentials files.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use covey_files::FileReadError;
+
+use super::aws_process::CredentialProcess;
+use super::settings::{Environment, Settings};
+
+/// The settings of a profile whose credentials the AWS CLI must obtain.
+const DELEGATED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "login_session"];
+const KEYS: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
+
+/// The settings of a section. A nested one is named like `s3.endpoint_url`.
+type Section = BTreeMap<String, String>;
+
+/// Applies the profile, unless there is none or the environment has an access key.
+pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> Result<(), FileReadError> {
+    let name = environment.get("AWS_PROFILE").filter(|name| !name.is_empty());
+    let Some(name) = name.filter(|_| !environment.contains_key("AWS_ACCESS_KEY_ID")) else {
+        return Ok(());
+    };
+    let mut config = read(environment, "AWS_CONFIG_FILE", "config")?;
+    let sections = [
+        config.remove("default").filter(|_| name == "default"),
+        config.remove(&format!("profile {name}")),
+        read(environment, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?.remove(name),
+    ];
+    if sections.iter().all(Option::is_none) {
+        return Err(FileReadError::new(
+            format!("the AWS profile `{name}` is not defined"),
+            "correct AWS_PROFILE, or create the profile with `aws configure`",
+        ));
+    }
+    let profile: Section = sections.into_iter().flatten().flatten().collect();
+    if let Some(region) = environment.get("AWS_DEFAULT_REGION").or(profile.get("region")) {
+        settings.set("region", region);
+    }
+    let services = profile
+        .get("services")
+        .and_then(|name| config.get(&format!("services {name}")));
+    if let Some(url) = services
+        .unwrap_or(&profile)
+        .get("s3.endpoint_url")
+        .or(profile.get("endpoint_url"))
+    {
+        settings.set_endpoint("aws_endpoint_url", url);
+    }
+    if DELEGATED.into_iter().any(|key| profile.contains_key(key)) {
+        let arguments = [
+            "configure",
+            "export-credentials",
+            "--format",
+            "process",
+            "--profile",
+            name.as_str(),
+        ];
+        settings.process = Some(CredentialProcess::new(name, "aws", &arguments));
+    } else if let Some(command) = profile
+        .get("credential_process")
+        .filter(|_| !profile.contains_key(KEYS[0]))
+    {
+        settings.process = Some(CredentialProcess::new(name, "/bin/sh", &["-c", command.as_str()]));
+    }
+    for (key, value) in KEYS.into_iter().filter_map(|key| profile.get_key_value(key)) {
+        settings.set(key, value);
+    }
+    Ok(())
+}
+
+/// The sections of the file in `variable`, or else of `~/.aws/NAME`. A missing file has none.
+fn read(
+    environment: &Environment,
+    variable: &str,
+    name: &str,
+) -> Result<BTreeMap<String, Section>, FileReadError> {
+    let default = environment
+        .get("HOME")
+        .map(|home| Path::new(home).join(".aws").join(name));
+    let Some(path) = environment.get(variable).map(PathBuf::from).or(default) else {
+        return Ok(BTreeMap::new());
+    };
+    match std::fs::read_to_string(&path) {
+        Ok(text) => Ok(parse(&text)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(FileReadError::unreadable(&path, &error)),
+    }
+}
+
+fn parse(text: &str) -> BTreeMap<String, Section> {
+    let (mut sections, mut current) = (BTreeMap::<String, Section>::new(), String::new());
+    // The latest setting without a value, and its indentation.
+    let mut parent: Option<(String, usize)> = None;
+    for line in text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with(['#', ';']))
+    {
+        let indent = line.len() - line.trim_start().len();
+        if let Some((header, _)) = line
+            .trim_start()
+            .strip_prefix('[')
+            .and_then(|rest| rest.split_once(']'))
+        {
+            current = header
+                .replace(['"', '\''], "")
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ");
+            sections.entry(current.clone()).or_default();
+            parent = None;
+        } else if let Some((key, value)) = line.split_once('=') {
+            let (mut key, value) = (key.trim().to_ascii_lowercase(), value.trim());
+            match &parent {
+                Some((outer, depth)) if indent > *depth => key = format!("{outer}.{key}"),
+                _ => parent = value.is_empty().then(|| (key.clone(), indent)),
+            }
+            if !value.is_empty() {
+                sections
+                    .entry(current.clone())
+                    .or_default()
+                    .insert(key, value.to_owned());
+            }
+        }
+    }
+    sections
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nested_settings_and_comments_do_not_override_a_setting() {
+        let text = "[profile  \"a b\"] ; note\r\nRegion = one\n# region = two\nsts =\n  region = three\ntoken=x==\n[other]\nregion=four";
+        let sections = parse(text);
+        let found: Vec<String> = sections["profile a b"]
+            .iter()
+            .map(|(key, value)| format!("{key} {value}"))
+            .collect();
+        assert_eq!(found, ["region one", "sts.region three", "token x=="]);
+    }
+}
