@@ -4,6 +4,7 @@
 //! Invariants: a node reads only locations that its operator allows; a row is stored before its checkpoint is; a row that is
 //! rewritten, after a failure or by two nodes that both consider themselves leader, is stored once.
 
+mod database;
 mod files;
 mod findings;
 mod health;
@@ -61,7 +62,7 @@ impl From<Failure> for IngestError {
 
 /// Declares a source, or updates its mutable fields.
 pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
-    check(context, &source)?;
+    let address = check(context, &source)?;
     let Destination {
         schema: view,
         members,
@@ -80,7 +81,7 @@ pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result
         );
         return Err(Failure::invalid(option, reason));
     }
-    if matches!(source.options.mode, Some(TableMode::Follow)) && !source.is_topic() {
+    if matches!(source.options.mode, Some(TableMode::Follow)) && matches!(address, Address::Directory(_)) {
         files::check_table_support("mode")?;
     }
     owner::check_change(context, caller, &source).await?;
@@ -93,8 +94,9 @@ fn check_conventions(context: &Context, source: &Source, view: &InstalledView) -
     let (options, invalid) = (file_options(source)?, |reason| {
         Failure::invalid("file_options", reason)
     });
+    let has_files = !source.is_topic() && source.options.sql.is_none();
     let mut given = source.options.file_options.keys();
-    if let Some(name) = given.find(|name| source.is_topic() && FormatOptions::KEYS.contains(&name.as_str())) {
+    if let Some(name) = given.find(|name| !has_files && FormatOptions::KEYS.contains(&name.as_str())) {
         return Err(invalid(format!(
             "`{name}` applies only to files and tables, not to `{}`",
             source.from
@@ -245,7 +247,11 @@ fn check(context: &Context, source: &Source) -> Result<Address, Failure> {
             return Err(Failure::invalid("from", format!("`{from}` names no topic")));
         }
         Address::Http(_) => return Err(not_readable(from)),
-        Address::Directory(_) | Address::Topic(_) => {}
+        Address::Directory(_) | Address::Topic(_) if source.options.sql.is_some() => {
+            let reason = format!("`table`, `query` and `cursor` apply only to databases, not to `{from}`");
+            return Err(Failure::invalid("from", reason));
+        }
+        Address::Directory(_) | Address::Topic(_) | Address::Database(_) => {}
     }
     let mut allowed = context.config.allowed_sources.iter();
     if !allowed.any(|location| address.is_within(location)) {
@@ -258,6 +264,8 @@ fn check(context: &Context, source: &Source) -> Result<Address, Failure> {
     locations::check_symlinks(context, source, &address)?;
     if source.is_topic() {
         topic::check(context, source)?;
+    } else if let Address::Database(name) = &address {
+        database::Settings::of(context, source, name)?;
     } else {
         file_options(source)?;
         files::check(context, source)?;
@@ -267,7 +275,7 @@ fn check(context: &Context, source: &Source) -> Result<Address, Failure> {
 
 /// The error for a URL in `from`.
 fn not_readable(from: &str) -> Failure {
-    let reason = format!("`{from}` must be /path, s3://bucket/path or kafka://host:port/topic");
+    let reason = format!("`{from}` must be /path, s3://bucket/path, kafka://host:port/topic or a database");
     Failure::invalid("from", reason)
 }
 

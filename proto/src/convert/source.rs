@@ -2,7 +2,8 @@
 
 use covey_state::Timestamp;
 use covey_state::rows::source::{
-    Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, StartPosition, TableMode,
+    Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, SqlOptions, StartPosition,
+    TableMode,
 };
 
 use super::InvalidField;
@@ -83,6 +84,15 @@ impl TryFrom<v1::SourceOptions> for SourceOptions {
             start,
             consumer_group: non_empty(options.consumer_group),
             connection: non_empty(options.connection),
+            sql: options.sql.map(|sql| {
+                Box::new(SqlOptions {
+                    table: non_empty(sql.table),
+                    query: non_empty(sql.query),
+                    cursor: non_empty(sql.cursor),
+                    overlap_micros: sql.overlap_micros,
+                    snapshot_every_micros: sql.snapshot_every_micros,
+                })
+            }),
             on_recreate: match known("on_recreate", options.on_recreate)? {
                 wire::OnRecreate::Unspecified => None,
                 wire::OnRecreate::Stop => Some(OnRecreate::Stop),
@@ -138,6 +148,13 @@ impl From<SourceOptions> for v1::SourceOptions {
             consumer_group: options.consumer_group.unwrap_or_default(),
             connection: options.connection.unwrap_or_default(),
             on_recreate: on_recreate.into(),
+            sql: options.sql.map(|sql| wire::Sql {
+                table: sql.table.unwrap_or_default(),
+                query: sql.query.unwrap_or_default(),
+                cursor: sql.cursor.unwrap_or_default(),
+                overlap_micros: sql.overlap_micros,
+                snapshot_every_micros: sql.snapshot_every_micros,
+            }),
         }
     }
 }

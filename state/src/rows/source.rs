@@ -12,7 +12,7 @@ use crate::id::Timestamp;
 use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 
 pub use self::options::{
-    Envelope, IcebergCatalog, MessageFormat, OnRecreate, SourceOptions, StartPosition, TableMode,
+    Envelope, IcebergCatalog, MessageFormat, OnRecreate, SourceOptions, SqlOptions, StartPosition, TableMode,
 };
 pub use self::progress::{
     Advance, Counts, LANES_MAX, LISTED_ERRORS_MAX, Lag, LagUnit, LaneStatus, MARK_DATA_BYTES_MAX, MarkChange,
@@ -30,7 +30,7 @@ pub struct Source {
     /// The destination view; immutable.
     #[n(1)]
     pub view: String,
-    /// The address of a directory, table or topic; immutable, except for a topic's brokers.
+    /// The address of a directory, table, topic or database; immutable, except for a topic's brokers.
     #[n(2)]
     pub from: String,
     /// Maps source fields to view columns; mutable since cluster version 3. For a topic, a field may also be a dotted path or
@@ -183,7 +183,7 @@ impl Source {
     #[rustfmt::skip]
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self { name: _, view: _, from: _, rename: _, every_micros: _, skip_lost: _, options } = self;
-        needs([(Feature::Sources, true), (Feature::SourceOptions, !options.is_empty() || self.renames_metadata())])
+        needs([(Feature::Sources, true), (Feature::SourceOptions, !options.is_empty() || self.renames_metadata()), (Feature::SqlSources, options.sql.is_some())])
     }
 
     /// Whether it reads a Kafka topic.

@@ -183,7 +183,7 @@ fn split(
     raw.retain(|row, _| skipped.is_none_or(|skipped| !skipped[*row]));
     let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
     // The notes about keyless rows refer to the order of the request.
-    let mut parts = if push.bulk && !has_events {
+    let mut parts = if push.bulk && keyless_rows.is_empty() {
         routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless)
     } else {
         routing::split(rows, &sizes, group_of, keyless)

@@ -55,7 +55,7 @@ pub(crate) async fn retain(
     ctx: &Context,
     caller: &Caller,
     mut selection: Selection,
-    keep: impl Fn(&LetterOrigin) -> bool + Send + Sync,
+    mut keep: impl FnMut(&LetterOrigin) -> bool + Send,
 ) -> Result<(), Failure> {
     let (mut group, mut kept) = (GroupId::CONTROL, BTreeMap::new());
     loop {

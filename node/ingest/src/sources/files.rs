@@ -3,14 +3,14 @@
 //! A directory, and a table in [append mode](append), are read file by file. In [follow mode](follow), the view equals the table.
 
 mod append;
-mod cursor;
-mod follow;
-mod gathered;
+pub(super) mod cursor;
+pub(super) mod follow;
+pub(super) mod gathered;
 mod ingest;
 mod provenance;
 mod rows;
-mod run_file;
-mod sorter;
+pub(super) mod run_file;
+pub(super) mod sorter;
 
 use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ fn catalog_credentials(context: &Context, catalog: &IcebergCatalog) -> Result<Cr
 }
 
 /// Changes whenever the same file may give other rows, or other rows may be accepted.
-fn settings(session: &IngestSession) -> String {
+pub(super) fn settings(session: &IngestSession) -> String {
     format!("{} {}", session.fingerprint(), session.view.changed_at.micros())
 }
 

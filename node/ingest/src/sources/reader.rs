@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use super::session::IngestSession;
 use super::share::{Share, lane_count};
 use super::topic::TopicMemory;
-use super::{IngestError, READER, files, root_cause, topic, witness};
+use super::{IngestError, READER, database, files, root_cause, topic, witness};
 
 /// How often a node checks which sources to read, and the retry delay after a transient cluster error.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +41,7 @@ struct Assignment {
 
 /// What a reader keeps between polls.
 struct ReaderState {
+    database: database::ReaderState,
     files: files::ReaderState,
     topic: topic::ReaderState,
 }
@@ -139,6 +140,7 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
     } = assignment;
     let period = Duration::from_micros(source.every_micros.unsigned_abs());
     let mut state = ReaderState {
+        database: database::ReaderState::default(),
         files: files::ReaderState::default(),
         topic: topic::ReaderState::new(memory),
     };
@@ -191,6 +193,7 @@ async fn read_new(
     match check(session).await.inspect_err(|_| state.topic.stop_writers())? {
         Address::Directory(directory) => files::read(session, directory, &mut state.files).await,
         Address::Topic(name) => topic::read(session, &name, &mut state.topic, until).await,
+        Address::Database(name) => database::read(session, &name, &mut state.database).await,
         Address::Http(url) => Err(super::not_readable(&url).into()),
     }
 }

@@ -7,7 +7,8 @@ use covey_files::{FormatOptions, parse_timestamp};
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::rows::source::{
-    Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, StartPosition, TableMode,
+    Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, SqlOptions, StartPosition,
+    TableMode,
 };
 use covey_state::time_span::MINUTE;
 use schemars::JsonSchema;
@@ -43,6 +44,11 @@ pub(super) struct SourceDefinition {
     consumer_group: Option<String>,
     connection: Option<String>,
     on_recreate: Option<OnRecreate>,
+    table: Option<String>,
+    query: Option<String>,
+    cursor: Option<String>,
+    overlap: Option<TimeSpan>,
+    snapshot_every: Option<TimeSpan>,
 }
 
 /// A table in an Iceberg REST catalog.
@@ -67,6 +73,13 @@ impl TryFrom<SourceDefinition> for v1::Source {
         if lag_max_micros == Some(0) {
             return Err("field `lag_max`: it must be at least 1s".to_owned());
         }
+        let sql = SqlOptions {
+            table: source.table,
+            query: source.query,
+            cursor: source.cursor,
+            overlap_micros: source.overlap.map(TimeSpan::micros),
+            snapshot_every_micros: source.snapshot_every.map(TimeSpan::micros),
+        };
         let options = SourceOptions {
             lag_max_micros,
             file_options: source.file_options,
@@ -84,6 +97,7 @@ impl TryFrom<SourceDefinition> for v1::Source {
             consumer_group: source.consumer_group,
             connection: source.connection,
             on_recreate: source.on_recreate,
+            sql: (sql != SqlOptions::default()).then(|| Box::new(sql)),
         };
         Ok(Self::from(Source {
             name: source.name,

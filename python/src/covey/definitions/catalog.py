@@ -289,6 +289,12 @@ class Source(Normalized):
     consumer_group: str = ""
     connection: str = ""
     on_recreate: Literal["stop", "restart"] | None = None
+    # Databases, which also take `connection`, `mode` and `file_options`.
+    table: str = ""
+    query: str = ""
+    cursor: str = ""
+    overlap: Duration | None = None
+    snapshot_every: Duration | None = None
 
     def wire(self) -> sources_pb2.Source:
         """Converts this definition to its protobuf message."""
@@ -315,6 +321,13 @@ class Source(Normalized):
             **_choice("envelope", "ENVELOPE", self.envelope),
             **_choice("on_recreate", "ON_RECREATE", self.on_recreate),
         )
+        sql = sources_pb2.SourceOptions.Sql(table=self.table, query=self.query, cursor=self.cursor)
+        if self.overlap is not None:
+            sql.overlap_micros = duration_micros("overlap", self.overlap)
+        if self.snapshot_every is not None:
+            sql.snapshot_every_micros = duration_micros("snapshot_every", self.snapshot_every)
+        if sql.ListFields():
+            options.sql.CopyFrom(sql)
         if self.lag_max is not None:
             options.lag_max_micros = duration_micros("lag_max", self.lag_max)
             if not options.lag_max_micros:

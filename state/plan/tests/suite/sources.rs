@@ -273,3 +273,21 @@ fn options_need_version_3_and_their_kind_of_source_and_some_are_immutable() {
             .contains("start is invalid: it cannot change")
     );
 }
+
+#[test]
+fn database_source_needs_version_4_and_either_a_cursor_or_follow_mode() {
+    let declare = |cursor: Option<&str>, mode: Option<TableMode>| {
+        put_with("lake", "postgresql://db/shop", |source| {
+            let sql = source.options.sql.get_or_insert_default();
+            (sql.table, sql.cursor) = (Some("orders".to_owned()), cursor.map(str::to_owned));
+            source.options.mode = mode;
+        })
+    };
+    let old = TestGroup::at_version(ClusterVersion::V3, []);
+    assert!(old.request(declare(Some("id"), None)).check_version().is_err());
+    let mut world = TestGroup::after([]);
+    for command in [declare(None, None), declare(Some("id"), Some(TableMode::Follow))] {
+        assert!(world.rejection(command).contains("set either `cursor`"));
+    }
+    world.execute(declare(Some("id"), None)).unwrap();
+}

@@ -172,6 +172,8 @@ features! {
         Reclaim,
         /// Counts of rows, and of values that are not numbers.
         RowCounts,
+        /// Sources that read a database.
+        SqlSources,
         /// Vector indexes that are saved to disk and copied between nodes.
         StoredIndexes,
         /// Streams that store their events, and the views that are derived from them.

@@ -37,12 +37,36 @@ pub struct SourceOptions {
     /// Kafka: the consumer group to which offsets are published, for lag monitors.
     #[n(8)]
     pub consumer_group: Option<String>,
-    /// Kafka: the name of the credentials that the operator configured on the nodes.
+    /// Kafka and databases: the name of the credentials that the operator configured on the nodes.
     #[n(9)]
     pub connection: Option<String>,
     /// Kafka: the response to a recreated topic. `None` means [`OnRecreate::Stop`].
     #[n(10)]
     pub on_recreate: Option<OnRecreate>,
+    /// Databases: the rows to read, since cluster version 4.
+    #[n(11)]
+    #[serde(skip)]
+    pub sql: Option<Box<SqlOptions>>,
+}
+
+/// The rows of a database that a source reads.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct SqlOptions {
+    /// `TABLE` or `SCHEMA.TABLE`.
+    #[n(0)]
+    pub table: Option<String>,
+    /// A query, instead of a table.
+    #[n(1)]
+    pub query: Option<String>,
+    /// A column that increases with every change. Without one, the mode is [`TableMode::Follow`].
+    #[n(2)]
+    pub cursor: Option<String>,
+    /// The longest time from assigning a cursor value to committing its row, in microseconds.
+    #[n(3)]
+    pub overlap_micros: Option<i64>,
+    /// How often a source with a cursor compares all rows, in microseconds.
+    #[n(4)]
+    pub snapshot_every_micros: Option<i64>,
 }
 
 /// Which changes of a table are applied.
@@ -144,6 +168,8 @@ impl SourceOptions {
     /// The option that makes the source update and delete events, if any.
     pub fn correcting_option(&self) -> Option<&'static str> {
         let follows = (self.mode == Some(TableMode::Follow)).then_some("mode");
-        follows.or(self.envelope.map(|_| "envelope"))
+        follows
+            .or(self.envelope.map(|_| "envelope"))
+            .or(self.sql.as_ref().map(|_| "cursor"))
     }
 }

@@ -11,19 +11,19 @@ use serde::de::DeserializeOwned;
 use crate::sources::session::IngestSession;
 
 /// The name of the mark. No data file has it, because it is a hidden name.
-pub(super) const CURSOR: &str = "_table";
+pub(in crate::sources) const CURSOR: &str = "_table";
 
 /// The mark as this reader last saw it.
-pub(super) struct Cursor(Option<Mark>);
+pub(in crate::sources) struct Cursor(Option<Mark>);
 
 impl Cursor {
-    pub(super) async fn load(session: &IngestSession) -> Result<Self, Failure> {
+    pub(in crate::sources) async fn load(session: &IngestSession) -> Result<Self, Failure> {
         let marks = session.marks(&[CURSOR.to_owned()]).await?;
         Ok(Self(marks.into_iter().next().flatten()))
     }
 
     /// The stored value, if any.
-    pub(super) fn value<T: DeserializeOwned>(&self) -> Option<T> {
+    pub(in crate::sources) fn value<T: DeserializeOwned>(&self) -> Option<T> {
         match &self.0.as_ref()?.reached {
             IngestPosition::File(json) => serde_json::from_str(json).ok(),
             IngestPosition::Offsets(_) => None,
@@ -31,14 +31,14 @@ impl Cursor {
     }
 
     /// Whether it was written by the cluster from which this one was restored, so that it does not describe the view's rows.
-    pub(super) fn is_inherited(&self, session: &IngestSession) -> bool {
+    pub(in crate::sources) fn is_inherited(&self, session: &IngestSession) -> bool {
         self.0
             .as_ref()
             .is_some_and(|mark| mark.cluster != session.cluster)
     }
 
     /// Stores a value with an optional error, atomically with counts and other marks.
-    pub(super) async fn store(
+    pub(in crate::sources) async fn store(
         &mut self,
         session: &IngestSession,
         (value, error): (&(impl Serialize + Sync), Option<String>),
@@ -60,7 +60,7 @@ impl Cursor {
     }
 
     /// Fails if another reader has stored a value since.
-    pub(super) async fn check_unchanged(&self, session: &IngestSession) -> Result<(), Failure> {
+    pub(in crate::sources) async fn check_unchanged(&self, session: &IngestSession) -> Result<(), Failure> {
         if Self::load(session).await?.0 == self.0 {
             return Ok(());
         }

@@ -5,11 +5,11 @@
 //! one begins, so a late write by a former reader only repeats a stored version; if that is impossible, or the table's history
 //! does not explain the view, the whole table is compared with the whole view.
 
-mod compare;
-mod decide;
-mod entry;
-mod stored;
-mod write;
+pub(in crate::sources) mod compare;
+pub(in crate::sources) mod decide;
+pub(in crate::sources) mod entry;
+pub(in crate::sources) mod stored;
+pub(in crate::sources) mod write;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -324,7 +324,7 @@ impl Follower<'_> {
 }
 
 /// Checks that no other source writes to the view, since a comparison of all rows would delete its rows.
-async fn check_only_source(session: &IngestSession) -> Result<(), IngestError> {
+pub(in crate::sources) async fn check_only_source(session: &IngestSession) -> Result<(), IngestError> {
     let (source, caller) = (&session.record.source, Caller::internal(READER));
     let records = status::records(&session.context, &caller, Consistency::Linearizable).await?;
     let mut others = records.iter().map(|record| &record.source);
@@ -333,6 +333,6 @@ async fn check_only_source(session: &IngestSession) -> Result<(), IngestError> {
         return Ok(());
     };
     let message = format!("source `{}` also writes to view `{}`", other.name, source.view);
-    let hint = "remove one of them, because `mode: follow` deletes the rows that the table lacks";
+    let hint = "remove one of them, because a comparison of all rows deletes the rows that the table lacks";
     Err(FileReadError::new(message, hint).into())
 }

@@ -9,13 +9,13 @@ use uuid::Uuid;
 
 /// Where temporary files are created.
 #[derive(Clone)]
-pub(super) struct RunDirectory {
-    pub(super) path: PathBuf,
-    pub(super) encryption: Encryption,
+pub(crate) struct RunDirectory {
+    pub(crate) path: PathBuf,
+    pub(crate) encryption: Encryption,
 }
 
 /// A file that is written once and then read from its start. It disappears when it is dropped.
-pub(super) struct RunFile {
+pub(crate) struct RunFile {
     file: NewFile,
     written: u64,
     read: u64,
@@ -23,7 +23,7 @@ pub(super) struct RunFile {
 
 impl RunDirectory {
     /// The data directory of a node.
-    pub(super) fn of(context: &Context) -> Self {
+    pub(crate) fn of(context: &Context) -> Self {
         Self {
             path: context.config.data_dir.clone(),
             encryption: context.groups.statedb().encryption().clone(),
@@ -31,7 +31,7 @@ impl RunDirectory {
     }
 
     /// Creates an empty file. Blocks.
-    pub(super) fn create(&self) -> io::Result<RunFile> {
+    pub(crate) fn create(&self) -> io::Result<RunFile> {
         let path = self.path.join(format!("sort-{}", Uuid::new_v4()));
         let file = self.encryption.create(&path)?;
         fs::remove_file(&path)?;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _};
 
 use covey_files::FileReadError;
 use covey_runtime::group_client::{decode, encode};
@@ -18,16 +18,16 @@ const FAN_IN: usize = 32;
 /// The size of the items that are read ahead.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The memory of a sorter and of its result: one run, one chunk, and the read buffers of a few levels of runs.
-pub(super) const SORTER_BYTES: u64 = (RUN_BYTES + (2 << 20)) as u64;
+pub(crate) const SORTER_BYTES: u64 = (RUN_BYTES + (2 << 20)) as u64;
 
 /// A value that can be sorted.
-pub(super) trait Item: Ord + Serialize + DeserializeOwned + Send + 'static {
+pub(crate) trait Item: Ord + Serialize + DeserializeOwned + Send + 'static {
     /// Its approximate size in memory.
     fn bytes(&self) -> usize;
 }
 
 /// Collects items. Few of them need no file.
-pub(super) struct Sorter<T> {
+pub(crate) struct Sorter<T> {
     items: Vec<T>,
     bytes: usize,
     run_bytes: usize,
@@ -37,7 +37,7 @@ pub(super) struct Sorter<T> {
 }
 
 /// The items in ascending order.
-pub(super) struct Sorted<T> {
+pub(crate) struct Sorted<T> {
     chunk: VecDeque<T>,
     rest: Option<Merge<T>>,
 }
@@ -50,7 +50,7 @@ struct Merge<T> {
 }
 
 impl<T: Item> Sorter<T> {
-    pub(super) const fn new(directory: RunDirectory) -> Self {
+    pub(crate) const fn new(directory: RunDirectory) -> Self {
         Self {
             items: Vec::new(),
             bytes: 0,
@@ -60,7 +60,7 @@ impl<T: Item> Sorter<T> {
         }
     }
 
-    pub(super) async fn extend(&mut self, items: Vec<T>) -> Result<(), FileReadError> {
+    pub(crate) async fn extend(&mut self, items: Vec<T>) -> Result<(), FileReadError> {
         for item in items {
             self.bytes += item.bytes();
             self.items.push(item);
@@ -71,7 +71,7 @@ impl<T: Item> Sorter<T> {
         Ok(())
     }
 
-    pub(super) async fn finish(mut self) -> Result<Sorted<T>, FileReadError> {
+    pub(crate) async fn finish(mut self) -> Result<Sorted<T>, FileReadError> {
         if self.levels.is_empty() {
             let mut items = self.items;
             let chunk = blocking(move || {
@@ -117,7 +117,7 @@ impl<T: Item> Sorter<T> {
 
 impl<T: Item> Sorted<T> {
     /// Removes and returns the next item, if `accept` is true of it.
-    pub(super) async fn next_if(
+    pub(crate) async fn next_if(
         &mut self,
         accept: impl FnOnce(&T) -> bool + Send,
     ) -> Result<Option<T>, FileReadError> {
@@ -126,7 +126,7 @@ impl<T: Item> Sorted<T> {
     }
 
     /// The next item.
-    pub(super) async fn peek(&mut self) -> Result<Option<&T>, FileReadError> {
+    pub(crate) async fn peek(&mut self) -> Result<Option<&T>, FileReadError> {
         let is_drained = self.chunk.is_empty();
         if let Some(mut merge) = self.rest.take_if(|_| is_drained) {
             (self.chunk, self.rest) = blocking(move || {
@@ -165,18 +165,31 @@ impl<T: Item> Merge<T> {
     }
 
     fn advance(&mut self, run: usize) -> io::Result<()> {
-        let reader = &mut self.runs[run];
-        if reader.fill_buf()?.is_empty() {
-            return Ok(());
-        }
-        let mut length = [0; size_of::<usize>()];
-        reader.read_exact(&mut length)?;
-        let mut bytes = vec![0; usize::from_le_bytes(length)];
-        reader.read_exact(&mut bytes)?;
-        let item: T = decode(&bytes).map_err(|error| io::Error::other(error.to_string()))?;
-        self.heads.push(Reverse((item, run)));
+        let item = read_item::<T>(&mut self.runs[run])?;
+        self.heads.extend(item.map(|item| Reverse((item, run))));
         Ok(())
     }
+}
+
+/// Reads the next item of a file; `None` at its end. Blocks.
+pub(crate) fn read_item<T: DeserializeOwned>(reader: &mut BufReader<RunFile>) -> io::Result<Option<T>> {
+    if reader.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut length = [0; size_of::<usize>()];
+    reader.read_exact(&mut length)?;
+    let mut bytes = vec![0; usize::from_le_bytes(length)];
+    reader.read_exact(&mut bytes)?;
+    decode(&bytes)
+        .map(Some)
+        .map_err(|error| io::Error::other(error.to_string()))
+}
+
+/// Appends an item to a file. Blocks.
+pub(crate) fn write_item(writer: &mut impl io::Write, item: &impl Serialize) -> io::Result<()> {
+    let bytes = encode(item);
+    writer.write_all(&bytes.len().to_le_bytes())?;
+    writer.write_all(&bytes)
 }
 
 fn write_run<T: Item>(
@@ -185,19 +198,18 @@ fn write_run<T: Item>(
 ) -> io::Result<RunFile> {
     let mut writer = BufWriter::new(directory.create()?);
     for item in items {
-        let bytes = encode(&item?);
-        writer.write_all(&bytes.len().to_le_bytes())?;
-        writer.write_all(&bytes)?;
+        write_item(&mut writer, &item?)?;
     }
     writer.into_inner().map_err(io::IntoInnerError::into_error)
 }
 
-async fn blocking<R: Send + 'static>(
+/// Runs work on temporary files.
+pub(crate) async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> Result<R, FileReadError> {
     let result = tokio::task::spawn_blocking(work).await.map_err(io::Error::other);
     result.flatten().map_err(|error| {
-        let message = format!("cannot sort the table's keys in a temporary file: {error}");
+        let message = format!("cannot use a temporary file: {error}");
         FileReadError::new(message, "check the free space of the data directory")
     })
 }

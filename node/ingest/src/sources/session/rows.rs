@@ -42,6 +42,8 @@ pub(in crate::sources) enum Delivery<'a> {
     Missing(&'a mut DuplicateCounter),
     /// By comparing the rows of the whole upload with the stored versions of their events.
     Events(Upload),
+    /// Like [`Self::Events`], for rows of distinct events, which may be written in any order.
+    Distinct,
 }
 
 /// The outcome of a batch. For a stream, a row counts once for each view.
@@ -124,7 +126,9 @@ impl IngestSession {
         }
         let id = match delivery {
             Delivery::Once(id) => id,
-            Delivery::Missing(_) | Delivery::Events(_) => PushId::Unique(Uuid::new_v4().as_u128()),
+            Delivery::Missing(_) | Delivery::Events(_) | Delivery::Distinct => {
+                PushId::Unique(Uuid::new_v4().as_u128())
+            }
         };
         push::admit_within_quotas(&self.context, &caller, &id, &writes).await?;
         let (summaries, failure) = push::commit_each(&self.context, &caller, &id, writes).await;
@@ -196,10 +200,12 @@ impl IngestSession {
         };
         let skipped = skipped.map(flags);
         // Such a batch has a new id in every attempt, so it may be split in any way.
-        let bulk =
-            matches!((origin, &*delivery), (Origin::File { .. }, Delivery::Missing(_))) && self.has_details();
+        let bulk = matches!(
+            (origin, &*delivery),
+            (Origin::File { .. }, Delivery::Missing(_) | Delivery::Distinct)
+        ) && self.has_details();
         let copies = match delivery {
-            Delivery::Once(_) | Delivery::Events(_) => Vec::new(),
+            Delivery::Once(_) | Delivery::Events(_) | Delivery::Distinct => Vec::new(),
             Delivery::Missing(counter) => {
                 number_copies(counter, &view.definition.name, origin, &inputs, &batch)
             }
@@ -226,7 +232,7 @@ impl IngestSession {
             is_recorded: false,
             upload: match delivery {
                 Delivery::Events(upload) => Some(*upload),
-                Delivery::Once(_) | Delivery::Missing(_) => None,
+                Delivery::Once(_) | Delivery::Missing(_) | Delivery::Distinct => None,
             },
             skipped: skipped.as_deref(),
         };
@@ -290,6 +296,9 @@ impl IngestSession {
             let directory = self.record.source.from.trim_end_matches('/');
             self.health().unreadable = match origin {
                 Origin::Partition { number, .. } => format!("offset {position} of partition {number}"),
+                Origin::File { .. } if self.record.source.options.sql.is_some() => {
+                    format!("the row with hash {position}")
+                }
                 Origin::File { path, .. } => format!("line {position} of {directory}/{path}"),
             };
         }

@@ -2,13 +2,17 @@
 
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_label, check_limit, check_name, check_text, ensure};
-use covey_state::rows::source::Source;
+use covey_state::rows::source::{Source, SourceOptions, SqlOptions, TableMode};
 use covey_state::{ClusterFeature, ClusterVersion};
 
 /// Maximum number of file options.
 const FILE_OPTIONS_MAX: usize = 32;
 /// The smallest `lag_max`, in microseconds.
 const LAG_MICROS_MIN: i64 = 1_000_000;
+/// The smallest `overlap` and `snapshot_every`, in microseconds.
+const INTERVAL_MICROS_MIN: i64 = 1_000_000;
+/// Maximum length of a query, in bytes.
+const QUERY_BYTES_MAX: usize = 64 << 10;
 
 /// Rejects options that are malformed, or that do not apply to the source's kind.
 pub(super) fn check(source: &Source, version: ClusterVersion) -> Result<(), Rejection> {
@@ -25,7 +29,11 @@ pub(super) fn check(source: &Source, version: ClusterVersion) -> Result<(), Reje
         check_text("file_options", value)?;
     }
     let catalog = options.catalog.as_ref();
+    let sql = options.sql.as_deref();
+    sql.map_or(Ok(()), |sql| check_sql(options, sql))?;
     let texts = [
+        ("table", sql.and_then(|it| it.table.as_ref())),
+        ("cursor", sql.and_then(|it| it.cursor.as_ref())),
         ("schema_registry", options.schema_registry.as_ref()),
         ("consumer_group", options.consumer_group.as_ref()),
         ("catalog.url", catalog.map(|it| &it.url)),
@@ -50,6 +58,36 @@ pub(super) fn check(source: &Source, version: ClusterVersion) -> Result<(), Reje
     Ok(())
 }
 
+fn check_sql(options: &SourceOptions, sql: &SqlOptions) -> Result<(), Rejection> {
+    ensure(sql.table.is_some() != sql.query.is_some(), "table", || {
+        "set either `table` or `query`".to_owned()
+    })?;
+    check_limit(
+        sql.query.as_ref().map_or(0, String::len),
+        QUERY_BYTES_MAX,
+        "bytes in a query",
+    )?;
+    ensure(options.catalog.is_none(), "catalog", || {
+        "it does not apply to a database".to_owned()
+    })?;
+    let mode = sql.cursor.is_none().then_some(TableMode::Follow);
+    ensure(options.mode == mode, "cursor", || {
+        "set either `cursor` to read changed rows, or `mode: follow` to compare all rows at every poll"
+            .to_owned()
+    })?;
+    for (field, micros) in [
+        ("overlap", sql.overlap_micros),
+        ("snapshot_every", sql.snapshot_every_micros),
+    ] {
+        let Some(micros) = micros else { continue };
+        ensure(sql.cursor.is_some(), field, || "it needs a `cursor`".to_owned())?;
+        ensure(micros >= INTERVAL_MICROS_MIN, field, || {
+            format!("{micros} microseconds is less than a second")
+        })?;
+    }
+    Ok(())
+}
+
 fn check_kind(source: &Source, version: ClusterVersion) -> Result<(), Rejection> {
     let options = &source.options;
     let for_files = [
@@ -66,7 +104,10 @@ fn check_kind(source: &Source, version: ClusterVersion) -> Result<(), Rejection>
         ("envelope", options.envelope.is_some()),
         ("start", options.start.is_some()),
         ("consumer_group", options.consumer_group.is_some()),
-        ("connection", options.connection.is_some()),
+        (
+            "connection",
+            options.connection.is_some() && options.sql.is_none(),
+        ),
         ("on_recreate", options.on_recreate.is_some()),
     ];
     let (foreign, kind) = if source.is_topic() {

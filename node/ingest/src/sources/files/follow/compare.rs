@@ -16,23 +16,23 @@ use crate::sources::{IngestError, READER};
 
 /// The maximum number of events that are looked up in the view at a time, and the maximum size of their rows.
 const LOOKUP_EVENTS_MAX: usize = 1_000;
-const LOOKUP_BYTES_MAX: usize = 2 << 20;
+pub(in crate::sources) const LOOKUP_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of entries between two heartbeats.
 const STEP_ENTRIES_MAX: usize = 100_000;
-const COMPARING: Purpose = Purpose {
+pub(in crate::sources) const COMPARING: Purpose = Purpose {
     what: "comparing this table with its view",
     hint: "run fewer sources, or give the nodes more memory",
 };
 
 /// The differences between a view and a snapshot.
-pub(super) struct Comparison {
+pub(in crate::sources) struct Comparison {
     /// The files that the writes refer to.
-    pub(super) files: Vec<DataFile>,
-    pub(super) writes: Sorted<Write>,
+    pub(in crate::sources) files: Vec<DataFile>,
+    pub(in crate::sources) writes: Sorted<Write>,
     /// Rows that the table has updated or deleted.
-    pub(super) lost: Vec<Place>,
-    pub(super) summary: Summary,
-    pub(super) shape: RowShape,
+    pub(in crate::sources) lost: Vec<Place>,
+    pub(in crate::sources) summary: Summary,
+    pub(in crate::sources) shape: RowShape,
     _memory: Lease,
 }
 
@@ -113,7 +113,8 @@ async fn add_file(
     Ok(())
 }
 
-async fn decide(
+/// Turns sorted entries into writes; `None` if the scope is not conclusive.
+pub(in crate::sources) async fn decide(
     session: &IngestSession,
     shape: &RowShape,
     mut entries: Sorted<Entry>,

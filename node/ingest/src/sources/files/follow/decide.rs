@@ -9,7 +9,7 @@ use crate::sources::files::sorter::Item;
 
 /// Which rows a pass reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     /// Those of the added and removed files. This is conclusive if no key occurs twice in the table.
     Changes,
     /// Also all current rows, to find the other rows with the keys that changed.
@@ -20,27 +20,27 @@ pub(super) enum Scope {
 
 /// What a pass found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// Rows to write, including those that will be rejected.
-    pub(super) written: u64,
+    pub(crate) written: u64,
     /// The written rows that replace a version in the view.
-    pub(super) corrected: u64,
+    pub(crate) corrected: u64,
     /// Events to delete.
-    pub(super) deleted: u64,
+    pub(crate) deleted: u64,
     /// Added rows that the view has already.
-    pub(super) unchanged: u64,
+    pub(crate) unchanged: u64,
     /// Added rows that are older than the view's retention.
-    pub(super) expired: u64,
+    pub(crate) expired: u64,
     /// Added rows whose `deleted` column is true.
-    pub(super) flagged: u64,
+    pub(crate) flagged: u64,
     /// Rows that have the key of a higher-ranked row.
-    pub(super) duplicates: u64,
+    pub(crate) duplicates: u64,
 }
 
 /// A key whose rows have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Intent {
-    pub(super) id: EventId,
+pub(crate) struct Intent {
+    pub(crate) id: EventId,
     /// The digest of the row that it had.
     before: Option<Digest>,
     /// The row that it has now.
@@ -48,7 +48,7 @@ pub(super) struct Intent {
     /// Whether it certainly has or had several rows.
     is_ambiguous: bool,
     /// The size of its largest row.
-    pub(super) row_bytes: usize,
+    pub(crate) row_bytes: usize,
 }
 
 /// A row, ordered by rank among those with its key.
@@ -61,38 +61,40 @@ struct Candidate {
 
 /// The current version of an event in the view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct StoredVersion {
-    pub(super) created_time: Timestamp,
+pub(crate) struct StoredVersion {
+    pub(crate) created_time: Timestamp,
     /// `None` if the version is a deletion, or its row has expired.
-    pub(super) digest: Option<Digest>,
+    pub(crate) digest: Option<Digest>,
 }
 
 /// A row to write or an event to delete. The rows of a file sort together, and deletions last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Write {
+pub(crate) struct Write {
     /// [`DELETION`] for a deletion.
-    pub(super) place: Place,
+    pub(crate) place: Place,
     /// The created time of the event's current version, if it has one.
-    pub(super) after: Option<Timestamp>,
+    pub(crate) after: Option<Timestamp>,
     /// The event, if the view has a row for it.
-    pub(super) replaces: Option<EventId>,
+    pub(crate) replaces: Option<EventId>,
 }
 
 /// The place of writes that delete their event.
-pub(super) const DELETION: Place = (usize::MAX, 0);
+pub(crate) const DELETION: Place = (usize::MAX, 0);
 
 /// The maximum number of lost rows whose places a pass remembers, in order to delete their dead letters.
 const LOST_PLACES_MAX: usize = 100_000;
 
 /// Consumes entries in ascending order.
-pub(super) struct Decider {
+pub(crate) struct Decider {
     scope: Scope,
-    pub(super) summary: Summary,
+    /// Whether the entries lack the earlier state, so that the view may have a row for any key.
+    is_one_sided: bool,
+    pub(crate) summary: Summary,
     /// The changed keys whose stored versions are needed.
-    pub(super) intents: Vec<Intent>,
-    pub(super) writes: Vec<Write>,
+    pub(crate) intents: Vec<Intent>,
+    pub(crate) writes: Vec<Write>,
     /// The rows of removed files that the table no longer has, up to [`LOST_PLACES_MAX`].
-    pub(super) lost: Vec<Place>,
+    pub(crate) lost: Vec<Place>,
     /// The removed rows with the current id and digest that no added row has canceled, and one of them.
     removed: Option<(u64, Entry)>,
     key: KeyTally,
@@ -113,12 +115,12 @@ struct KeyTally {
 
 impl Summary {
     /// Whether the table has had a row for the view.
-    pub(super) const fn has_rows(&self) -> bool {
+    pub(crate) const fn has_rows(&self) -> bool {
         self.written + self.unchanged > 0
     }
 
     /// The counts if no row is rejected, without the rows that an earlier pass has counted.
-    pub(super) fn counts(&self, scope: Scope, is_loaded: bool) -> Counts {
+    pub(crate) fn counts(&self, scope: Scope, is_loaded: bool) -> Counts {
         let mut counts = Counts {
             stored: self.written + self.deleted + if is_loaded { 0 } else { self.unchanged },
             deleted: self.deleted,
@@ -140,9 +142,10 @@ impl Item for Write {
 }
 
 impl Decider {
-    pub(super) fn new(scope: Scope) -> Self {
+    pub(crate) fn new(scope: Scope) -> Self {
         Self {
             scope,
+            is_one_sided: false,
             summary: Summary::default(),
             intents: Vec::new(),
             writes: Vec::new(),
@@ -152,7 +155,15 @@ impl Decider {
         }
     }
 
-    pub(super) fn add(&mut self, entry: Entry) {
+    /// A decider for some of the current rows, as added. It checks each of their keys against the view, and no others.
+    pub(crate) fn one_sided() -> Self {
+        Self {
+            is_one_sided: true,
+            ..Self::new(Scope::Everything)
+        }
+    }
+
+    pub(crate) fn add(&mut self, entry: Entry) {
         if entry.id != self.key.id {
             self.finish_key();
             self.key.id.clone_from(&entry.id);
@@ -182,12 +193,12 @@ impl Decider {
     }
 
     /// Ends the current key. Must also be called after the last entry.
-    pub(super) fn finish_key(&mut self) {
+    pub(crate) fn finish_key(&mut self) {
         self.finish_digest();
         let key = std::mem::take(&mut self.key);
         let Some(id) = key.id else { return };
         self.summary.duplicates += key.current.0.saturating_sub(1);
-        if key.lost.0 + key.gained.0 > 0 {
+        if self.is_one_sided || key.lost.0 + key.gained.0 > 0 {
             self.intents.push(Intent {
                 id,
                 before: key.lost.1,
@@ -199,13 +210,13 @@ impl Decider {
     }
 
     /// Whether a changed key shows that [`Scope::Changes`] is not conclusive: the view has a row that no removed file explains.
-    pub(super) fn is_inconclusive(&self, intent: &Intent, stored: Option<StoredVersion>) -> bool {
+    pub(crate) fn is_inconclusive(&self, intent: &Intent, stored: Option<StoredVersion>) -> bool {
         let digest = stored.and_then(|stored| stored.digest);
         self.scope == Scope::Changes && (intent.is_ambiguous || (digest.is_some() && digest != intent.before))
     }
 
     /// Decides the write for a changed key, if it needs one.
-    pub(super) fn resolve(&mut self, intent: Intent, stored: Option<StoredVersion>) {
+    pub(crate) fn resolve(&mut self, intent: Intent, stored: Option<StoredVersion>) {
         let digest = stored.and_then(|stored| stored.digest);
         if intent.after.map(|row| row.digest) == digest {
             self.summary.unchanged += u64::from(digest.is_some());

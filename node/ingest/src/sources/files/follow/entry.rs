@@ -15,14 +15,14 @@ use crate::sources::files::sorter::Item;
 
 /// The entity and event key that identify a row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct EventId {
-    pub(super) entity: EntityKey,
-    pub(super) event: EntityKey,
+pub(crate) struct EventId {
+    pub(crate) entity: EntityKey,
+    pub(crate) event: EntityKey,
 }
 
 /// Where a row was found. Removed rows sort first, so that equal added rows cancel them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Side {
+pub(crate) enum Side {
     /// In the earlier state: a removed file, or the view.
     Removed,
     /// In the later state.
@@ -33,7 +33,7 @@ pub(super) enum Side {
 
 /// Whether a row belongs in the view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Presence {
+pub(crate) enum Presence {
     /// It does.
     Live,
     /// It is older than the view's retention.
@@ -43,26 +43,26 @@ pub(super) enum Presence {
 }
 
 /// A row's file, by its index in the comparison, and its zero-based position there.
-pub(super) type Place = (usize, u64);
+pub(crate) type Place = (usize, u64);
 
 /// A row without its values.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// `None` if a key is null or invalid.
-    pub(super) id: Option<EventId>,
-    pub(super) digest: Digest,
-    pub(super) side: Side,
-    pub(super) presence: Presence,
+    pub(crate) id: Option<EventId>,
+    pub(crate) digest: Digest,
+    pub(crate) side: Side,
+    pub(crate) presence: Presence,
     /// Its event time and created time, which rank rows with the same id.
-    pub(super) times: (Option<Timestamp>, Option<Timestamp>),
-    pub(super) place: Place,
+    pub(crate) times: (Option<Timestamp>, Option<Timestamp>),
+    pub(crate) place: Place,
     /// The approximate size of its values in memory.
-    pub(super) row_bytes: usize,
+    pub(crate) row_bytes: usize,
 }
 
 /// The columns of a view that are compared.
 #[derive(Debug, Clone)]
-pub(super) struct RowShape {
+pub(crate) struct RowShape {
     /// The join keys, the event time, and the declared columns.
     fields: Vec<Field>,
     /// The number of join keys.
@@ -83,7 +83,7 @@ struct Field {
 
 impl EventId {
     /// Its approximate size on the heap.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let part = |part: &KeyPart| match part {
             KeyPart::String(text) => size_of::<KeyPart>() + text.len(),
             KeyPart::Int64(_) => size_of::<KeyPart>(),
@@ -99,7 +99,7 @@ impl Item for Entry {
 }
 
 impl RowShape {
-    pub(super) fn new(view: &InstalledView, now: Timestamp) -> Self {
+    pub(crate) fn new(view: &InstalledView, now: Timestamp) -> Self {
         let definition = &view.definition;
         let required = |name: &str, data_type| Field {
             name: name.to_owned(),
@@ -131,7 +131,7 @@ impl RowShape {
     }
 
     /// A column that the view requires and the batch lacks.
-    pub(super) fn missing_column(&self, batch: &Batch) -> Option<&str> {
+    pub(crate) fn missing_column(&self, batch: &Batch) -> Option<&str> {
         let mut required = self
             .fields
             .iter()
@@ -141,7 +141,7 @@ impl RowShape {
     }
 
     /// The entries of a batch of a file, including its unreadable rows.
-    pub(super) fn entries(&self, batch: &Batch, side: Side, file: usize) -> Vec<Entry> {
+    pub(crate) fn entries(&self, batch: &Batch, side: Side, file: usize) -> Vec<Entry> {
         let columns: Vec<Option<&[Value]>> = self.fields.iter().map(|field| field.column(batch)).collect();
         let (created_times, flags) = (batch.column(CREATED_TIME), batch.column(DELETED));
         let mut entries = Vec::with_capacity(batch.rows());
@@ -173,7 +173,7 @@ impl RowShape {
     }
 
     /// The entry of a view's row, given the stored values of its declared columns.
-    pub(super) fn stored_entry(
+    pub(crate) fn stored_entry(
         &self,
         entity: &EntityKey,
         event_time: Timestamp,
@@ -187,7 +187,7 @@ impl RowShape {
     }
 
     /// A batch without locations that deletes events, each at a created time.
-    pub(super) fn deletions(&self, events: &[(EventId, Timestamp)]) -> Batch {
+    pub(crate) fn deletions(&self, events: &[(EventId, Timestamp)]) -> Batch {
         let mut columns = vec![vec![Value::Null; events.len()]; self.fields.len()];
         for (row, (id, created_time)) in events.iter().enumerate() {
             let keys = (0..self.keys).zip(&id.entity.0);
@@ -247,7 +247,7 @@ impl Field {
 }
 
 /// The value of a timestamp; `None` for anything else.
-pub(super) const fn timestamp(value: &Value) -> Option<Timestamp> {
+pub(crate) const fn timestamp(value: &Value) -> Option<Timestamp> {
     match value {
         Value::Timestamp(at) => Some(*at),
         _ => None,

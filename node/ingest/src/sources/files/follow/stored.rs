@@ -19,7 +19,7 @@ use crate::sources::session::IngestSession;
 use crate::sources::{IngestError, READER};
 
 /// The current version of each intent's event, in the same order.
-pub(super) async fn versions(
+pub(in crate::sources) async fn versions(
     session: &IngestSession,
     shape: &RowShape,
     intents: &[Intent],
@@ -115,7 +115,7 @@ async fn versions_in_group(
 }
 
 /// Adds an entry for every row of the view.
-pub(super) async fn add_all_rows(
+pub(in crate::sources) async fn add_all_rows(
     session: &IngestSession,
     shape: &RowShape,
     entries: &mut Sorter<Entry>,
@@ -124,16 +124,7 @@ pub(super) async fn add_all_rows(
     let roots = session.view.span.roots().collect();
     let indexes = snapshot::pin(context, &Caller::internal(READER), roots).await?;
     for pinned in indexes {
-        let first = SpinePage {
-            view: session.view.id,
-            timestamp: None,
-            from: Timestamp::MIN,
-            until: Timestamp::MAX,
-            columns: positions(session),
-            after: None,
-            keep_ties: true,
-        };
-        let mut pages = Pages::history(context, pinned, first);
+        let mut pages = Pages::history(context, pinned, first_page(session));
         loop {
             // Each page has its own deadline and memory.
             let caller = Caller::internal(READER);
@@ -152,6 +143,32 @@ pub(super) async fn add_all_rows(
         }
     }
     Ok(())
+}
+
+/// Whether the view has no rows.
+pub(in crate::sources) async fn is_empty(session: &IngestSession) -> Result<bool, IngestError> {
+    let (context, roots) = (&session.context, session.view.span.roots().collect());
+    for pinned in snapshot::pin(context, &Caller::internal(READER), roots).await? {
+        let mut pages = Pages::history(context, pinned, first_page(session));
+        while let Some(page) = pages.next_rows(context, &Caller::internal(READER)).await? {
+            if !page.rows.is_empty() {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn first_page(session: &IngestSession) -> SpinePage {
+    SpinePage {
+        view: session.view.id,
+        timestamp: None,
+        from: Timestamp::MIN,
+        until: Timestamp::MAX,
+        columns: positions(session),
+        after: None,
+        keep_ties: true,
+    }
 }
 
 /// The positions of the view's declared columns in stored rows.

@@ -25,14 +25,14 @@ use crate::sources::{IngestError, READER};
 /// The maximum number of deletions in a batch.
 const DELETIONS_MAX: usize = 1_000;
 /// The maximum number of rejected rows whose lines a pass remembers. With more, it deletes no dead letters.
-const REJECTED_LINES_MAX: u64 = 100_000;
+pub(in crate::sources) const REJECTED_LINES_MAX: u64 = 100_000;
 
 /// Line numbers by file path.
 type Lines = BTreeMap<String, BTreeSet<u64>>;
 
 /// How the rows with new keys entered the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NewRows {
+pub(in crate::sources) enum NewRows {
     /// They are its first rows. They keep their times, so that the table's past can be used for training.
     Loaded,
     /// They were appended. They keep a created time that the table has for them.
@@ -43,15 +43,15 @@ pub(super) enum NewRows {
 
 /// Decides the created times of a pass.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Timing {
+pub(in crate::sources) struct Timing {
     /// When the pass first began to write.
-    pub(super) seen_at: Timestamp,
-    pub(super) new_rows: NewRows,
+    pub(in crate::sources) seen_at: Timestamp,
+    pub(in crate::sources) new_rows: NewRows,
 }
 
 /// The rows that became dead letters, or were suppressed.
 #[derive(Debug, Default)]
-pub(super) struct Rejected {
+pub(in crate::sources) struct Rejected {
     rows: u64,
     /// Those that should have corrected an event, which was deleted instead.
     corrections: u64,
@@ -60,12 +60,13 @@ pub(super) struct Rejected {
     suppressed: u64,
 }
 
-struct Writer<'a> {
-    session: &'a IngestSession,
-    cursor: &'a Cursor,
-    shape: &'a RowShape,
-    timing: Timing,
-    rejected: Rejected,
+/// Writes rows and deletions, for as long as the cursor is unchanged.
+pub(in crate::sources) struct Writer<'a> {
+    pub(in crate::sources) session: &'a IngestSession,
+    pub(in crate::sources) cursor: &'a Cursor,
+    pub(in crate::sources) shape: &'a RowShape,
+    pub(in crate::sources) timing: Timing,
+    pub(in crate::sources) rejected: Rejected,
 }
 
 impl Timing {
@@ -92,7 +93,7 @@ impl Timing {
 
 impl Rejected {
     /// Corrects counts that assumed that all rows are stored.
-    pub(super) fn subtract_from(&self, counts: &mut Counts) {
+    pub(in crate::sources) fn subtract_from(&self, counts: &mut Counts) {
         counts.stored = (counts.stored + self.corrections).saturating_sub(self.rows + self.suppressed);
         counts.skip("suppressed", self.suppressed);
         counts.corrected = counts.corrected.saturating_sub(self.corrections);
@@ -101,7 +102,10 @@ impl Rejected {
     }
 
     /// Deletes the source's other dead letters. After a pass over all rows, theirs are in the view or no longer in the table.
-    pub(super) async fn delete_other_letters(&self, session: &IngestSession) -> Result<(), Failure> {
+    pub(in crate::sources) async fn delete_other_letters(
+        &self,
+        session: &IngestSession,
+    ) -> Result<(), Failure> {
         if self.rows > REJECTED_LINES_MAX {
             return Ok(());
         }
@@ -110,7 +114,7 @@ impl Rejected {
 }
 
 /// Deletes the dead letters of the rows that the table has updated or deleted.
-pub(super) async fn delete_lost_letters(
+pub(in crate::sources) async fn delete_lost_letters(
     session: &IngestSession,
     files: &[DataFile],
     lost: &[Place],
@@ -131,9 +135,10 @@ fn has_line(lines: &Lines, origin: &LetterOrigin) -> bool {
     lines.is_some_and(|lines| lines.contains(&origin.position))
 }
 
-async fn retain_letters(
+/// Deletes the source's dead letters, except for the newest one at each position to keep.
+pub(in crate::sources) async fn retain_letters(
     session: &IngestSession,
-    keep: impl Fn(&LetterOrigin) -> bool + Send + Sync,
+    keep: impl FnMut(&LetterOrigin) -> bool + Send,
 ) -> Result<(), Failure> {
     let selection = Selection {
         view: session.view.definition.name.clone(),
@@ -144,7 +149,7 @@ async fn retain_letters(
 }
 
 /// Performs the writes of a comparison, for as long as the cursor is unchanged.
-pub(super) async fn write(
+pub(in crate::sources) async fn write(
     session: &IngestSession,
     cursor: &Cursor,
     mut comparison: Comparison,
@@ -158,21 +163,14 @@ pub(super) async fn write(
         rejected: Rejected::default(),
     };
     let writes = &mut comparison.writes;
-    while let Some(place) = writes.peek().await?.map(|write| write.place) {
-        if place != DELETION {
-            writer
-                .write_file(&comparison.files[place.0], place.0, writes)
-                .await?;
-            continue;
-        }
-        let mut deletions = Vec::new();
-        while deletions.len() < DELETIONS_MAX
-            && let Some(deletion) = writes.next_if(|_| true).await?
-        {
-            deletions.push(deletion);
-        }
-        writer.delete(deletions).await?;
+    while let Some(place) = writes.peek().await?.map(|write| write.place)
+        && place != DELETION
+    {
+        writer
+            .write_file(&comparison.files[place.0], place.0, writes)
+            .await?;
     }
+    writer.delete_remaining(writes).await?;
     Ok(writer.rejected)
 }
 
@@ -191,35 +189,63 @@ impl Writer<'_> {
         )
         .await?;
         while writes.peek().await?.is_some_and(|write| write.place.0 == index) {
-            let Some(mut batch) = rows.next().await? else {
+            let Some(batch) = rows.next().await? else {
                 let message = format!("file `{}` has changed while it was read", file.name());
                 return Err(FileReadError::new(message, "never modify the data files of a table").into());
             };
-            let (mut selected, end) = (BTreeMap::new(), (index, end_of(&batch)));
-            while let Some(write) = writes.next_if(move |write| write.place < end).await? {
-                selected.insert(write.place.1, write);
-            }
+            let selected = take_writes(writes, index, &batch).await?;
             if selected.is_empty() {
                 continue;
             }
-            self.select(&mut batch, &selected);
-            let (path, version) = file.id();
-            let written = self.send(Origin::File { path, version }, batch).await?;
-            self.rejected.suppressed += written.suppressed;
-            let rejected = written.rejected;
-            // The event's earlier row is no longer in the table.
-            let mut stale: Vec<Write> = rejected
-                .iter()
-                .filter_map(|location| selected.remove(&location.row))
-                .collect();
-            stale.retain(|write| write.replaces.is_some());
-            self.rejected.rows += rejected.len() as u64;
-            if !rejected.is_empty() && self.rejected.rows <= REJECTED_LINES_MAX {
-                let lines = self.rejected.lines.entry(path.to_owned()).or_default();
-                lines.extend(rejected.iter().map(|location| location.line));
+            self.write_rows(file.id(), batch, selected).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the selected rows of a batch, which belongs to the file with this path and version.
+    pub(in crate::sources) async fn write_rows(
+        &mut self,
+        (path, version): (&str, &str),
+        mut batch: Batch,
+        mut selected: BTreeMap<u64, Write>,
+    ) -> Result<Written, Failure> {
+        self.select(&mut batch, &selected);
+        let written = self.send(Origin::File { path, version }, batch).await?;
+        self.rejected.suppressed += written.suppressed;
+        let rejected = &written.rejected;
+        // The event's earlier row is no longer in the table.
+        let mut stale: Vec<Write> = rejected
+            .iter()
+            .filter_map(|location| selected.remove(&location.row))
+            .collect();
+        stale.retain(|write| write.replaces.is_some());
+        self.rejected.rows += rejected.len() as u64;
+        if !rejected.is_empty() && self.rejected.rows <= REJECTED_LINES_MAX {
+            let lines = self.rejected.lines.entry(path.to_owned()).or_default();
+            lines.extend(rejected.iter().map(|location| location.line));
+        }
+        self.rejected.corrections += stale.len() as u64;
+        self.delete(stale).await?;
+        Ok(written)
+    }
+
+    /// Performs the remaining writes, which must be deletions.
+    pub(in crate::sources) async fn delete_remaining(
+        &self,
+        writes: &mut Sorted<Write>,
+    ) -> Result<(), IngestError> {
+        while writes.peek().await?.is_some() {
+            let mut deletions = Vec::new();
+            while deletions.len() < DELETIONS_MAX
+                && let Some(deletion) = writes.next_if(|_| true).await?
+            {
+                assert_eq!(
+                    deletion.place, DELETION,
+                    "all rows are written before the deletions"
+                );
+                deletions.push(deletion);
             }
-            self.rejected.corrections += stale.len() as u64;
-            self.delete(stale).await?;
+            self.delete(deletions).await?;
         }
         Ok(())
     }
@@ -289,6 +315,19 @@ impl Writer<'_> {
         let delivery = Delivery::Once(PushId::Unique(Uuid::new_v4().as_u128()));
         self.session.write(origin, batch, delivery).await
     }
+}
+
+/// Takes the next writes, by position, as far as they belong to a batch of the file with this index.
+pub(in crate::sources) async fn take_writes(
+    writes: &mut Sorted<Write>,
+    index: usize,
+    batch: &Batch,
+) -> Result<BTreeMap<u64, Write>, FileReadError> {
+    let (mut selected, end) = (BTreeMap::new(), (index, end_of(batch)));
+    while let Some(write) = writes.next_if(move |write| write.place < end).await? {
+        selected.insert(write.place.1, write);
+    }
+    Ok(selected)
 }
 
 /// The position after a batch's last row.

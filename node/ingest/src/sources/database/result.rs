@@ -1,0 +1,206 @@
+//! Runs the query of a poll, and streams its rows within the memory budget.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow_array::RecordBatch;
+use covey_files::{Batch, FileReadError};
+use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
+use covey_sources::database::{self, DatabaseError, Mode, Session, SessionConfig};
+use covey_state::rows::source::LagUnit;
+use covey_state::{Timestamp, Value};
+
+use super::Settings;
+use super::decoder::{Decoder, own_values};
+use super::statement::Statement;
+use super::watermark::{CursorValues, Position};
+use crate::sources::files::follow::entry::{Entry, RowShape, Side};
+use crate::sources::session::{HEARTBEAT_INTERVAL, IngestSession};
+use crate::sources::{IngestError, READER};
+
+/// How long the database may take to return the next batch.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The target size of a batch in Arrow, and its maximum number of values and rows.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_VALUES: usize = 100_000;
+const BATCH_ROWS_MAX: usize = 10_000;
+const READING: Purpose = Purpose {
+    what: "reading from this database",
+    hint: "run fewer sources, or give the nodes more memory",
+};
+
+pub(super) struct QueryResult<'a> {
+    session: &'a IngestSession,
+    /// `None` at the end of the result, so that no transaction stays open while its rows are compared.
+    connection: Option<Box<dyn Session>>,
+    pub(super) statement: Statement,
+    pub(super) shape: Arc<RowShape>,
+    pub(super) seen: CursorValues,
+    decoder: Arc<Decoder>,
+    /// The rest of the driver's batch, last part first.
+    parts: Vec<RecordBatch>,
+    rows_read: u64,
+    memory: Lease,
+}
+
+impl<'a> QueryResult<'a> {
+    /// Connects, and matches the database's columns to the view.
+    pub(super) async fn describe(
+        session: &'a IngestSession,
+        settings: &Settings,
+        started: Timestamp,
+    ) -> Result<Self, IngestError> {
+        let config = SessionConfig {
+            login: settings.login.clone(),
+            mode: Mode::Read,
+            timeout: CALL_TIMEOUT,
+            batch_bytes: BATCH_BYTES,
+        };
+        let mut connection = wait(session, started, database::open(config)).await?;
+        let sql = format!("SELECT * FROM {} q WHERE 1 = 0", settings.relation);
+        let schema = wait(session, started, connection.query(&sql, Vec::new())).await?;
+        while wait(session, started, connection.next_batch()).await?.is_some() {}
+        let selection = session.columns();
+        let statement = Statement::new(settings, &schema, &session.view, &selection)?;
+        let decoder = Decoder::new(
+            &statement,
+            &selection.types,
+            &session.record.source.options.file_options,
+        )?;
+        Ok(Self {
+            session,
+            connection: Some(connection),
+            statement,
+            shape: Arc::new(RowShape::new(&session.view, started)),
+            seen: CursorValues {
+                started,
+                ..CursorValues::default()
+            },
+            decoder: Arc::new(decoder),
+            parts: Vec::new(),
+            rows_read: 0,
+            memory: session
+                .context
+                .memory
+                .requests
+                .reserve(LeaseOwner::unique(READER), READING, 0)?,
+        })
+    }
+
+    /// Queries the rows after a cursor value, or all rows.
+    pub(super) async fn start(&mut self, start: Option<&Position>) -> Result<(), IngestError> {
+        let (sql, parameters) = self.statement.select(start);
+        self.seen.start = start.cloned();
+        let connection = self.connection.as_mut().expect("a result starts before it ends");
+        wait(
+            self.session,
+            self.seen.started,
+            connection.query(&sql, parameters),
+        )
+        .await?;
+        Ok(())
+    }
+
+    /// The next rows with their entries, or `None` at the end. A result has no stable order, so a row's line is its hash.
+    pub(super) async fn next(&mut self) -> Result<Option<(Batch, Vec<Entry>)>, IngestError> {
+        while self.parts.is_empty() && self.connection.is_some() {
+            self.fetch().await?;
+        }
+        let Some(records) = self.parts.pop() else {
+            return Ok(None);
+        };
+        let (decoder, shape) = (Arc::clone(&self.decoder), Arc::clone(&self.shape));
+        let (first, now) = (self.rows_read, self.seen.started);
+        self.rows_read += records.num_rows() as u64;
+        let decoded = self.session.context.compute.run(move || {
+            let mut batch = decoder.rows(&records, first)?;
+            let entries = shape.entries(&batch, Side::Added, 0);
+            for (location, entry) in batch.locations.iter_mut().zip(&entries) {
+                location.line = row_hash(entry, now);
+            }
+            Ok::<_, FileReadError>((batch, entries, decoder.cursors(&records)?))
+        });
+        let (batch, entries, cursors) = decoded.await?;
+        for value in cursors {
+            self.seen.add(value)?;
+        }
+        if first > 0 {
+            report_lag(self.session, now).await?;
+        }
+        Ok(Some((batch, entries)))
+    }
+
+    async fn fetch(&mut self) -> Result<(), IngestError> {
+        let Some(mut connection) = self.connection.take() else {
+            return Ok(());
+        };
+        let Some(records) = wait(self.session, self.seen.started, connection.next_batch()).await? else {
+            return self.finish(connection).await;
+        };
+        self.connection = Some(connection);
+        let (rows, columns, bytes) = (
+            records.num_rows(),
+            records.num_columns(),
+            records.get_array_memory_size(),
+        );
+        let step = (BATCH_VALUES / columns)
+            .min(rows / (bytes / BATCH_BYTES).max(1))
+            .clamp(1, BATCH_ROWS_MAX);
+        let decoded = step * (columns * size_of::<Value>() + 2 * size_of::<Entry>());
+        self.memory.resize(READING, (3 * bytes + decoded) as u64)?;
+        let offsets = (0..rows).step_by(step).rev();
+        self.parts
+            .extend(offsets.map(|offset| records.slice(offset, step.min(rows - offset))));
+        Ok(())
+    }
+
+    /// Ends the result. If an integer cursor has no new values, checks that it has not gone back.
+    async fn finish(&mut self, mut connection: Box<dyn Session>) -> Result<(), IngestError> {
+        let (session, started) = (self.session, self.seen.started);
+        self.seen.finished = session.context.clock.now();
+        if let Some(Position::Integer(start)) = self.seen.start
+            && self.seen.largest.is_none()
+            && let Some(sql) = self.statement.select_largest()
+        {
+            wait(session, started, connection.query(&sql, Vec::new())).await?;
+            let mut values = Vec::new();
+            while let Some(records) = wait(session, started, connection.next_batch()).await? {
+                values.extend(own_values(records.column(0).as_ref())?);
+            }
+            self.seen.has_regressed =
+                !matches!(values.as_slice(), [Value::Int64(largest)] if *largest >= start);
+        }
+        Ok(())
+    }
+}
+
+/// Identifies a row by its values. It changes when the row's times have passed, so a row that was rejected as too early is retried.
+fn row_hash(entry: &Entry, now: Timestamp) -> u64 {
+    let bytes = entry
+        .digest
+        .as_bytes()
+        .first_chunk::<8>()
+        .expect("a digest has 32 bytes");
+    (u64::from_le_bytes(*bytes) >> 1) ^ u64::from(entry.times.0.max(entry.times.1) > Some(now))
+}
+
+/// Waits for the database, and reports meanwhile that the reader is alive.
+async fn wait<T>(
+    session: &IngestSession,
+    started: Timestamp,
+    call: impl Future<Output = Result<T, DatabaseError>>,
+) -> Result<T, IngestError> {
+    let mut call = pin!(call);
+    loop {
+        if let Ok(result) = tokio::time::timeout(HEARTBEAT_INTERVAL, &mut call).await {
+            return result.map_err(|error| IngestError::External(error.into()));
+        }
+        report_lag(session, started).await?;
+    }
+}
+
+async fn report_lag(session: &IngestSession, started: Timestamp) -> Result<(), IngestError> {
+    session.set_lag(1, LagUnit::Versions, Some(started));
+    Ok(session.heartbeat().await?)
+}

@@ -1,0 +1,205 @@
+//! Decides where a read with a cursor starts. Pure.
+//!
+//! A row commits within the overlap after its cursor value is assigned. So once a value has been seen, a read that starts an overlap
+//! later has all rows up to that value, and they are never read again.
+
+use std::mem::discriminant;
+
+use covey_files::{FileReadError, parse_timestamp};
+use covey_state::{Timestamp, Value};
+use serde::{Deserialize, Serialize};
+
+/// A result with more rows is read again once, at the end of its overlap, instead of at every poll.
+const REREAD_ROWS_MAX: u64 = 100_000;
+
+/// A cursor value.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Position {
+    Integer(i64),
+    Time(Timestamp),
+    /// A timestamp in SQLite, which compares it as a string.
+    Text(String),
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Watermark {
+    /// All rows up to this value are in the view.
+    settled: Option<Position>,
+    /// The next value to settle, and when it was seen.
+    pending: Option<(Timestamp, Position)>,
+    /// Where reads start until then, after a large result.
+    skip_to: Option<Position>,
+}
+
+/// The cursor values of one result.
+#[derive(Debug, Default)]
+pub(super) struct CursorValues {
+    /// Times before and after the database took its snapshot.
+    pub(super) started: Timestamp,
+    pub(super) finished: Timestamp,
+    /// The value after which the result begins.
+    pub(super) start: Option<Position>,
+    /// The largest value that is not in the future.
+    pub(super) largest: Option<Position>,
+    /// Whether the table no longer reaches `start`, so that its sequence may have restarted.
+    pub(super) has_regressed: bool,
+    pub(super) rows: u64,
+    pub(super) has_nulls: bool,
+    pub(super) latest_time: Option<Timestamp>,
+}
+
+impl Watermark {
+    /// The value after which a read at `now` starts.
+    pub(super) fn start(&self, now: Timestamp, overlap_micros: i64) -> Option<Position> {
+        if self.is_skipping(now, overlap_micros) {
+            self.skip_to.clone()
+        } else {
+            self.settled.clone()
+        }
+    }
+
+    /// Whether that read leaves out rows that a later one repeats.
+    pub(super) fn is_skipping(&self, now: Timestamp, overlap_micros: i64) -> bool {
+        self.skip_to.is_some()
+            && self
+                .pending
+                .as_ref()
+                .is_some_and(|(at, _)| now < at.plus_micros(overlap_micros))
+    }
+
+    /// Records a result whose rows are stored.
+    pub(super) fn advance(&mut self, seen: &CursorValues, overlap_micros: i64) {
+        let largest = seen.largest.clone();
+        if seen.has_regressed {
+            *self = Self::default();
+            return;
+        }
+        if self.is_skipping(seen.started, overlap_micros) {
+            self.skip_to = self.skip_to.take().max(largest);
+            return;
+        }
+        let due = self
+            .pending
+            .take_if(|(at, _)| at.plus_micros(overlap_micros) <= seen.started);
+        self.skip_to = largest
+            .clone()
+            .filter(|_| due.is_none() && seen.rows > REREAD_ROWS_MAX);
+        // A timestamp itself shows that an overlap has passed since older ones.
+        let older = match &largest {
+            Some(Position::Time(at)) => Some(at.plus_micros(-overlap_micros)),
+            _ => None,
+        };
+        let older = older.filter(|at| at.micros() > 0).map(Position::Time);
+        self.settled = self.settled.take().max(due.map(|(_, value)| value)).max(older);
+        if self.pending.is_none() && largest > self.settled {
+            self.pending = largest.map(|value| (seen.finished, value));
+        }
+    }
+}
+
+impl CursorValues {
+    pub(super) fn add(&mut self, value: Value) -> Result<(), FileReadError> {
+        let invalid = || {
+            FileReadError::new(
+                "the cursor's values must be all integers or all timestamps",
+                "correct them, or choose another `cursor`",
+            )
+        };
+        self.rows += 1;
+        let (time, position) = match value {
+            Value::Null => {
+                self.has_nulls = true;
+                return Ok(());
+            }
+            Value::Int64(number) => (None, Position::Integer(number)),
+            Value::Timestamp(at) => (Some(at), Position::Time(at)),
+            // Only strings that begin with the year sort by time.
+            Value::String(text) if text.as_bytes().get(4) == Some(&b'-') => (
+                Some(parse_timestamp(&text).map_err(|_| invalid())?),
+                Position::Text(text),
+            ),
+            _ => return Err(invalid()),
+        };
+        let known = self.largest.as_ref().or(self.start.as_ref());
+        if known.is_some_and(|it| discriminant(it) != discriminant(&position)) {
+            return Err(invalid());
+        }
+        self.latest_time = self.latest_time.max(time);
+        if time.is_none_or(|at| at <= self.started) {
+            self.largest = self.largest.take().max(Some(position));
+        }
+        Ok(())
+    }
+
+    pub(super) fn warnings(&self, overlap_micros: i64) -> impl Iterator<Item = &'static str> {
+        let is_ahead = self.latest_time > Some(self.finished.plus_micros(overlap_micros));
+        let nulls = self
+            .has_nulls
+            .then_some("rows whose cursor is null or infinite are read at every poll");
+        nulls
+            .into_iter()
+            .chain(is_ahead.then_some("rows whose cursor is in the future are read at every poll"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OVERLAP: i64 = 10;
+
+    /// Reads these values at a time, and returns where that read started.
+    fn poll(
+        watermark: &mut Watermark,
+        micros: i64,
+        values: impl IntoIterator<Item = Value>,
+    ) -> Option<Position> {
+        let now = Timestamp::from_micros(micros);
+        let mut seen = CursorValues {
+            started: now,
+            finished: now,
+            start: watermark.start(now, OVERLAP),
+            ..CursorValues::default()
+        };
+        for value in values {
+            seen.add(value).unwrap();
+        }
+        watermark.advance(&seen, OVERLAP);
+        seen.start
+    }
+
+    #[test]
+    fn value_settles_only_after_a_read_that_starts_an_overlap_later() {
+        let mut watermark = Watermark::default();
+        assert_eq!(poll(&mut watermark, 100, [5].map(Value::Int64)), None);
+        assert_eq!(poll(&mut watermark, 109, [5, 7].map(Value::Int64)), None);
+        assert_eq!(poll(&mut watermark, 500, [4, 5, 7].map(Value::Int64)), None);
+        assert_eq!(
+            poll(&mut watermark, 510, [6, 7].map(Value::Int64)),
+            Some(Position::Integer(5))
+        );
+        assert_eq!(poll(&mut watermark, 511, []), Some(Position::Integer(7)));
+    }
+
+    #[test]
+    fn timestamp_in_the_future_does_not_move_the_watermark() {
+        let (mut watermark, at) = (Watermark::default(), Timestamp::from_micros);
+        let values = || [95, 9_999].map(at).map(Value::Timestamp);
+        poll(&mut watermark, 100, values());
+        assert_eq!(poll(&mut watermark, 200, values()), Some(Position::Time(at(85))));
+        assert_eq!(poll(&mut watermark, 300, []), Some(Position::Time(at(95))));
+    }
+
+    #[test]
+    fn large_result_is_read_again_once() {
+        let mut watermark = Watermark::default();
+        let (values, last) = (
+            || (1..=200_000).map(Value::Int64),
+            Some(Position::Integer(200_000)),
+        );
+        poll(&mut watermark, 100, values());
+        assert_eq!(poll(&mut watermark, 101, []), last);
+        assert_eq!(poll(&mut watermark, 110, values()), None);
+        assert_eq!(poll(&mut watermark, 111, []), last);
+    }
+}
