@@ -17,6 +17,7 @@ pub(crate) mod deploy;
 pub(crate) mod doctor;
 pub(crate) mod drift;
 pub(crate) mod experiment;
+pub(crate) mod export_table;
 pub(crate) mod feast;
 pub(crate) mod feature;
 pub(crate) mod group;

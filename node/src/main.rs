@@ -44,5 +44,7 @@ fn main() -> ExitCode {
     covey_lake::register();
     #[cfg(feature = "neural")]
     covey_neural::register();
+    #[cfg(feature = "sql")]
+    covey_sql::register();
     covey::main()
 }

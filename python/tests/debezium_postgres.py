@@ -10,8 +10,8 @@ from contextlib import closing
 import pytest
 from capture.engine import ENCODINGS, Debezium
 from capture.orders import MARKER, Orders
-from capture.postgres import postgres
 from capture.tables import TABLES, Follower
+from databases.postgres import postgres
 from launcher import start_in
 from manual import Shell
 from topics.broker import Broker
@@ -39,8 +39,8 @@ def registry() -> Iterator[Registry]:
 
 @pytest.fixture
 def port() -> Iterator[int]:
-    with postgres() as port:
-        yield port
+    with postgres() as server:
+        yield server.port
 
 
 def test_views_equal_their_tables_or_have_a_dead_letter_for_each_difference(

@@ -20,6 +20,7 @@ pub(crate) use super::dataset_build::build;
 use super::dataset_build::{self, JobFlags, Started};
 use super::{artifact, output_files};
 use crate::access::Access;
+use crate::commands::export_table::TableFlags;
 
 /// Subcommands of `covey dataset`.
 #[derive(Debug, clap::Subcommand)]
@@ -81,16 +82,18 @@ pub enum Dataset {
         #[arg(long, value_name = "DIR", conflicts_with = "to")]
         parts: Option<PathBuf>,
     },
-    /// Have a node write a dataset version's part files and `_manifest.json` to a directory or bucket
+    /// Have a node write a dataset version's part files and `_manifest.json` to a directory or bucket, or its rows to a database table
     #[command(
         after_help = "Examples:\n  covey dataset export flight_delay@3 --to s3://lake/sets/flight_delay-3"
     )]
     Export {
         /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: VersionedName,
-        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it
-        #[arg(long, value_name = "LOCATION")]
+        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it. With --table, a database
+        #[arg(id = "export_to", long = "to", value_name = "LOCATION")]
         to: String,
+        #[command(flatten)]
+        table: TableFlags,
     },
     /// Rebuild a dataset version from its manifest and check that it is byte-identical
     #[command(after_help = "Examples:\n  covey dataset verify flight_delay@3")]
@@ -120,10 +123,11 @@ impl Dataset {
         let client = access.connect().await?;
         match self {
             Self::Build(options) => {
-                let (job, export_to) = (options.job, options.export_to.clone());
+                let job = options.job;
+                let export_to = options.export_to.as_deref().map(|to| options.table.request(to));
                 let spec = options.spec(&client).await?;
                 match export_to {
-                    Some(location) => build_and_export(&client, spec, job, &location, access.output).await?,
+                    Some(to) => build_and_export(&client, spec, job, to, access.output).await?,
                     None => build_and_print(&client, spec, job, access.output).await?,
                 }
             }
@@ -154,8 +158,9 @@ impl Dataset {
                 artifact::download(&client, &file, &to).await?;
                 print_notice(&format!("{} bytes in {}", file.bytes, to.display()));
             }
-            Self::Export { dataset, to } => {
-                output_files::export_dataset(&client, &dataset.name, dataset.version, &to).await?;
+            Self::Export { dataset, to, table } => {
+                output_files::export_dataset(&client, &dataset.name, dataset.version, table.request(&to))
+                    .await?;
             }
             Self::Verify { dataset } => return verify(&client, dataset, access.output).await,
         }
@@ -182,7 +187,7 @@ async fn build_and_export(
     client: &Client,
     spec: v1::DatasetSpec,
     flags: JobFlags,
-    location: &str,
+    destination: v1::ExportOutputRequest,
     output: Output,
 ) -> Result<(), CliError> {
     let name = spec.name.clone();
@@ -193,7 +198,7 @@ async fn build_and_export(
         ));
     };
     card(&manifest).print(output);
-    output_files::export_dataset(client, &name, manifest.version, location).await
+    output_files::export_dataset(client, &name, manifest.version, destination).await
 }
 
 /// The versions of the dataset with this name; of all datasets if the name is empty.

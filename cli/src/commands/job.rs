@@ -15,6 +15,7 @@ use serde_json::{Map, Value as Json};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::access::Access;
+use crate::commands::export_table::TableFlags;
 use crate::curve;
 
 /// How long to keep following a job while no node can be reached.
@@ -50,14 +51,16 @@ pub enum Job {
         /// Job ID
         id: String,
     },
-    /// Have a node write a batch prediction's part files and `_manifest.json` to a directory or bucket
+    /// Have a node write a batch prediction's part files and `_manifest.json` to a directory or bucket, or its rows to a database table
     #[command(after_help = "Examples:\n  covey job export nightly --to s3://lake/scores/nightly")]
     Export {
         /// Job ID
         id: String,
-        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it
-        #[arg(long, value_name = "LOCATION")]
+        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it. With --table, a database
+        #[arg(id = "export_to", long = "to", value_name = "LOCATION")]
         to: String,
+        #[command(flatten)]
+        table: TableFlags,
     },
     /// Cancel a job permanently
     #[command(after_help = "Examples:\n  covey job cancel 0198c1d2")]
@@ -96,7 +99,9 @@ impl Job {
                 return check_succeeded(&job);
             }
             Self::Logs { id } => return program::logs(&client, id, access.output).await,
-            Self::Export { id, to } => return super::output_files::export_job(&client, &id, &to).await,
+            Self::Export { id, to, table } => {
+                return super::output_files::export_job(&client, &id, table.request(&to)).await;
+            }
             Self::Cancel { id } => {
                 let job = client
                     .training()

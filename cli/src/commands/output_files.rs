@@ -126,28 +126,30 @@ fn claim(directory: &Path, manifest: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Has a node write a version of a training set to `location`. Version 0 is the newest.
+/// Has a node write a version of a training set to `destination`. Version 0 is the newest.
 pub(crate) async fn export_dataset(
     client: &Client,
     name: &str,
     version: u64,
-    location: &str,
+    destination: v1::ExportOutputRequest,
 ) -> Result<(), CliError> {
     let request = v1::ExportOutputRequest {
         dataset: name.to_owned(),
         version,
-        location: location.to_owned(),
-        ..Default::default()
+        ..destination
     };
     export(client, request).await
 }
 
-/// Has a node write the result of a batch prediction to `location`.
-pub(crate) async fn export_job(client: &Client, id: &str, location: &str) -> Result<(), CliError> {
+/// Has a node write the result of a batch prediction to `destination`.
+pub(crate) async fn export_job(
+    client: &Client,
+    id: &str,
+    destination: v1::ExportOutputRequest,
+) -> Result<(), CliError> {
     let request = v1::ExportOutputRequest {
         job: id.to_owned(),
-        location: location.to_owned(),
-        ..Default::default()
+        ..destination
     };
     export(client, request).await
 }
@@ -161,7 +163,13 @@ async fn export(client: &Client, request: v1::ExportOutputRequest) -> Result<(),
         bar.set_position(message.parts_done);
         if message.complete {
             bar.finish_and_clear();
-            print_notice(&format!("exported to {location}"));
+            if message.repeated {
+                print_notice(&format!(
+                    "already exported to this table of {location}; nothing was written"
+                ));
+            } else {
+                print_notice(&format!("exported to {location}"));
+            }
             return Ok(());
         }
     }

@@ -28,6 +28,7 @@ use super::feature::{AsOf, Rows};
 use super::job;
 use crate::access::Access;
 use crate::cell;
+use crate::commands::export_table::TableFlags;
 use crate::consistency;
 pub(crate) use batch::{BatchPrediction, RowSource};
 use covey_client::Client;
@@ -109,6 +110,8 @@ pub struct Predict {
     /// Run batch prediction and export the result's part files to this empty /PATH on the node or s3://BUCKET/PATH
     #[arg(long, value_name = "LOCATION", group = "batch", conflicts_with_all = ["to", "to_view", "no_wait"])]
     export_to: Option<String>,
+    #[command(flatten)]
+    table: Box<TableFlags>,
     /// Submit a batch prediction and print its job ID. To get the results later, rerun with --id and --to or --to-view
     #[arg(long, group = "batch", conflicts_with_all = ["to", "to_view"])]
     no_wait: bool,
@@ -124,10 +127,10 @@ impl Predict {
             job::print_submitted(&self.batch()?.start(&client).await?, access.output);
             return Ok(());
         }
-        if let Some(location) = self.export_to.clone() {
+        if let Some(destination) = self.export_to.as_deref().map(|to| self.table.request(to)) {
             let id = self.batch()?.start(&client).await?;
             job::watch(&client, &id, access.output).await?;
-            return super::output_files::export_job(&client, &id, &location).await;
+            return super::output_files::export_job(&client, &id, destination).await;
         }
         if self.to.is_some() || self.to_view.is_some() {
             let finished = self.batch()?.run(&client).await?;

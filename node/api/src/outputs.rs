@@ -23,12 +23,13 @@ pub(crate) async fn open(
             "exactly one of `dataset` and `job` is required",
         ));
     }
-    let (id, artifact, parts) = if request.job.is_empty() {
+    let (id, created_at, artifact, parts) = if request.job.is_empty() {
         let version = Some(request.version).filter(|version| *version > 0);
         let manifest = dataset::manifest(ctx, caller, &request.dataset, version).await?;
         let parts = manifest.files.parts_of(&manifest.artifact, manifest.rows);
         (
             OutputId::Dataset(manifest.spec.name, manifest.version),
+            manifest.created_at,
             manifest.artifact,
             parts,
         )
@@ -43,11 +44,17 @@ pub(crate) async fn open(
             return Err(Failure::invalid("job", reason));
         };
         let parts = job.files.parts_of(artifact, batch.rows);
-        (OutputId::Job(job.id.clone()), artifact.clone(), parts)
+        (
+            OutputId::Job(job.id.clone()),
+            job.submitted_at,
+            artifact.clone(),
+            parts,
+        )
     };
     let content = files.download_from(&id.key(), artifact.clone()).await?;
     Ok(Export {
         id,
+        created_at,
         artifact,
         parts,
         content,

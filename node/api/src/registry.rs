@@ -90,14 +90,15 @@ fn model_reply(model: Model, aliases: BTreeMap<String, u64>) -> v1::Model {
     reply
 }
 
-/// Checks that the caller may write to the location of an export.
-fn authorize_export(request: &Request<v1::ExportOutputRequest>) -> Result<(), Failure> {
+/// Checks that the caller may write to the location of an export, and returns the output's project.
+fn authorize_export(request: &Request<v1::ExportOutputRequest>) -> Result<String, Failure> {
     let (visibility, export) = (Guard::visibility(request.extensions())?, request.get_ref());
     let project = match export.job.as_str() {
         "" => project_of(&export.dataset),
         job => visibility.rules().project_of(ObjectKind::Job, job),
     };
-    crate::locations::authorize(&visibility, project, [export.location.as_str()])
+    crate::locations::authorize(&visibility, project, [export.location.as_str()])?;
+    Ok(project.to_owned())
 }
 
 impl Registry for RegistryApi {
@@ -333,10 +334,18 @@ impl Registry for RegistryApi {
         request: Request<v1::ExportOutputRequest>,
     ) -> Result<Response<Self::ExportOutputStream>, Status> {
         let (caller, files) = (Caller::of(&request), Guard::files(request.extensions())?);
-        authorize_export(&request)?;
+        let project = authorize_export(&request)?;
         let request = request.into_inner();
-        let export = crate::outputs::open(&self.context, &caller, &files, &request).await?;
-        let progress = export.start(&self.context, &caller, &request.location).await?;
+        let (ctx, location) = (&self.context, request.location.as_str());
+        let export = crate::outputs::open(ctx, &caller, &files, &request).await?;
+        let progress = match &request.table {
+            Some(table) => {
+                export
+                    .start_table(ctx, &caller, &project, location, table)
+                    .await?
+            }
+            None => export.start(ctx, &caller, location).await?,
+        };
         let progress = tokio_stream::wrappers::ReceiverStream::new(progress);
         Ok(Response::new(progress.map(|it| it.map_err(Status::from)).boxed()))
     }

@@ -1,7 +1,12 @@
-//! Writes the parts of a training set or batch prediction result to a directory or bucket.
+//! Writes the parts of a training set or batch prediction result to a directory or bucket. `table` writes its rows to a database.
 //!
 //! Invariants: files that this export did not write are never replaced, each file appears atomically, and the manifest is written
 //! last. Repeating an export completes it, and repairs files that are missing or have the wrong size.
+
+mod columns;
+mod ledger;
+mod rows;
+mod table;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -15,10 +20,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::{Address, Bucket, BucketConnections, StorageLocation};
-use covey_state::Command;
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::{MANIFEST_NAME, OutputId, Part, part_name};
+use covey_state::{Command, Timestamp};
 use futures::stream::{BoxStream, StreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -35,6 +40,8 @@ pub type Progress = Result<v1::ExportOutputProgress, Failure>;
 pub struct Export {
     /// Its owner.
     pub id: OutputId,
+    /// When its owner was created.
+    pub created_at: Timestamp,
     /// The file that holds all parts.
     pub artifact: Artifact,
     /// The parts; at least one.
@@ -85,6 +92,7 @@ impl Export {
             parts_done: parts_done as u64,
             parts_total: self.parts.len() as u64,
             complete,
+            repeated: false,
         };
         let claim = self.artifact.digest.to_string();
         let parts: Vec<v1::OutputPart> = self.parts.iter().cloned().map(Into::into).collect();
@@ -130,26 +138,33 @@ impl Export {
 
 /// Parses a location, and checks it against the node's allowlist.
 fn allowed(ctx: &Context, text: &str) -> Result<StorageLocation, Failure> {
-    let address = text.parse::<Address>();
-    let Ok(address @ Address::Directory(_)) = address else {
-        let reason = "it must be /path, s3://bucket/path, gs://bucket/path or abfss://container@account.dfs.core.windows.net/path, without `..` or credentials";
-        return Err(Failure::invalid("location", reason));
-    };
-    let is_allowed = ctx
+    match text.parse::<Address>() {
+        Ok(Address::Directory(location)) => {
+            check_allowed(ctx, &Address::Directory(location.clone()), text)?;
+            Ok(location)
+        }
+        Ok(Address::Database(_)) => Err(Failure::invalid("table", "it is required for a database")),
+        Ok(Address::Topic(_) | Address::Http(_)) | Err(_) => {
+            let reason = "it must be /path, s3://bucket/path, gs://bucket/path or abfss://container@account.dfs.core.windows.net/path, without `..` or credentials";
+            Err(Failure::invalid("location", reason))
+        }
+    }
+}
+
+fn check_allowed(ctx: &Context, address: &Address, text: &str) -> Result<(), Failure> {
+    if ctx
         .config
         .allowed_exports
         .iter()
-        .any(|root| address.is_within(root));
-    match address {
-        Address::Directory(location) if is_allowed => Ok(location),
-        Address::Directory(_) | Address::Topic(_) | Address::Http(_) | Address::Database(_) => {
-            let node = ctx.groups.node();
-            let reason = format!(
-                "node {node} may not write to `{text}`; start every node with --allow-export for this location"
-            );
-            Err(Failure::Denied { reason })
-        }
+        .any(|root| address.is_within(root))
+    {
+        return Ok(());
     }
+    let node = ctx.groups.node();
+    let reason = format!(
+        "node {node} may not write to `{text}`; start every node with --allow-export for this location"
+    );
+    Err(Failure::Denied { reason })
 }
 
 /// A location that is empty or claimed by the same output. All methods block.

@@ -11,8 +11,8 @@ from datetime import date, timedelta
 from typing import Any
 
 import psycopg
+from databases.postgres import USER
 
-from capture.postgres import USER
 from capture.tables import TABLES, Row
 
 # A row of this table ends each round of changes.

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import os
 
+from databases.postgres import postgres
+
 from capture.engine import Debezium, Event
 from capture.orders import MARKER, Orders
-from capture.postgres import postgres
 from capture.tables import RECORDING, TABLES
 
 

@@ -23,10 +23,12 @@ const OPTIONAL: [&str; 4] = ["librocksdb-sys", "testkit", "tidy", WORKSPACE_HACK
 
 /// Libraries that only these crates may depend on, so that replacing one changes a single place.
 /// A name that ends in `/` stands for every crate in that directory.
-const CONFINED: [(&str, &[&str]); 11] = [
+const CONFINED: [(&str, &[&str]); 13] = [
     ("tract-onnx", &["neural"]),
     ("rdkafka", &["kafka"]),
     ("delta_kernel", &["lake"]),
+    ("adbc_core", &["sql"]),
+    ("adbc_driver_manager", &["sql"]),
     ("openraft", &["cluster"]),
     ("rocksdb", &["storage"]),
     ("ractor", &["node/"]),
@@ -56,6 +58,7 @@ const CONFINED: [(&str, &[&str]); 11] = [
             "sources",
             "kafka",
             "lake",
+            "sql",
             "tls",
             "oidc",
             "cluster",

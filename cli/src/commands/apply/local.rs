@@ -10,9 +10,9 @@ use covey_files::FormatOptions;
 use covey_proto::v1;
 
 use crate::commands::dataset::{self, VersionedName};
-use crate::commands::job;
 use crate::commands::model::{External, Import};
 use crate::commands::predict::{BatchPrediction, RowSource};
+use crate::commands::{job, output_files};
 
 /// Applies a delegated definition, and returns its version.
 pub(super) async fn apply(client: &Client, object: &Object) -> Result<u64, CliError> {
@@ -27,7 +27,7 @@ pub(super) async fn apply(client: &Client, object: &Object) -> Result<u64, CliEr
             }
         }
         Object::Training(request) => run_job(client, request).await,
-        Object::BatchPrediction(definition) => Ok(batch(definition).run(client).await?.version),
+        Object::BatchPrediction(definition) => run_batch(client, definition).await,
         _ => Err(tonic::Status::unimplemented("this version of the CLI cannot apply it").into()),
     }
 }
@@ -103,6 +103,7 @@ fn batch(definition: &v1::BatchDefinition) -> BatchPrediction {
         dataset_version,
         file,
         to,
+        ..
     } = definition.clone();
     let (batch, dataset) = (
         batch.unwrap_or_default(),
@@ -146,6 +147,25 @@ async fn apply_model(client: &Client, import: &Import) -> Result<u64, CliError> 
         }
     }
     import.apply(client).await
+}
+
+/// Runs a batch prediction, and delivers its result. One that is only exported is not downloaded.
+async fn run_batch(client: &Client, definition: &v1::BatchDefinition) -> Result<u64, CliError> {
+    let prediction = batch(definition);
+    let finished = if prediction.to.is_some() || prediction.to_view.is_some() {
+        prediction.run(client).await?
+    } else {
+        prediction.complete(client).await?
+    };
+    if !definition.export_to.is_empty() {
+        let destination = v1::ExportOutputRequest {
+            location: definition.export_to.clone(),
+            table: definition.export_table.clone(),
+            ..Default::default()
+        };
+        output_files::export_job(client, &definition.id, destination).await?;
+    }
+    Ok(finished.version)
 }
 
 /// Submits a job and waits for it to finish. Resubmitting an existing ID is a no-op.

@@ -12,6 +12,7 @@ use covey_state::{DataType, TimeSpan, Timestamp};
 
 use crate::cell;
 use crate::commands::dataset_build::JobFlags;
+use crate::commands::export_table::TableFlags;
 use crate::commands::feature::{catalog, request_types};
 use crate::commands::input::FormatFlags;
 use crate::commands::table_upload;
@@ -80,6 +81,8 @@ pub struct Build {
     /// After the build, export the part files to this empty /PATH on the node or s3://BUCKET/PATH, like `covey dataset export`
     #[arg(long, value_name = "LOCATION", conflicts_with = "no_wait")]
     pub(super) export_to: Option<String>,
+    #[command(flatten)]
+    pub(super) table: TableFlags,
     #[command(flatten)]
     pub(super) job: JobFlags,
 }

@@ -80,6 +80,21 @@ impl BatchPrediction {
         self.submit(client, &self.rows(client).await?, &id_file).await
     }
 
+    /// Submits or resumes the job and waits for it to succeed, without downloading the result.
+    pub(crate) async fn complete(&self, client: &Client) -> Result<v1::Job, CliError> {
+        let directory =
+            covey_private::temp_dir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+        let id_file = JobIdFile::for_output(&directory.path().join("predictions.parquet"));
+        let rows = self.rows(client).await?;
+        let id = match self.resumable_job(client, &rows, &id_file).await? {
+            Some((id, _)) => id,
+            None => self.submit(client, &rows, &id_file).await?,
+        };
+        let finished = job::wait_until_finished(client, &id).await?;
+        job::check_succeeded(&finished)?;
+        Ok(finished)
+    }
+
     async fn run_to(&self, client: &Client, to: &Path) -> Result<v1::Job, CliError> {
         let rows = self.rows(client).await?;
         let id_file = JobIdFile::for_output(to);

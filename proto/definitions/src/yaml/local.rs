@@ -74,6 +74,11 @@ pub(super) struct BatchDefinition {
     as_of: Option<String>,
     to: Option<PathBuf>,
     to_view: Option<String>,
+    export_to: Option<String>,
+    table: Option<String>,
+    connection: Option<String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    replace: bool,
 }
 
 impl BatchDefinition {
@@ -85,9 +90,18 @@ impl BatchDefinition {
             }
             (Some(_), None) | (None, Some(_)) => {}
         }
-        if self.to.is_none() && self.to_view.is_none() {
-            return Err("one of the fields `to` and `to_view` is needed".to_owned());
+        if self.to.is_none() && self.to_view.is_none() && self.export_to.is_none() {
+            return Err(
+                "one of the fields `to` and `to_view` is needed, unless `export_to` is set".to_owned(),
+            );
         }
+        if self.table.is_some() && self.export_to.as_deref().is_none_or(str::is_empty) {
+            return Err("the field `table` needs `export_to`".to_owned());
+        }
+        if self.table.is_none() && (self.connection.is_some() || self.replace) {
+            return Err("the fields `connection` and `replace` need `table`".to_owned());
+        }
+        let (connection, replace) = (self.connection.unwrap_or_default(), self.replace);
         let (dataset, dataset_version) = self
             .dataset
             .as_deref()
@@ -107,6 +121,12 @@ impl BatchDefinition {
             dataset_version,
             file: local.input(self.file.as_deref())?,
             to: self.to.map(|to| local.path(&to)).unwrap_or_default(),
+            export_to: self.export_to.unwrap_or_default(),
+            export_table: self.table.map(|name| v1::ExportTable {
+                name,
+                connection,
+                replace,
+            }),
         })
     }
 }

@@ -91,25 +91,58 @@ def download_dataset(
         unfinished.replace(target)
 
 
-def export_dataset(name: DatasetName, location: str, version: int | None = None) -> Plan[None]:
+def export_dataset(
+    name: DatasetName,
+    location: str,
+    version: int | None = None,
+    *,
+    table: str | None = None,
+    connection: str | None = None,
+    replace: bool = False,
+) -> Plan[None]:
     """Has a node write a training set's part files and `_manifest.json` to a directory or bucket.
+
+    With `table`, it writes the rows to a database instead, once however often it is called.
 
     Args:
         name: The training set name.
         location: An empty or new `/path` or `s3://bucket/path` that `--allow-export` permits.
         version: The version number. Defaults to the newest.
+        table: `TABLE` or `SCHEMA.TABLE`. `location` is then a database, such as `postgresql://host/name`.
+        connection: The connection with the database's credentials.
+        replace: Whether to replace the table's rows instead of appending.
     """
-    yield from _export(registry.ExportOutputRequest(dataset=name, version=version or 0, location=location))
+    target = _table(table, connection, replace=replace)
+    yield from _export(
+        registry.ExportOutputRequest(dataset=name, version=version or 0, location=location, table=target)
+    )
 
 
-def export_predictions(job: JobName, location: str) -> Plan[None]:
+def export_predictions(
+    job: JobName,
+    location: str,
+    *,
+    table: str | None = None,
+    connection: str | None = None,
+    replace: bool = False,
+) -> Plan[None]:
     """Exports the result of a batch prediction like `export_dataset`.
 
     Args:
         job: The ID of a batch prediction that has succeeded.
         location: An empty or new `/path` or `s3://bucket/path` that `--allow-export` permits.
+        table: `TABLE` or `SCHEMA.TABLE`. `location` is then a database, such as `postgresql://host/name`.
+        connection: The connection with the database's credentials.
+        replace: Whether to replace the table's rows instead of appending.
     """
-    yield from _export(registry.ExportOutputRequest(job=job, location=location))
+    target = _table(table, connection, replace=replace)
+    yield from _export(registry.ExportOutputRequest(job=job, location=location, table=target))
+
+
+def _table(name: str | None, connection: str | None, *, replace: bool) -> registry.ExportTable | None:
+    if name is None and connection is None and not replace:
+        return None
+    return registry.ExportTable(name=name or "", connection=connection or "", replace=replace)
 
 
 def _export(request: registry.ExportOutputRequest) -> Plan[None]:

@@ -1,0 +1,152 @@
+//! Converts the columns of an output to the types of a database table.
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::{Array as _, ArrayRef, RecordBatch, StringArray};
+use arrow_cast::display::FormatOptions;
+use arrow_cast::{CastOptions, cast_with_options};
+use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef, TimeUnit};
+use covey_sources::database::Dialect;
+
+/// The column that names the run of each row.
+pub(super) const RUN_COLUMN: &str = "covey_run";
+
+/// The columns of the table that is created for an output: its own in order, and then [`RUN_COLUMN`].
+pub(super) fn for_new_table(output: &Schema, dialect: Dialect) -> Result<SchemaRef, String> {
+    let mut fields = Vec::new();
+    for field in output.fields() {
+        let (name, own) = (field.name(), field.data_type());
+        if name.eq_ignore_ascii_case(RUN_COLUMN) {
+            return Err(format!(
+                "the output has a column `{name}`, which is reserved; rename it in the input"
+            ));
+        }
+        let unsupported = || format!("column `{name}` is {own}, which cannot be written to a table");
+        fields.push(Field::new(
+            name,
+            stored_type(own, dialect).ok_or_else(unsupported)?,
+            true,
+        ));
+    }
+    fields.push(Field::new(RUN_COLUMN, DataType::Utf8, true));
+    Ok(Arc::new(Schema::new(fields)))
+}
+
+/// Adapts the result of [`for_new_table`] to an existing table, which may lack [`RUN_COLUMN`] and have other columns.
+pub(super) fn for_table(wanted: &Schema, table: &Schema, dialect: Dialect) -> Result<SchemaRef, String> {
+    let mut fields = Vec::new();
+    for field in wanted.fields() {
+        let (name, own) = (field.name(), field.data_type());
+        let is_named =
+            |other: &str| other == name || (dialect == Dialect::Sqlite && other.eq_ignore_ascii_case(name));
+        let data_type = match table.fields().iter().find(|it| is_named(it.name())) {
+            None if name == RUN_COLUMN => continue,
+            None => return Err(format!("it has no column `{name}`; add the column, or export to a new table")),
+            Some(column) if dialect == Dialect::Postgres => postgres_type(own, column).ok_or_else(|| {
+                format!("its column `{name}` has another type than the output's {own}; change it, or export to a new table")
+            })?,
+            Some(_) => own.clone(),
+        };
+        fields.push(Field::new(name, data_type, true));
+    }
+    Ok(Arc::new(Schema::new(fields)))
+}
+
+/// Converts rows to the result of [`for_table`]. A value that does not fit is an error.
+pub(super) fn convert(rows: &RecordBatch, columns: &SchemaRef, run: &str) -> Result<RecordBatch, String> {
+    let mut arrays: Vec<ArrayRef> = Vec::new();
+    for (array, field) in rows.columns().iter().zip(columns.fields()) {
+        let converted = cast(array, field.data_type());
+        arrays.push(
+            converted.map_err(|error| format!("a value does not fit column `{}`: {error}", field.name()))?,
+        );
+    }
+    if arrays.len() < columns.fields().len() {
+        arrays.push(Arc::new(StringArray::from(vec![run; rows.num_rows()])));
+    }
+    RecordBatch::try_new(columns.clone(), arrays).map_err(|error| error.to_string())
+}
+
+fn stored_type(own: &DataType, dialect: Dialect) -> Option<DataType> {
+    let is_typed = dialect != Dialect::Sqlite;
+    if let Some(element) = element_type(own) {
+        let stored = stored_type(element, dialect).filter(|_| !element.is_nested())?;
+        return Some(if is_typed { DataType::new_list(stored, true) } else { DataType::Utf8 });
+    }
+    Some(match own {
+        DataType::Dictionary(_, values) => stored_type(values, dialect)?,
+        DataType::Boolean | DataType::Float64 => own.clone(),
+        DataType::Float16 | DataType::Float32 => DataType::Float32,
+        DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_) => {
+            DataType::Binary
+        }
+        DataType::Timestamp(_, zone) if is_typed => {
+            DataType::Timestamp(TimeUnit::Microsecond, zone.as_ref().map(|_| "UTC".into()))
+        }
+        DataType::Date32 | DataType::Date64 if is_typed => DataType::Date32,
+        DataType::Decimal128(..) if is_typed => own.clone(),
+        other if other.is_integer() => DataType::Int64,
+        other if other.is_nested() => return None,
+        _ => DataType::Utf8,
+    })
+}
+
+fn element_type(list: &DataType) -> Option<&DataType> {
+    match list {
+        DataType::List(it) | DataType::LargeList(it) | DataType::FixedSizeList(it, _) => Some(it.data_type()),
+        _ => None,
+    }
+}
+
+/// The type in which values are sent to a PostgreSQL column, if it can hold them. The server reads their bytes as the column's type,
+/// so the integer 5 would arrive in a `float8` column as 2.5e-323.
+fn postgres_type(own: &DataType, column: &Field) -> Option<DataType> {
+    // The driver reports types that Arrow lacks as strings, bytes or integers, and names them in the metadata.
+    let tag = |key: &str| column.metadata().get(key).map(String::as_str);
+    let opaque = tag("ADBC:postgresql:typname").or_else(|| tag("ARROW:extension:name"));
+    match (own, column.data_type()) {
+        (DataType::Decimal128(..), _) => (opaque == Some("numeric")).then(|| own.clone()),
+        _ if opaque.is_some() || matches!(tag("POSTGRESQL:type"), Some("money" | "_money")) => None,
+        (DataType::List(element), DataType::List(stored)) => {
+            postgres_type(element.data_type(), stored).map(|it| DataType::new_list(it, true))
+        }
+        (DataType::Int64, DataType::Int16 | DataType::Int32) | (DataType::Float32, DataType::Float64) => {
+            Some(column.data_type().clone())
+        }
+        (_, stored) => (own == stored).then(|| own.clone()),
+    }
+}
+
+fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+    // Timestamps of a fixed width sort as strings.
+    let format_options = FormatOptions::new()
+        .with_timestamp_format(Some("%Y-%m-%dT%H:%M:%S%.6f"))
+        .with_timestamp_tz_format(Some("%Y-%m-%dT%H:%M:%S%.6f%:z"));
+    let options = CastOptions {
+        safe: false,
+        format_options,
+    };
+    let Some(element) = element_type(array.data_type()).filter(|_| *to == DataType::Utf8) else {
+        return cast_with_options(array, to, &options);
+    };
+    let lists = cast_with_options(array, &DataType::new_list(DataType::Utf8, true), &options)?;
+    let texts = lists
+        .as_list::<i32>()
+        .iter()
+        .map(|list| list.map(|it| json_array(it.as_string::<i32>(), element)));
+    Ok(Arc::new(texts.collect::<StringArray>()))
+}
+
+/// Joins formatted values of type `element`. JSON has no NaN or infinity, so those are strings.
+fn json_array(values: &StringArray, element: &DataType) -> String {
+    let is_literal = |text: &str| {
+        *element == DataType::Boolean
+            || (element.is_numeric() && text.parse::<f64>().is_ok_and(f64::is_finite))
+    };
+    let values = values.iter().map(|value| match value {
+        Some(text) if is_literal(text) => text.to_owned(),
+        other => serde_json::Value::from(other).to_string(),
+    });
+    format!("[{}]", values.collect::<Vec<_>>().join(","))
+}

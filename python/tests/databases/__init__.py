@@ -1,0 +1,1 @@
+"""Real databases and ADBC drivers for tests."""
