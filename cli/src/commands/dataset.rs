@@ -124,7 +124,7 @@ impl Dataset {
         match self {
             Self::Build(options) => {
                 let job = options.job;
-                let export_to = options.export_to.as_deref().map(|to| options.table.request(to));
+                let export_to = options.table.optional_request(options.export_to.as_deref())?;
                 let spec = options.spec(&client).await?;
                 match export_to {
                     Some(to) => build_and_export(&client, spec, job, to, access.output).await?,

@@ -1,5 +1,6 @@
 //! The options that direct an export to a database table.
 
+use covey_cli_core::error::CliError;
 use covey_proto::v1;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -17,6 +18,20 @@ pub(crate) struct TableFlags {
 }
 
 impl TableFlags {
+    /// The request for `--export-to`, if it is given. Clap waives `requires` if another option conflicts with that one.
+    pub(crate) fn optional_request(
+        &self,
+        location: Option<&str>,
+    ) -> Result<Option<v1::ExportOutputRequest>, CliError> {
+        if location.is_none() && self.table.is_some() {
+            return Err(CliError::usage(
+                "--table needs --export-to",
+                "give the database in --export-to",
+            ));
+        }
+        Ok(location.map(|it| self.request(it)))
+    }
+
     /// A request for this destination, without its output.
     pub(crate) fn request(&self, location: &str) -> v1::ExportOutputRequest {
         let table = self.table.clone().map(|name| v1::ExportTable {

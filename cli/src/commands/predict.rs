@@ -122,12 +122,13 @@ pub struct Predict {
 
 impl Predict {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let export_to = self.table.optional_request(self.export_to.as_deref())?;
         let client = access.connect().await?;
         if self.no_wait {
             job::print_submitted(&self.batch()?.start(&client).await?, access.output);
             return Ok(());
         }
-        if let Some(destination) = self.export_to.as_deref().map(|to| self.table.request(to)) {
+        if let Some(destination) = export_to {
             let id = self.batch()?.start(&client).await?;
             job::watch(&client, &id, access.output).await?;
             return super::output_files::export_job(&client, &id, destination).await;
