@@ -12,7 +12,7 @@ use covey_state::Timestamp;
 
 pub use decode::decode;
 pub use encode::encode;
-pub(crate) use encode::history_start;
+pub(crate) use encode::{history_start, latest};
 
 /// Extracts the timestamp from an encoded key that ends with one.
 pub(crate) fn last_time(stored: &[u8]) -> Option<Timestamp> {

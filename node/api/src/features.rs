@@ -65,10 +65,8 @@ impl FeaturesApi {
         Ok(Response::new(reply))
     }
 
-    /// The routes of the online reads, which [`Self::server`] does not serve.
-    pub fn online_routes(ctx: Context) -> axum::Router {
-        covey_http::online::routes(ctx, vectors::read)
-    }
+    /// The handler of the online reads, which [`Self::server`] does not serve.
+    pub const READ: covey_http::online::ReadFeatures = vectors::read;
 
     /// The gRPC service of a running node.
     pub fn server(ctx: Context) -> FeaturesServer<Self> {

@@ -52,7 +52,7 @@ impl RegistryApi {
         mut version: ModelVersion,
         pii_policy: &PiiPolicy,
     ) -> Result<v1::ModelVersion, Failure> {
-        if version.spec.lineage.training.is_none() && self.context.control.current().lineage().has_pii() {
+        if version.spec.lineage.training.is_none() && self.context.control.current().has_pii() {
             lineage::complete(&self.context, caller, &mut version.spec).await?;
         }
         let hidden = pii_policy

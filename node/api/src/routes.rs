@@ -79,10 +79,8 @@ pub fn add_public(
         .add_service(sized!(ServingServer::new(ServingApi::new(context.clone()))))
         .add_service(sized!(MonitoringServer::new(MonitoringApi::new(context.clone()))))
         .add_service(sized!(TrackingServer::new(TrackingApi::new(context.clone()))));
-    let online = FeaturesApi::online_routes(context.clone());
-    let others = Routes::from(services.into_axum_router().merge(online));
     let with_definitions = |api| {
-        others
+        services
             .clone()
             .add_service(sized!(DefinitionsServer::new(DefinitionsApi::new(
                 context.clone(),

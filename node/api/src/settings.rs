@@ -272,7 +272,7 @@ impl Audit {
     }
 
     fn check_marks(&mut self, catalog: &ControlState) {
-        if !catalog.lineage().has_pii() {
+        if !catalog.has_pii() {
             return;
         }
         for (name, view) in &catalog.views {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::governance::lineage::{Catalog, Owner, PiiColumn, Provenance};
@@ -24,7 +25,6 @@ struct RequestScope {
     control: Arc<ControlState>,
     /// The catalog at the first trace. The request may have read with a newer one than `control`.
     latest: OnceLock<Arc<ControlState>>,
-    has_pii: OnceLock<bool>,
     logs: LogCache,
     /// Caches whether each column is hidden, so that it is authorized and audited once per request.
     decisions: Mutex<BTreeMap<String, bool>>,
@@ -100,13 +100,23 @@ impl PiiPolicy {
     /// Whether the policy is restricted and anything is marked `pii`. If not, lineage need not be read.
     pub fn can_hide(&self) -> bool {
         let scope = self.0.as_ref();
-        scope.is_some_and(|scope| *scope.has_pii.get_or_init(|| scope.catalog().has_pii()))
+        scope.is_some_and(|scope| scope.latest().has_pii())
     }
 
     /// Whether a column is hidden, because the caller may not read one of the PII columns that it comes from.
     pub fn hides(&self, owner: Owner<'_>, column: &str) -> bool {
         let scope = self.0.as_ref();
         scope.is_some_and(|scope| scope.hides_any(&scope.catalog().pii_sources(owner, column)))
+    }
+
+    /// The positions of the hidden features in the response to a read with this plan.
+    pub fn hidden_features(&self, plan: &Arc<ServicePlan>) -> Vec<usize> {
+        let Some(scope) = &self.0 else {
+            return Vec::new();
+        };
+        let features = scope.latest().pii_features(plan);
+        let hidden = features.iter().filter(|(_, sources)| scope.hides_any(sources));
+        hidden.map(|(position, _)| *position).collect()
     }
 
     /// Whether a current or former column or aggregate of a view is hidden.
@@ -179,18 +189,21 @@ impl RequestScope {
             sender,
             control,
             latest: OnceLock::new(),
-            has_pii: OnceLock::new(),
             decisions: Mutex::default(),
             logs: LogCache::default(),
         }
     }
 
     fn catalog(&self) -> Catalog<'_> {
+        self.latest().lineage()
+    }
+
+    fn latest(&self) -> &Arc<ControlState> {
         let latest = || match &self.sender {
             Some(sender) => sender.authorizer.control_state(),
             None => Arc::clone(&self.control),
         };
-        self.latest.get_or_init(latest).lineage()
+        self.latest.get_or_init(latest)
     }
 
     fn hides_any(&self, sources: &BTreeSet<PiiColumn>) -> bool {

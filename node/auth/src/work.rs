@@ -114,7 +114,7 @@ pub fn job_permissions<'a>(
         }
         if job.spec.run.is_some() {
             permissions.push((Action::Run, Object::named(ObjectKind::Job, &job.id)));
-        } else if context.control.current().lineage().has_pii() {
+        } else if context.control.current().has_pii() {
             let read = columns::of_job(context, caller, &job.spec).await?;
             permissions.extend(read.iter().map(columns::permission));
         }
@@ -131,7 +131,7 @@ async fn run_permissions(
 ) -> Result<Permissions, Failure> {
     let mut permissions = pipeline.run_permissions(template);
     check_shared(&context.control.current(), pipeline, &permissions)?;
-    let has_pii = context.control.current().lineage().has_pii();
+    let has_pii = context.control.current().has_pii();
     if let (Some(spec), None, true) = (template, &pipeline.predict, has_pii) {
         let required = columns::required_by_run(context, caller, pipeline, spec).await?;
         permissions.extend(required.iter().map(columns::permission));

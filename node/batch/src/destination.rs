@@ -44,7 +44,7 @@ pub(crate) async fn check_job(
     };
     context.groups.check_flows(caller, vec![flow]).await?;
     let catalog = context.control.current();
-    if !catalog.lineage().has_pii() {
+    if !catalog.has_pii() {
         return Ok(());
     }
     let selection = ModelSelection {

@@ -261,10 +261,7 @@ pub fn flush_soon(context: &Context, deployment: &str) {
 
 /// A deployment's monitor. If there are several, the first by name wins.
 pub(crate) fn monitor_of<'a>(catalog: &'a ControlState, deployment: &str) -> Option<&'a Monitor> {
-    catalog
-        .monitors
-        .values()
-        .find(|monitor| monitor.deployment == deployment)
+    catalog.monitor_of(deployment)
 }
 
 /// The length of a deployment's windows.

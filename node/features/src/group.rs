@@ -9,6 +9,7 @@ pub mod bulk;
 pub mod column_pool;
 mod current;
 mod dead_letters;
+pub(crate) mod direct;
 mod events;
 mod hosted;
 mod nearest;

@@ -101,6 +101,34 @@ pub fn split_by_group(
     split(plan, 0, table, (&[], &[]), range, read_times, slots)
 }
 
+/// One read of a first-stage view for all rows, whatever their groups; `None` if a key is missing, null or invalid. A row shares its
+/// entity with an earlier one if that is among the last `lookback` entities.
+pub(crate) fn unsplit(
+    view: &ViewPlan,
+    table: &TableRows,
+    read_times: &ReadTimes,
+    lookback: usize,
+) -> Option<ViewRead> {
+    let keys = key_columns(view, table, (&[], &[])).ok()?;
+    let mut entities: Vec<EntityKey> = Vec::with_capacity(table.len());
+    let mut rows = Vec::with_capacity(table.len());
+    for row in 0..table.len() {
+        let entity = keys.entity(row).ok()??;
+        let known = (entities.len().saturating_sub(lookback)..entities.len())
+            .find(|index| entities[*index] == entity);
+        rows.push((known.unwrap_or(entities.len()), read_times.for_row(row)));
+        if known.is_none() {
+            entities.push(entity);
+        }
+    }
+    Some(ViewRead {
+        view: Arc::clone(&view.view),
+        sources: Arc::clone(&view.sources),
+        entities,
+        rows,
+    })
+}
+
 /// Like [`split_by_group`], for any stage and all rows. `vectors` has the results of the earlier stages.
 pub(crate) fn split_stage(
     plan: &ServicePlan,
@@ -234,13 +262,16 @@ impl Vectors {
                 self.scatter(&destination, values);
                 continue;
             }
-            let features = values.columns.into_iter().zip(values.statuses);
-            for (position, (column, statuses)) in (destination.first..).zip(features) {
-                self.columns[position] = column;
-                self.statuses[position] = statuses;
-            }
+            self.set_view(destination.first, values);
         }
         self.pad(0..self.columns.len(), rows);
+    }
+
+    /// Sets all rows of the view whose features begin at position `first`.
+    pub(crate) fn set_view(&mut self, first: usize, mut values: ViewValues) {
+        let positions = first..first + values.columns.len();
+        self.columns[positions.clone()].swap_with_slice(&mut values.columns);
+        self.statuses[positions].swap_with_slice(&mut values.statuses);
     }
 
     fn scatter(&mut self, destination: &ReadDestination, values: ViewValues) {

@@ -66,19 +66,21 @@ pub struct OnlineVectors {
 
 impl OnlineVectors {
     /// Converts the vectors to a table with named columns.
-    pub fn into_rows(self) -> Result<OnlineRows, Failure> {
-        Ok(OnlineRows {
-            features: TableRows::new("features", self.plan.names.clone(), self.vectors.columns)?,
+    pub fn into_rows(self) -> OnlineRows {
+        OnlineRows {
+            features: TableRows::from_plan(Arc::clone(&self.plan), self.vectors.columns),
             statuses: self.vectors.statuses,
             read_point: self.read_point,
             plan: self.plan,
-        })
+        }
     }
 }
 
 /// Reads feature vectors: all groups on this node from one snapshot of its store, each other group from its own consistent view.
 pub async fn read(ctx: &Context, caller: &Caller, request: OnlineRead<'_>) -> Result<OnlineRows, Failure> {
-    read_vectors(ctx, caller, request).await?.into_rows()
+    read_vectors(ctx, caller, request)
+        .await
+        .map(OnlineVectors::into_rows)
 }
 
 /// Like [`read`], for callers that need no table.
@@ -122,8 +124,8 @@ pub async fn read_planned(
     check_size(rows)?;
     let read_times = resolve_read_times(ctx, as_of, rows.len())?;
     execute(ctx, caller, plan, rows, read_times, consistency)
-        .await?
-        .into_rows()
+        .await
+        .map(OnlineVectors::into_rows)
 }
 
 async fn execute(
@@ -145,15 +147,14 @@ async fn execute(
     let bytes = memory::estimate_table(rows.len(), plan.names.len());
     caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
     let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
-    let (read_point, results) = loop {
+    let read_point = loop {
         let catalog = consistency.catalog(ctx, caller).await?;
         let (planned, table) = ((&*plan, &consistency), (rows, &read_times));
-        let read = read_first_stage(ctx, caller, planned, table, &catalog.slots).await;
+        let read = read_first_stage(ctx, caller, planned, table, &catalog.slots, &mut vectors).await;
         if let Some(read) = ctx.groups.unless_moved(caller, &catalog.slots, read).await? {
             break read;
         }
     };
-    vectors.fill_all(rows.len(), results);
     if is_chained {
         let (pinned, table) = ((&*plan, &read_point.positions), (rows, &read_times));
         // Boxed, so that the future of a read without chained lookups is small.
@@ -169,8 +170,29 @@ async fn execute(
     })
 }
 
-/// Reads the views whose join keys are in `rows`.
+/// Reads the views whose join keys are in the table into `vectors`, which a failure leaves unchanged.
 async fn read_first_stage(
+    ctx: &Context,
+    caller: &Caller,
+    planned: (&ServicePlan, &Freshness),
+    table: (&TableRows, &ReadTimes),
+    slots: &SlotTable,
+    vectors: &mut Vectors,
+) -> Result<ReadPoints, Failure> {
+    if let Some((read_point, results)) = group::direct::read(ctx, caller, planned, table, slots).await? {
+        for (view, values) in planned.0.views.iter().zip(results) {
+            vectors.set_view(view.first, values);
+        }
+        return Ok(read_point);
+    }
+    // Boxed, so that the future of a direct read is small.
+    let (read_point, results) = Box::pin(query_first_stage(ctx, caller, planned, table, slots)).await?;
+    vectors.fill_all(table.0.len(), results);
+    Ok(read_point)
+}
+
+/// Sends each group its part of the first stage.
+async fn query_first_stage(
     ctx: &Context,
     caller: &Caller,
     (plan, consistency): (&ServicePlan, &Freshness),

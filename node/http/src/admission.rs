@@ -12,6 +12,7 @@ mod outgoing;
 mod read_stream;
 mod slot;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +39,7 @@ use uuid::Uuid;
 use crate::connection::Delivery;
 use crate::idle::{BodyLimits, PUBLIC_REQUEST_BYTES_MAX, bounded};
 use crate::inflate::Encoding;
+use crate::online::{self, ReadFeatures};
 use crate::{body, intake};
 pub(crate) use audit::page_rejected;
 use call::{Call, METHODS, Streams};
@@ -66,7 +68,7 @@ const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(100);
 const OPERATOR_BUDGET_BYTES: u64 = 8 << 20;
 
 /// The header with the compression of gRPC messages.
-const ENCODING: &str = "grpc-encoding";
+pub(crate) const ENCODING: &str = "grpc-encoding";
 
 /// How much of a rejected request's body is read, and for how long.
 const DISCARDED_MAX: usize = 1 << 20;
@@ -145,11 +147,47 @@ impl AdmissionControl {
     }
 }
 
+/// What serves an admitted request.
+pub(crate) enum Handler {
+    Route(Next),
+    /// A unary online read.
+    Read(ReadFeatures),
+}
+
+impl Handler {
+    async fn run(
+        self,
+        context: &Context,
+        caller: &Caller,
+        guard: Option<&Arc<Guard>>,
+        mut request: Request,
+    ) -> Response {
+        match self {
+            Self::Route(next) => {
+                request.extensions_mut().insert(caller.clone());
+                if let Some(guard) = guard {
+                    request.extensions_mut().insert(Arc::clone(guard));
+                }
+                next.run(request).await
+            }
+            Self::Read(read) => {
+                let response = online::unary(read, context, caller, guard.map(Arc::as_ref), request).await;
+                response.unwrap_or_else(Status::into_http::<Body>)
+            }
+        }
+    }
+}
+
+/// Admission control as the middleware of a router.
+pub async fn admit(State(admission): State<Arc<AdmissionControl>>, request: Request, next: Next) -> Response {
+    admit_to(admission, request, Handler::Route(next)).await
+}
+
 /// Determines the caller, runs the request in its own span until the deadline, and counts it.
-pub async fn admit(
-    State(admission): State<Arc<AdmissionControl>>,
+pub(crate) async fn admit_to(
+    admission: Arc<AdmissionControl>,
     mut request: Request,
-    next: Next,
+    handler: Handler,
 ) -> Response {
     let started = Instant::now();
     let call = match Call::from_request(&request) {
@@ -189,7 +227,6 @@ pub async fn admit(
         Err(failure) => Err(failure),
     };
     let span = request_span(&call, id, &caller.by);
-    request.extensions_mut().insert(caller.clone());
     let presented = audit::presented(authorizer, &call, &caller, &request, admitted.is_err());
     let result = match admitted {
         Err(failure) => {
@@ -198,7 +235,7 @@ pub async fn admit(
         }
         Ok((slot, guard)) => {
             request = slot.receive(request.map(|body| bounded(body, bounds(&call))), streams);
-            let handled = handle(&admission, &caller, &call, guard, request, next);
+            let handled = pin!(handle(&admission, &caller, &call, guard, request, handler));
             let handled = timeout_at(deadline, handled).instrument(span.clone()).await;
             handled.map(|response| slot.send(response, caller.clone(), delivery, streams))
         }
@@ -249,7 +286,7 @@ async fn handle(
     call: &Call,
     guard: Option<Arc<Guard>>,
     mut request: Request,
-    next: Next,
+    handler: Handler,
 ) -> Response {
     if call.is_limited
         && let Err(failure) = admission.context.groups.check_serving().await
@@ -260,7 +297,7 @@ async fn handle(
     if call.is_read_stream() {
         let stream = StreamAdmission::new(admission, call, caller);
         request.extensions_mut().insert(stream);
-        let response = next.run(request).await;
+        let response = handler.run(&admission.context, caller, None, request).await;
         return match &guard {
             Some(guard) => guard.conceal_errors(call, response).await,
             None => response,
@@ -295,14 +332,15 @@ async fn handle(
         };
         request = Request::from_parts(head, body);
     }
-    if let Some(guard) = &guard {
-        if let Err(failure) = guard.consume_token().await {
-            discard(request.into_body()).await;
-            return error_response(admission, call, failure);
-        }
-        request.extensions_mut().insert(Arc::clone(guard));
+    if let Some(guard) = &guard
+        && let Err(failure) = guard.consume_token().await
+    {
+        discard(request.into_body()).await;
+        return error_response(admission, call, failure);
     }
-    let mut response = next.run(request).await;
+    let mut response = handler
+        .run(&admission.context, caller, guard.as_ref(), request)
+        .await;
     if let Some(guard) = &guard {
         response = guard.conceal_errors(call, response).await;
         if guard.translates() {

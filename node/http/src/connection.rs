@@ -7,6 +7,7 @@ mod delivery;
 mod driver;
 mod limiter;
 mod path;
+mod socket;
 
 use std::future::poll_fn;
 use std::io;
@@ -14,10 +15,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use axum::Router;
-use axum::http::{Extensions, Request};
+use axum::http::{Extensions, Request, Version};
 use covey_proto::online;
-use covey_runtime::error::chain;
+use covey_runtime::error::{BoxError, chain};
 use futures::{Stream, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -27,16 +27,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 use tonic::transport::server::Connected;
-use tower_service::Service as _;
 
+use crate::PortRoutes;
 use crate::admission::connection_info;
 use crate::server::{Audience, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 use delivery::DeliveryTracker;
 pub(crate) use delivery::{Delivery, STALL_TIMEOUT};
 use driver::{ConnectionDriver, RequestQueue};
 pub(crate) use limiter::ConnectionLimiter;
+use socket::Socket;
 
 /// The delay after a failed accept, usually caused by the open file limit.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -51,12 +51,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub async fn serve<C>(
     connections: impl Stream<Item = io::Result<C>>,
     limiter: ConnectionLimiter,
-    routes: Routes,
+    routes: impl Into<PortRoutes>,
     stopping: CancellationToken,
 ) where
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let router = routes.prepare().into_axum_router();
+    let routes: PortRoutes = routes.into();
     // Nothing is sent. Each connection holds a sender, so the channel closes with the last connection.
     let (open, mut are_closed) = mpsc::channel::<()>(1);
     {
@@ -69,9 +69,9 @@ pub async fn serve<C>(
                     let Some(permit) = limiter.try_acquire(source(&connection)) else {
                         continue;
                     };
-                    let (router, open, stopping) = (router.clone(), open.clone(), stopping.child_token());
+                    let (routes, open, stopping) = (routes.clone(), open.clone(), stopping.child_token());
                     tokio::spawn(async move {
-                        serve_connection(connection, router, stopping).await;
+                        serve_connection(connection, routes, stopping).await;
                         drop((open, permit));
                     });
                 }
@@ -95,7 +95,7 @@ fn source(connection: &impl Connected) -> String {
 }
 
 /// Serves the requests of a connection until it is closed.
-async fn serve_connection<C>(connection: C, router: Router, stopping: CancellationToken)
+async fn serve_connection<C>(connection: C, routes: PortRoutes, stopping: CancellationToken)
 where
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -103,7 +103,12 @@ where
     let received = RequestQueue::default();
     let deliveries = DeliveryTracker::new(received.clone());
     let (tracker, stop_signal) = (deliveries.clone(), stopping.clone());
+    let socket = Socket::new(connection);
+    let output = socket.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        if request.version() == Version::HTTP_2 {
+            output.coalesce();
+        }
         request.extensions_mut().insert(connect_info.clone());
         request.extensions_mut().insert(tracker.begin());
         if let Some(uri) = path::normalized(request.uri()) {
@@ -113,10 +118,10 @@ where
         if request.uri().path() == online::STREAM_PATH {
             request.extensions_mut().insert(stop_signal.clone());
         }
-        router.clone().call(request)
+        routes.dispatch(request)
     });
     let http = http(deliveries.clone());
-    let mut connection = pin!(http.serve_connection(TokioIo::new(connection), service));
+    let mut connection = pin!(http.serve_connection(TokioIo::new(socket.clone()), service));
     let mut driver = ConnectionDriver::new(received);
     let mut stopped = pin!(stopping.cancelled());
     let mut is_stopping = false;
@@ -138,7 +143,11 @@ where
                 is_stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
-            connection.as_mut().poll(context)
+            let polled = connection.as_mut().poll(context);
+            match socket.poll_send(context) {
+                Poll::Ready(Err(error)) if polled.is_pending() => Poll::Ready(Err(BoxError::from(error))),
+                _ => polled,
+            }
         })
     });
     if let Err(error) = closed.await {
@@ -165,7 +174,9 @@ fn http(requests: DeliveryTracker) -> auto::Builder<DeliveryTracker> {
 
 #[cfg(test)]
 mod tests {
+    use axum::Router;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+    use tonic::service::Routes;
 
     use super::*;
 

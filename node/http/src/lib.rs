@@ -14,10 +14,12 @@ mod inflate;
 mod intake;
 pub mod masking;
 pub mod online;
+mod port_routes;
 pub mod server;
 pub mod tls;
 pub mod ui;
 
 pub use admission::AdmissionControl;
 pub use health::Health;
+pub use port_routes::PortRoutes;
 pub use server::{Audience, Ports, public_routes, serve, with_admission};

@@ -16,25 +16,6 @@ use covey_state::governance::lineage::{Owner, Provenance, is_class_metric};
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
 
-/// Masks online features. A hidden feature has neither values nor a status.
-pub fn online(
-    mut reply: v1::GetOnlineFeaturesReply,
-    service: &FeatureService,
-    pii_policy: &PiiPolicy,
-) -> v1::GetOnlineFeaturesReply {
-    let hidden = reply
-        .features
-        .as_mut()
-        .map(|table| clear_hidden_columns(table, Owner::Service(service), pii_policy))
-        .unwrap_or_default();
-    for position in hidden {
-        if let Some(column) = reply.statuses.get_mut(position) {
-            column.statuses.fill(v1::FeatureStatus::Masked.into());
-        }
-    }
-    reply
-}
-
 /// What the features in the reply of a model were read with. A node of an earlier release reports no origins.
 pub fn reply_provenance(model: &str, origins: Vec<v1::predict_reply::Origin>) -> Provenance {
     if origins.is_empty() {
@@ -301,14 +282,11 @@ fn remove_class_metrics(metrics: &mut BTreeMap<String, f64>) {
     metrics.retain(|name, _| !is_class_metric(name));
 }
 
-/// Empties the hidden columns, and returns their positions.
-fn clear_hidden_columns(table: &mut v1::Table, owner: Owner<'_>, pii_policy: &PiiPolicy) -> Vec<usize> {
-    let columns = table.columns.iter_mut().enumerate();
-    let hidden = columns.filter(|(_, column)| pii_policy.hides(owner, &column.name));
-    hidden
-        .map(|(position, column)| {
+/// Empties the hidden columns.
+fn clear_hidden_columns(table: &mut v1::Table, owner: Owner<'_>, pii_policy: &PiiPolicy) {
+    for column in &mut table.columns {
+        if pii_policy.hides(owner, &column.name) {
             column.values.fill(v1::Value::default());
-            position
-        })
-        .collect()
+        }
+    }
 }

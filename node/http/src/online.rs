@@ -1,31 +1,33 @@
-//! The routes of online reads. They bypass the generated gRPC service, whose response messages take several allocations per
+//! The handlers of online reads. They bypass the generated gRPC service, whose response messages take several allocations per
 //! feature, and send responses that are already encoded.
 
+use std::convert::Infallible;
 use std::future::ready;
 
 use axum::Router;
-use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::body::{Body, Bytes};
+use axum::extract::Request;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use axum::routing::any;
-use bytes::BufMut as _;
+use bytes::Buf as _;
 use covey_auth::PiiPolicy;
-use covey_proto::online::{STREAM_PATH, UNARY_PATH};
+use covey_proto::online::STREAM_PATH;
 use covey_proto::v1::GetOnlineFeaturesRequest;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use prost::Message as _;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::server::{Grpc, UnaryService};
+use tonic::metadata::MetadataValue;
 
-use crate::admission::{Guard, serve_read_stream};
-use crate::intake::MESSAGE_BYTES_MAX;
-
-/// The initial size of the buffers of a unary request and of its response.
-const BUFFER_BYTES: usize = 2 << 10;
+use crate::admission::{ENCODING, Guard, serve_read_stream};
+use crate::intake::{HEADER_BYTES, MESSAGE_BYTES_MAX};
 
 /// Serves an authorized request, and returns the encoded `GetOnlineFeaturesReply`.
 pub type ReadFeatures = for<'a> fn(
@@ -35,87 +37,96 @@ pub type ReadFeatures = for<'a> fn(
     GetOnlineFeaturesRequest,
 ) -> BoxFuture<'a, Result<Vec<u8>, Failure>>;
 
-/// The routes of `GetOnlineFeatures` and `StreamOnlineFeatures`. They must be served behind admission control.
-pub fn routes(context: Context, read: ReadFeatures) -> Router {
+/// The route of `StreamOnlineFeatures`. It must be served behind admission control.
+pub(crate) fn stream_route(read: ReadFeatures) -> Router {
     let stream = move |request: Request| ready(serve_read_stream(request, read));
-    Router::new()
-        .route(UNARY_PATH, any(unary))
-        .route(STREAM_PATH, any(stream))
-        .with_state(Reader { context, read })
+    Router::new().route(STREAM_PATH, any(stream))
 }
 
-async fn unary(State(reader): State<Reader>, request: Request) -> Response {
-    let mut grpc = Grpc::new(ReadCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    grpc.unary(reader, request).await.map(Body::new)
-}
-
-/// The unary call.
-#[derive(Clone)]
-struct Reader {
-    context: Context,
+/// Serves an admitted `GetOnlineFeatures`. Each part of its body is one message, as [`crate::intake`] passes them on.
+pub(crate) async fn unary(
     read: ReadFeatures,
+    context: &Context,
+    caller: &Caller,
+    guard: Option<&Guard>,
+    request: Request,
+) -> Result<Response, Status> {
+    check_encoding(request.headers())?;
+    let mut parts = request.into_body().into_data_stream();
+    let mut first = None;
+    while let Some(part) = parts.next().await {
+        let message = decode(part.map_err(|error| Status::from_error(error.into_inner()))?)?;
+        // Like the generated services, this ignores further messages.
+        first = first.or(Some(message));
+    }
+    let message = first.ok_or_else(|| Status::internal("the request has no message"))?;
+    let pii_policy = guard.map_or_else(PiiPolicy::unrestricted, Guard::own_pii_policy);
+    respond(&read(context, caller, &pii_policy, message).await?)
 }
 
-impl UnaryService<GetOnlineFeaturesRequest> for Reader {
-    type Response = Vec<u8>;
-    type Future = BoxFuture<'static, Result<tonic::Response<Vec<u8>>, Status>>;
-
-    fn call(&mut self, request: tonic::Request<GetOnlineFeaturesRequest>) -> Self::Future {
-        let Self { context, read } = self.clone();
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let request = request.into_inner();
-        Box::pin(async move {
-            let reply = read(&context, &caller, &pii_policy, request).await;
-            reply.map(tonic::Response::new).map_err(Status::from)
-        })
-    }
+/// Rejects a compression that admission control has not removed.
+fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
+    let Some(name) = headers.get(ENCODING).filter(|name| *name != "identity") else {
+        return Ok(());
+    };
+    let mut status = Status::unimplemented(format!("the compression {name:?} is not supported"));
+    let accepted = MetadataValue::from_static("gzip,deflate,identity");
+    status.metadata_mut().insert("grpc-accept-encoding", accepted);
+    Err(status)
 }
 
-/// Decodes requests, and passes encoded responses through.
-struct ReadCodec;
-
-impl Codec for ReadCodec {
-    type Encode = Vec<u8>;
-    type Decode = GetOnlineFeaturesRequest;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
+/// Decodes a message with its gRPC header. Errors have the same codes as those of the generated services.
+fn decode(mut frame: Bytes) -> Result<GetOnlineFeaturesRequest, Status> {
+    if frame.len() < HEADER_BYTES || frame.get_u8() != 0 {
+        return Err(Status::internal(
+            "the message has an invalid header, or is compressed without `grpc-encoding`",
+        ));
     }
-
-    fn decoder(&mut self) -> Self {
-        Self
+    let length = frame.get_u32() as usize;
+    if length > MESSAGE_BYTES_MAX {
+        return Err(Status::out_of_range(format!(
+            "the message is too large: it has {length} bytes, the limit is {MESSAGE_BYTES_MAX}"
+        )));
     }
+    if length != frame.len() {
+        return Err(Status::internal("the message is incomplete"));
+    }
+    GetOnlineFeaturesRequest::decode(frame).map_err(|error| Status::internal(error.to_string()))
 }
 
-impl Encoder for ReadCodec {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, reply: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&reply);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, BUFFER_BYTES)
-    }
+/// A successful gRPC response with this encoded message.
+fn respond(reply: &[u8]) -> Result<Response, Status> {
+    let length =
+        u32::try_from(reply.len()).map_err(|_| Status::resource_exhausted("the response exceeds 4 GiB"))?;
+    let message = Bytes::from([[0_u8].as_slice(), length.to_be_bytes().as_slice(), reply].concat());
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+    let frames = [Frame::data(message), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
+    let mut response = Response::new(Body::new(StreamBody::new(stream::iter(frames))));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    Ok(response)
 }
 
-impl Decoder for ReadCodec {
-    type Item = GetOnlineFeaturesRequest;
-    type Error = Status;
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
 
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Self::Item>, Status> {
-        let request = GetOnlineFeaturesRequest::decode(buffer);
-        // The gRPC specification assigns this code to messages that cannot be parsed.
-        request
-            .map(Some)
-            .map_err(|error| Status::internal(error.to_string()))
-    }
+    use super::*;
 
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, BUFFER_BYTES)
+    #[test]
+    fn only_a_whole_uncompressed_message_is_decoded() {
+        let service = |frame: &[u8]| {
+            decode(Bytes::copy_from_slice(frame))
+                .map(|it| it.service)
+                .map_err(|it| it.code())
+        };
+        assert_eq!(service(&[0, 0, 0, 0, 3, 10, 1, b's']), Ok("s".to_owned()));
+        assert_eq!(service(&[0, 0, 0, 0, 4, 10, 1, b's']), Err(Code::Internal));
+        assert_eq!(service(&[1, 0, 0, 0, 3, 10, 1, b's']), Err(Code::Internal));
+        assert_eq!(service(&[0, 0, 0, 0, 2, 10, 1]), Err(Code::Internal));
+        assert_eq!(service(&[0, 0]), Err(Code::Internal));
+        assert_eq!(service(&[0, 4, 0, 0, 1]), Err(Code::OutOfRange));
     }
 }

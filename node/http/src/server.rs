@@ -25,8 +25,9 @@ use tonic::transport::server::TcpIncoming;
 use crate::admission::{self, AdmissionControl, check_page};
 use crate::body::error_response;
 use crate::connection::{self, ConnectionLimiter, STALL_TIMEOUT};
-use crate::tls;
+use crate::online::{self, ReadFeatures};
 use crate::ui::{file, page};
+use crate::{PortRoutes, tls};
 
 /// The content type of the metrics in Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -90,17 +91,17 @@ async fn listen(address: SocketAddr, audience: &str) -> anyhow::Result<TcpListen
 pub fn serve(
     port: (TcpListener, Option<Identity>),
     audience: Audience,
-    routes: Routes,
+    routes: impl Into<PortRoutes>,
     stopping: CancellationToken,
 ) -> BoxFuture<'static, anyhow::Result<()>> {
     // Boxing compiles the generic HTTP stack in this crate, with its optimization level, instead of in the caller's.
-    Box::pin(serve_port(port, audience, routes, stopping))
+    Box::pin(serve_port(port, audience, routes.into(), stopping))
 }
 
 async fn serve_port(
     (listener, tls): (TcpListener, Option<Identity>),
     audience: Audience,
-    routes: Routes,
+    routes: PortRoutes,
     stopping: CancellationToken,
 ) -> anyhow::Result<()> {
     let address = listener.local_addr()?;
@@ -126,7 +127,7 @@ async fn serve_port(
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
-        .add_routes(routes);
+        .add_routes(Routes::from(routes.router));
     let stopped = stopping.cancelled_owned();
     let served = match tls {
         None => {
@@ -154,8 +155,12 @@ fn end_unread(_: &TcpListener) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The routes of the client port: `services`, gRPC health and reflection, and the web UI.
-pub fn public_routes(services: Routes, admission: AdmissionControl) -> anyhow::Result<Routes> {
+/// The routes of the client port: `services`, online reads, gRPC health and reflection, and the web UI.
+pub fn public_routes(
+    services: Routes,
+    read: ReadFeatures,
+    admission: AdmissionControl,
+) -> anyhow::Result<PortRoutes> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(covey_proto::FILE_DESCRIPTOR_SET)
@@ -165,7 +170,10 @@ pub fn public_routes(services: Routes, admission: AdmissionControl) -> anyhow::R
     let services = services
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?);
-    Ok(with_admission(services, admission))
+    let services = Routes::from(services.into_axum_router().merge(online::stream_route(read)));
+    let mut routes = PortRoutes::from(with_admission(services, admission.clone()));
+    routes.reads = Some((Arc::new(admission), read));
+    Ok(routes)
 }
 
 /// Wraps the services in the admission middleware: each request gets a caller, a deadline and a span, and is counted.

@@ -23,12 +23,32 @@ enum Source<'a> {
     Component(&'a [Value], usize),
     /// An optional input that this many rows omit.
     Omitted(usize),
+    /// A numeric input that has the same value in this many rows.
+    Constant(&'a Value, usize),
 }
 
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.
 pub fn frame(spec: &VersionSpec, rows: &TableRows) -> Result<Frame, Failure> {
     build_frame(spec, |index, field| source(spec, index, field, rows))
+}
+
+/// Like [`frame`], for `count` rows. `constants` has an entry for each input: the value of a numeric one that is the same in all rows.
+pub fn frame_with_constants(
+    spec: &VersionSpec,
+    rows: &TableRows,
+    count: usize,
+    constants: &[Option<&Value>],
+) -> Result<Frame, Failure> {
+    build_frame(spec, |index, field| {
+        Ok(match constants[index] {
+            Some(value) => Source::Constant(value, count),
+            None => match source(spec, index, field, rows)? {
+                Source::Omitted(_) => Source::Omitted(count),
+                found => found,
+            },
+        })
+    })
 }
 
 /// Builds the input frame from columns that are in signature order, ignoring their names.
@@ -53,6 +73,9 @@ fn build_frame<'a>(
                 name,
                 convert_all(values, |row, value| to_category(input, row, value))?,
             ),
+            (Source::Constant(value, rows), _) => {
+                Column::float(name, vec![to_number(input, 0, value)?; rows])
+            }
             (Source::Omitted(rows), FeatureKind::Numeric) => Column::float(name, vec![f64::NAN; rows]),
             (Source::Omitted(rows), FeatureKind::Categorical) => Column::text(
                 name,
@@ -112,7 +135,7 @@ pub fn row_errors(spec: &VersionSpec, rows: &TableRows) -> Result<Vec<Option<Fai
     for (index, field) in spec.signature.iter().enumerate() {
         let (input, vector) = ((field.name.as_str(), spec.input_type(field)), field.feature());
         let (values, components) = match source(spec, index, field, rows)? {
-            Source::Omitted(_) => continue,
+            Source::Omitted(_) | Source::Constant(..) => continue,
             Source::Column(values) => (values, None),
             Source::Component(..) if vectors.contains(&vector) => continue,
             Source::Component(values, _) => {

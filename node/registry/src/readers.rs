@@ -105,5 +105,5 @@ fn may_read(context: &Context, principal: &Principal, read: &ColumnRead) -> bool
 }
 
 fn is_enforced(context: &Context, catalog: &ControlState) -> bool {
-    context.checks_owners() && catalog.lineage().has_pii()
+    context.checks_owners() && catalog.has_pii()
 }

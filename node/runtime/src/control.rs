@@ -8,6 +8,7 @@ mod access;
 mod catch_up;
 mod changes;
 mod homes;
+mod lookups;
 mod renames;
 mod shares;
 mod state;
@@ -21,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub use access::AccessState;
 pub use catch_up::confirm_caught_up;
+pub use lookups::{Lookups, PiiFeatures};
 pub use shares::SHARE_REVOKED;
 pub use state::ControlState;
 pub use updater::run_updater;

@@ -3,13 +3,14 @@
 //! Invariant: names are unique and all columns have the same length.
 
 use std::collections::HashSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use covey_proto::convert::table;
 use covey_proto::v1::Table;
 use covey_state::{Timestamp, Value};
 
 use crate::error::Failure;
+use crate::service_plan::ServicePlan;
 
 /// Rows with named columns, stored by column.
 #[derive(Debug, Clone, Default)]
@@ -18,6 +19,8 @@ pub struct TableRows {
     names: OnceLock<Vec<String>>,
     /// The name of the tensor; empty if the columns have names of their own.
     tensor: String,
+    /// The plan whose names the columns have, if they are its features.
+    plan: Option<Arc<ServicePlan>>,
     columns: Vec<Vec<Value>>,
     rows: usize,
 }
@@ -32,7 +35,7 @@ impl TableRows {
     /// Creates a table from columns with unique names and equal lengths. `field` is the path of the table in errors.
     pub fn new(field: &str, names: Vec<String>, columns: Vec<Vec<Value>>) -> Result<Self, Failure> {
         let rows = columns.first().map_or(0, Vec::len);
-        let mut seen = HashSet::with_capacity(names.len());
+        let mut seen = HashSet::with_capacity(names.len().saturating_sub(1));
         for (name, column) in names.iter().zip(&columns) {
             if column.len() != rows {
                 let reason = format!(
@@ -41,7 +44,7 @@ impl TableRows {
                 );
                 return Err(Failure::invalid(field, reason));
             }
-            if !seen.insert(name) {
+            if names.len() > 1 && !seen.insert(name) {
                 return Err(Failure::invalid(field, format!("column `{name}` is given twice")));
             }
         }
@@ -58,7 +61,18 @@ impl TableRows {
             rows: columns.first().map_or(0, Vec::len),
             names: OnceLock::new(),
             tensor,
+            plan: None,
             columns,
+        }
+    }
+
+    /// A table of the features that were read with a plan. It shares the plan's names.
+    pub fn from_plan(plan: Arc<ServicePlan>, columns: Vec<Vec<Value>>) -> Self {
+        Self {
+            rows: columns.first().map_or(0, Vec::len),
+            plan: Some(plan),
+            columns,
+            ..Self::default()
         }
     }
 
@@ -91,8 +105,8 @@ impl TableRows {
 
     /// The names and the columns.
     pub fn into_parts(mut self) -> (Vec<String>, Vec<Vec<Value>>) {
-        self.names();
-        (self.names.take().unwrap_or_default(), self.columns)
+        let names = self.names.take().unwrap_or_else(|| self.names().to_vec());
+        (names, self.columns)
     }
 
     /// The rows with these numbers, in this order.
@@ -156,6 +170,9 @@ impl TableRows {
 
     /// The names of the columns.
     pub fn names(&self) -> &[String] {
+        if let Some(plan) = &self.plan {
+            return &plan.names;
+        }
         let numbers = 0..self.columns.len();
         let name = |number: usize| format!("{}[{number}]", self.tensor);
         self.names.get_or_init(|| numbers.map(name).collect())

@@ -219,7 +219,7 @@ async fn compute(
         )));
         predict(loaded, &rows).inspect(|(_, elapsed)| loaded.account.record_time(*elapsed))
     };
-    match !call_timeout.is_strict && expected.is_some_and(|expected| expected <= INLINE_MAX) {
+    match !call_timeout.is_strict && expected.is_some_and(|expected| expected <= call_timeout.inline_max) {
         true if started >= call_timeout.deadline => Err(deadline_error(loaded)),
         true if loaded.is_stuck() => Err(stuck_error(loaded)),
         true => catch_panic(loaded, work),

@@ -20,6 +20,7 @@ use covey_state::registry::{ModelVersion, VersionId};
 use super::cache::Cache;
 use super::column_access::ColumnAccess;
 use super::cost_model::CostModel;
+use super::recommend::LastPlan;
 use super::sample::Sample;
 use super::warm_up;
 
@@ -42,6 +43,7 @@ pub(super) struct LoadedVersion {
     access: ColumnAccess,
     /// The permission to read them, and to select items, in a recommendation.
     pub(super) ranking_access: ColumnAccess,
+    pub(super) ranking_plan: LastPlan,
     is_batchable: AtomicBool,
     /// The first rows that it scores, if they are needed for a deferred warm-up.
     pub(super) sample: Sample,
@@ -87,6 +89,7 @@ impl LoadedVersion {
             reader,
             access: ColumnAccess::default(),
             ranking_access: ColumnAccess::default(),
+            ranking_plan: LastPlan::default(),
             is_batchable: AtomicBool::new(false),
             sample: Sample::default(),
             cost_model: Mutex::default(),

@@ -25,6 +25,7 @@ use super::replica::{Message, Work};
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::{AdmissionError, ServedDeployment};
 use super::scoring::{ReplicaContext, ScoreInput, ScoreRequest, ScoreResponse};
+use super::timeout::CallTimeout;
 
 /// The pause before a client should retry a request because all queues were full.
 pub(super) const BUSY_RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -37,6 +38,7 @@ pub(super) struct QueueSlot<'a> {
     pub(super) loaded: Arc<LoadedVersion>,
     pub(super) meter: Arc<Meter>,
     pub(super) reservation: SlotReservation,
+    inline_max: Duration,
 }
 
 /// A reserved slot in one replica's queue.
@@ -61,6 +63,7 @@ impl<'a> QueueSlot<'a> {
                 loaded,
                 meter,
                 reservation,
+                inline_max: INLINE_MAX,
             }),
             Err(AdmissionError::NotReady(reason)) => Err(Failure::Unavailable {
                 what: replica_of(name),
@@ -91,7 +94,13 @@ impl<'a> QueueSlot<'a> {
             loaded,
             meter,
             reservation,
+            inline_max: INLINE_MAX,
         })
+    }
+
+    /// Sets the longest call that runs inline.
+    pub(super) fn inline_up_to(self, inline_max: Duration) -> Self {
+        Self { inline_max, ..self }
     }
 
     /// Scores the input with this version, which receives the parameters that it declares.
@@ -117,14 +126,15 @@ impl<'a> QueueSlot<'a> {
             has_fallback: has_fallback(self.context, self.entry.0),
         };
         // A model that blocks in this task would also block the timer that triggers the fallback.
-        if !request.has_fallback && should_inline(&request) {
+        if !request.has_fallback && should_inline(&request, self.inline_max) {
             let replica = ReplicaContext {
                 context: self.context,
                 name: deployment_of(self.entry.0),
                 local: self.entry.1,
                 replica_slot: &replica_slot,
             };
-            let scored = request.score(request.deadline.into()).await?;
+            let timeout = CallTimeout::from(request.deadline).inline_up_to(self.inline_max);
+            let scored = request.score(timeout).await?;
             let is_awaited = Instant::now() < request.deadline;
             return replica.respond(&request, scored, request.sent_at, is_awaited);
         }
@@ -145,10 +155,10 @@ impl<'a> QueueSlot<'a> {
 }
 
 /// Whether a request finishes faster than a handoff. External models are called only by their replicas.
-fn should_inline(request: &ScoreRequest) -> bool {
+fn should_inline(request: &ScoreRequest, limit: Duration) -> bool {
     fail::fail_point!("serving::in_place", |_| false);
     let rows = request.input.inputs.rows();
-    request.loaded.model.is_deterministic() && request.loaded.cost_model().should_inline(rows, INLINE_MAX)
+    request.loaded.model.is_deterministic() && request.loaded.cost_model().should_inline(rows, limit)
 }
 
 /// A request waiting for a replica. Notifies the replica if dropped after its deadline.

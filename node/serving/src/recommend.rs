@@ -8,6 +8,7 @@
 
 mod candidates;
 mod check;
+mod compiled;
 mod features;
 mod impressions;
 mod plan;
@@ -30,6 +31,7 @@ use crate::replica_table::ReplicaTable;
 
 pub(super) use check::{check_declaration, check_takeover};
 pub use check::{check_search, required_inputs};
+pub(super) use compiled::LastPlan;
 pub(super) use impressions::as_served;
 pub(super) use ranking::{serve, shadow};
 

@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::call::INLINE_MAX;
+
 /// A call is slow if it takes this multiple of its expected duration.
 const SLOW_FACTOR: u32 = 10;
 /// The minimum threshold for a slow call: a busy machine preempts short calls for longer than they take.
@@ -30,6 +32,8 @@ pub(super) struct CallTimeout<'a> {
     is_awaited: Option<&'a (dyn Fn() -> bool + Sync)>,
     /// Whether even a short call runs in the compute pool, where it can be abandoned if it blocks.
     pub(super) is_strict: bool,
+    /// A call that is expected to take longer runs in the compute pool.
+    pub(super) inline_max: Duration,
 }
 
 impl From<Instant> for CallTimeout<'_> {
@@ -39,6 +43,7 @@ impl From<Instant> for CallTimeout<'_> {
             missed: None,
             is_awaited: None,
             is_strict: false,
+            inline_max: INLINE_MAX,
         }
     }
 }
@@ -51,6 +56,7 @@ impl<'a> CallTimeout<'a> {
             missed: None,
             is_awaited: Some(is_awaited),
             is_strict: false,
+            inline_max: INLINE_MAX,
         }
     }
 
@@ -58,6 +64,11 @@ impl<'a> CallTimeout<'a> {
     pub(super) const fn with_miss_signal(self, missed: &'a Notify) -> Self {
         let missed = Some(missed);
         Self { missed, ..self }
+    }
+
+    /// Sets the longest call that runs inline.
+    pub(super) const fn inline_up_to(self, inline_max: Duration) -> Self {
+        Self { inline_max, ..self }
     }
 
     /// Sets whether the deadline must hold even if a normally short call blocks.

@@ -35,7 +35,6 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 use super::encryption::spawn_key_rotation;
 use super::{bootstrap, rebuild, services, settings};
@@ -124,7 +123,7 @@ impl RunningNode {
         let admission = AdmissionControl::new(context.clone(), membership.clone(), authorizer, mlflow_error);
         let peer_routes = covey_api::routes::peer(&context, &membership, admission.clone());
         listeners
-            .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
+            .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes.into())
             .await;
         bootstrap::record_cluster(&context.groups, &context.config, &data, identity.clone()).await?;
         let data = Arc::new(data);
@@ -418,7 +417,7 @@ impl Listeners {
         &self,
         port: (TcpListener, Option<covey_tls::Identity>),
         audience: Audience,
-        routes: Routes,
+        routes: covey_http::PortRoutes,
     ) {
         let stopping = match audience {
             Audience::Clients => self.api.clone(),

@@ -1,8 +1,9 @@
 //! A node's background services and the routes of its client port.
 
+use covey_api::features::FeaturesApi;
 use covey_auth::{AuditBuffer, Authorizer, run_audit_flusher};
 use covey_drift::Tallies;
-use covey_http::{AdmissionControl, Health};
+use covey_http::{AdmissionControl, Health, PortRoutes};
 use covey_inference::InferenceApi;
 use covey_membership::{Membership, durability, upgrade, verify};
 use covey_ops::{alerts, erasure};
@@ -88,7 +89,7 @@ pub(super) async fn public_routes(
     context: &Context,
     membership: &Membership,
     gate: AdmissionControl,
-) -> anyhow::Result<(Health, Routes)> {
+) -> anyhow::Result<(Health, PortRoutes)> {
     let (health, services) = Health::serving().await;
     let services = covey_api::routes::add_public(services, context, membership, &gate);
     let services = InferenceApi::new(context.clone())
@@ -97,5 +98,8 @@ pub(super) async fn public_routes(
         .merge(covey_mlflow::routes(context.clone()))
         .merge(covey_feast::routes(context.clone()));
     let services = Routes::from(services);
-    Ok((health, covey_http::public_routes(services, gate)?))
+    Ok((
+        health,
+        covey_http::public_routes(services, FeaturesApi::READ, gate)?,
+    ))
 }

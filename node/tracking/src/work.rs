@@ -128,7 +128,7 @@ async fn sync_group(
 /// Whether a job has metrics that are named after the values of a PII label. Runs are not masked, so they must not have these.
 async fn has_pii_classes(context: &Context, caller: &Caller, job: &Job) -> Result<bool, Failure> {
     let (catalog, spec) = (context.control.current(), &job.spec);
-    if !job.metrics.keys().any(|name| is_class_metric(name)) || !catalog.lineage().has_pii() {
+    if !job.metrics.keys().any(|name| is_class_metric(name)) || !catalog.has_pii() {
         return Ok(false);
     }
     let Some(dataset) =

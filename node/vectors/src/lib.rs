@@ -205,7 +205,7 @@ async fn read_point(
 /// may attribute some of the group's rows to the child.
 fn knows_all_cuts(ctx: &Context, group: GroupId, bounds: Bounds) -> bool {
     let known = bounds.cuts_through.unwrap_or(0);
-    let Ok(state) = ShardState::read(&ctx.groups.statedb().group(group).read()) else {
+    let Ok(state) = ShardState::read(&ctx.groups.statedb().group(group).read().session()) else {
         return false;
     };
     state.is_none_or(|state| state.children.iter().all(|cut| cut.index <= known))

@@ -18,6 +18,13 @@ pub fn encode(prefix: Vec<u8>, key: &Key) -> Vec<u8> {
     out.finish()
 }
 
+/// Appends a [`Key::Latest`] to `prefix`, without a copy of the entity key.
+pub(crate) fn latest(prefix: Vec<u8>, (key, view): (&EntityKey, ViewId)) -> Vec<u8> {
+    let mut out = Writer::with_prefix(prefix);
+    entity(out.u8(tag::LATEST), key).u32(view.get());
+    out.finish()
+}
+
 /// Appends the common key prefix of an entity's rows in a view to `prefix`.
 pub(crate) fn history_start(prefix: Vec<u8>, (key, view): (&EntityKey, ViewId)) -> Vec<u8> {
     let mut out = Writer::with_prefix(prefix);

@@ -30,6 +30,9 @@ const IS_PARTIAL: u8 = 2;
 
 /// The type nibble for null.
 const NULL: u8 = 0;
+const INT64: u8 = DataType::Int64.tag();
+const FLOAT64: u8 = DataType::Float64.tag();
+const FLOAT32: u8 = DataType::Float32.tag();
 
 /// Packs `row` after `prefix`. Reserves capacity for the checksum, unless there are variable-length values.
 pub(super) fn pack(prefix: &[u8], row: &Row) -> Vec<u8> {
@@ -155,11 +158,18 @@ impl<'a> PackedRow<'a> {
             .transpose()
     }
 
+    /// The type nibble and the slot at `position`, which must be in bounds.
+    #[inline]
+    fn cell(&self, position: usize) -> (u8, u64) {
+        let slot = u64::from_le_bytes(self.slots.as_chunks().0[position]);
+        (self.types[position / 2] >> (position % 2 * 4) & 0x0f, slot)
+    }
+
     /// The value at `position`, which must be in bounds.
     #[inline]
     fn value(&self, position: usize) -> Result<Value, String> {
-        let slot = u64::from_le_bytes(self.slots.as_chunks().0[position]);
-        match self.types[position / 2] >> (position % 2 * 4) & 0x0f {
+        let (tag, slot) = self.cell(position);
+        match tag {
             NULL => Ok(Value::Null),
             number => {
                 match DataType::from_tag(number).and_then(|data_type| Value::from_bits(data_type, slot)) {
@@ -201,7 +211,13 @@ impl<'a> PackedRow<'a> {
         row.values.clear();
         row.values.resize_with(self.columns(), || Value::Null);
         let unpack = |(position, value): (usize, &mut Value)| {
-            *value = self.value(position)?;
+            // Numbers are written in place. Copying a value that was just built on the stack stalls the CPU.
+            match self.cell(position) {
+                (INT64, bits) => *value = Value::Int64(bits.cast_signed()),
+                (FLOAT64, bits) => *value = Value::Float64(f64::from_bits(bits)),
+                (FLOAT32, bits) => *value = Value::Float32(f32::from_bits(bits as u32)),
+                _ => *value = self.value(position)?,
+            }
             Ok(())
         };
         match columns {

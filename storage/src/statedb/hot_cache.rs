@@ -13,6 +13,7 @@ use covey_state::rows::read::WindowSums;
 use covey_state::{GroupId, Key, Timestamp};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use smallvec::SmallVec;
 
 /// Larger values are left to the block cache.
 const VALUE_BYTES_MAX: usize = 16 << 10;
@@ -25,6 +26,9 @@ const EXPECTED_BYTES: usize = 512;
 
 /// The bytes under a key; `None` if there is no such record.
 pub(super) type CachedRecord = Option<Arc<[u8]>>;
+
+/// A stored key. That of a row with an integer join key is inline, which saves a CPU cache miss per lookup.
+type CacheKey = SmallVec<[u8; 24]>;
 
 /// Whether records with this key are cached.
 pub(super) const fn may_be_hot(key: &Key) -> bool {
@@ -43,7 +47,7 @@ pub(super) const fn may_be_hot(key: &Key) -> bool {
 
 /// The hot records of all groups, by their stored keys.
 pub(super) struct HotCache {
-    records: Cache<Box<[u8]>, CacheEntry, MemoryWeighter>,
+    records: Cache<CacheKey, CacheEntry, MemoryWeighter>,
     writes: RwLock<Writes>,
 }
 
@@ -214,7 +218,7 @@ impl HotCacheView {
         let GroupWrites { open, last, .. } = writes.group(group);
         if open == 0 && last <= self.written {
             self.hot.records.insert(
-                key.into(),
+                CacheKey::from_slice(key),
                 CacheEntry {
                     value: make_value(),
                     since: last,
@@ -233,8 +237,8 @@ impl Writes {
 #[derive(Clone)]
 struct MemoryWeighter;
 
-impl Weighter<Box<[u8]>, CacheEntry> for MemoryWeighter {
-    fn weight(&self, key: &Box<[u8]>, entry: &CacheEntry) -> u64 {
+impl Weighter<CacheKey, CacheEntry> for MemoryWeighter {
+    fn weight(&self, key: &CacheKey, entry: &CacheEntry) -> u64 {
         let value_bytes = match &entry.value {
             CachedValue::Record(stored) => stored.as_ref().map_or(0, |value| value.len()),
             CachedValue::Sums(sums) => sums.bytes(),

@@ -79,7 +79,8 @@ pub(super) fn window_sums_key(group: GroupId, of: (&EntityKey, ViewId)) -> Vec<u
     key::history_start(group_prefix(group), of)
 }
 
-fn group_prefix(group: GroupId) -> Vec<u8> {
+/// The start of every stored key of a group.
+pub(super) fn group_prefix(group: GroupId) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(KEY_CAPACITY);
     prefix.extend_from_slice(&group.get().to_be_bytes());
     prefix

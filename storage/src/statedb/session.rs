@@ -103,7 +103,7 @@ impl<'a> Session<'a> {
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
         let (table, group, db) = (Table::Latest, self.view.group(), self.view.db());
-        let key = |entity: &&EntityKey| layout::stored_key(group, &Key::Latest((*entity).clone(), view));
+        let key = |entity: &&EntityKey| key::latest(layout::group_prefix(group), (*entity, view));
         let keys: Vec<Vec<u8>> = entities.iter().map(key).collect();
         let find = self.view.hot_finder()?;
         let hot: Vec<_> = keys.iter().map(|key| find(key)).collect();

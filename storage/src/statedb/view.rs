@@ -69,7 +69,7 @@ impl GroupView {
 
     /// A cache-only reader.
     pub const fn hot(&self) -> HotReader<'_> {
-        HotReader(self)
+        HotReader(self, None)
     }
 
     /// Looks up hot records by their stored keys.

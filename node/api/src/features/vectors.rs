@@ -1,13 +1,10 @@
 //! Serves online reads, and encodes feature vectors as a message per value, a list per feature, or Arrow.
 
-use std::sync::Arc;
-
 use covey_auth::PiiPolicy;
 use covey_features::consistency::Freshness;
 use covey_features::group::{FeatureStatus, column_pool};
 use covey_features::online::{self, OnlineRead, OnlineRows, OnlineVectors};
-use covey_http::arrow_table::TableFormat;
-use covey_http::{arrow_table, masking};
+use covey_http::arrow_table::{self, TableFormat};
 use covey_proto::convert::packed;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -15,7 +12,6 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Budget;
 use covey_state::catalog::revision::ServiceRef;
-use covey_state::governance::lineage::Owner;
 use covey_state::{DataType, Timestamp, Value};
 use futures::future::BoxFuture;
 use prost::Message as _;
@@ -77,15 +73,13 @@ async fn read_encoded(
             *status = FeatureStatus::OutsideMaxAge;
         }
     }
+    let hidden = pii_policy.hidden_features(&found.plan);
     Ok(match format {
         TableFormat::Arrow => {
-            arrow(&ctx.memory.requests, caller, found.into_rows()?, pii_policy)?.encode_to_vec()
+            arrow(&ctx.memory.requests, caller, found.into_rows(), &hidden)?.encode_to_vec()
         }
-        TableFormat::Columns if request.packed => lists(found, pii_policy),
-        TableFormat::Columns => {
-            let plan = Arc::clone(&found.plan);
-            masking::online(tables(found.into_rows()?), &plan.service, pii_policy).encode_to_vec()
-        }
+        TableFormat::Columns if request.packed => lists(found, &hidden),
+        TableFormat::Columns => tables(found.into_rows(), &hidden).encode_to_vec(),
     })
 }
 
@@ -94,7 +88,7 @@ fn arrow(
     budget: &Budget,
     caller: &Caller,
     rows: OnlineRows,
-    pii_policy: &PiiPolicy,
+    hidden: &[usize],
 ) -> Result<v1::GetOnlineFeaturesReply, Failure> {
     let (names, columns) = rows.features.into_parts();
     let sizes = rows.plan.data_types.iter().zip(&columns);
@@ -102,19 +96,21 @@ fn arrow(
     caller.reserve(budget, arrow_table::PACKING, sizes.sum())?;
     let features = names.into_iter().zip(columns);
     let kinds = rows.plan.data_types.iter().zip(rows.statuses);
-    let (owner, mut all_statuses) = (Owner::Service(&rows.plan.service), Vec::new());
-    let columns = features
-        .zip(kinds)
-        .map(|((name, values), (data_type, statuses))| {
-            let is_hidden = pii_policy.hides(owner, &name);
-            let statuses = if is_hidden {
-                vec![v1::FeatureStatus::Masked.into(); values.len()]
-            } else {
-                sparse_statuses(&statuses)
-            };
-            all_statuses.push(v1::FeatureStatuses { statuses });
-            (name, (!is_hidden).then_some(*data_type), values)
-        });
+    let mut all_statuses = Vec::new();
+    let columns =
+        features
+            .zip(kinds)
+            .enumerate()
+            .map(|(position, ((name, values), (data_type, statuses)))| {
+                let is_hidden = hidden.contains(&position);
+                let statuses = if is_hidden {
+                    vec![v1::FeatureStatus::Masked.into(); values.len()]
+                } else {
+                    sparse_statuses(&statuses)
+                };
+                all_statuses.push(v1::FeatureStatuses { statuses });
+                (name, (!is_hidden).then_some(*data_type), values)
+            });
     Ok(v1::GetOnlineFeaturesReply {
         features: Some(arrow_table::pack(columns)?),
         statuses: all_statuses,
@@ -123,20 +119,29 @@ fn arrow(
     })
 }
 
-fn tables(rows: OnlineRows) -> v1::GetOnlineFeaturesReply {
+/// The response with a message per value.
+fn tables(rows: OnlineRows, hidden: &[usize]) -> v1::GetOnlineFeaturesReply {
     let list = |statuses: Vec<FeatureStatus>| v1::FeatureStatuses {
         statuses: encode_statuses(&statuses),
     };
+    let mut features = rows.features.into_wire();
+    let mut statuses: Vec<v1::FeatureStatuses> = rows.statuses.into_iter().map(list).collect();
+    for position in hidden {
+        features.columns[*position].values.fill(v1::Value::default());
+        statuses[*position]
+            .statuses
+            .fill(v1::FeatureStatus::Masked.into());
+    }
     v1::GetOnlineFeaturesReply {
-        features: Some(rows.features.into_wire()),
-        statuses: rows.statuses.into_iter().map(list).collect(),
+        features: Some(features),
+        statuses,
         read_point: Some(rows.read_point.into_wire()),
         packed: Vec::new(),
     }
 }
 
 /// The encoded response with a list per feature.
-fn lists(found: OnlineVectors, pii_policy: &PiiPolicy) -> Vec<u8> {
+fn lists(found: OnlineVectors, hidden: &[usize]) -> Vec<u8> {
     let OnlineVectors {
         mut vectors,
         read_point,
@@ -147,12 +152,11 @@ fn lists(found: OnlineVectors, pii_policy: &PiiPolicy) -> Vec<u8> {
     let mut reply =
         Vec::with_capacity(READ_POINT_BYTES + plan.names.iter().map(feature_bytes).sum::<usize>());
     encoding::message::encode(READ_POINT_FIELD, &read_point.into_wire(), &mut reply);
-    let may_hide = !pii_policy.is_unrestricted();
-    let features = plan.names.iter().zip(&plan.data_types);
-    for ((name, data_type), (values, statuses)) in
+    let features = plan.names.iter().zip(&plan.data_types).enumerate();
+    for ((position, (name, data_type)), (values, statuses)) in
         features.zip(vectors.columns.iter_mut().zip(&vectors.statuses))
     {
-        if may_hide && pii_policy.hides(Owner::Service(&plan.service), name) {
+        if hidden.contains(&position) {
             let masked = v1::PackedFeature {
                 name: name.clone(),
                 statuses: vec![v1::FeatureStatus::Masked.into(); rows],
@@ -229,7 +233,16 @@ fn field_bytes(field: u32, content_bytes: usize) -> usize {
 }
 
 /// Appends the key and the length of a length-delimited field.
+#[inline]
 fn begin_field(reply: &mut Vec<u8>, field: u32, content_bytes: usize) {
+    if field < 16 && content_bytes < 128 {
+        // Both take one byte.
+        reply.extend_from_slice(&[
+            ((field as u8) << 3) | WireType::LengthDelimited as u8,
+            content_bytes as u8,
+        ]);
+        return;
+    }
     encode_key(field, WireType::LengthDelimited, reply);
     encode_varint(content_bytes as u64, reply);
 }

@@ -312,7 +312,7 @@ impl<'a> ChangeAccess<'a> {
 
     /// The retraining pipelines; none if no column can be hidden from the caller.
     fn retraining(self, control: &ControlState) -> Vec<&Pipeline> {
-        if self.visibility.principal().is_none() || !control.lineage().has_pii() {
+        if self.visibility.principal().is_none() || !control.has_pii() {
             return Vec::new();
         }
         let all = control.pipelines.values();

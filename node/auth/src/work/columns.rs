@@ -42,7 +42,7 @@ impl Clearance {
             return Ok(Self::Owner(owner.principal()));
         }
         let (mut columns, control) = (Columns::new(), context.control.current());
-        if control.lineage().has_pii() {
+        if control.has_pii() {
             for version in records::template_versions(context, caller, pipeline).await? {
                 columns.extend(of_dataset(context, caller, &version).await?);
                 columns.extend(of_selectors(&control, &version.spec, version.pinned_service()));

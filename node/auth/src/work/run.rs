@@ -86,7 +86,7 @@ impl RunAccess {
         spec: &DatasetSpec,
     ) -> Result<(), Failure> {
         let (context, control) = (self.authorizer.context(), self.authorizer.control_state());
-        if self.owner.is_some() || spec.name != pipeline.dataset || !control.lineage().has_pii() {
+        if self.owner.is_some() || spec.name != pipeline.dataset || !control.has_pii() {
             return Ok(());
         }
         let Some(newest) = records::template_versions(context, caller, pipeline).await?.pop() else {

@@ -16,11 +16,11 @@ use super::usage::UsageRecorder;
 use super::{Query, READING, Reply, ViewRead, execute_query, ownership};
 
 /// Queries for at most this many rows in total run inline, because a thread handoff would take longer.
-const INLINE_ROWS_MAX: usize = 16;
+pub(super) const INLINE_ROWS_MAX: usize = 16;
 /// Queries for stored columns whose records are all cached also run inline, up to this many rows and reply bytes (excluding
 /// strings).
-const INLINE_HOT_ROWS_MAX: usize = 512;
-const INLINE_HOT_BYTES_MAX: u64 = 1 << 20;
+pub(super) const INLINE_HOT_ROWS_MAX: usize = 512;
+pub(super) const INLINE_HOT_BYTES_MAX: u64 = 1 << 20;
 /// The minimum number of rows that justifies another CPU.
 const ROWS_PER_CPU: usize = 32;
 

@@ -20,6 +20,14 @@ pub(super) struct UsageRecorder {
     catalog: Arc<ControlState>,
 }
 
+/// The account for the reads of a view.
+pub(super) fn account(metrics: &Metrics, view: &InstalledView) -> Arc<Account> {
+    metrics
+        .usage
+        .reads
+        .open(&view.definition.name, view.id.get().into())
+}
+
 impl UsageRecorder {
     pub(super) fn new(ctx: &Context) -> Self {
         Self {
@@ -68,10 +76,7 @@ impl UsageRecorder {
     }
 
     fn account(&self, view: &InstalledView) -> Arc<Account> {
-        self.metrics
-            .usage
-            .reads
-            .open(&view.definition.name, view.id.get().into())
+        account(&self.metrics, view)
     }
 
     /// The view that a user query scans.
@@ -93,6 +98,6 @@ impl UsageRecorder {
                 return None;
             }
         };
-        self.catalog.views.values().find(|view| view.id == id)
+        self.catalog.view_by_id(id)
     }
 }

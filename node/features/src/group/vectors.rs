@@ -12,7 +12,7 @@ use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
 use covey_state::row::Columns;
 use covey_state::rows::read::{self, AsOf, Cover, KeptValues, ReadTime, Sweep, WindowPlan, Windows};
-use covey_state::{Fault, StateReader, Timestamp, Value};
+use covey_state::{Fault, GroupId, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::group::ReserveMemory;
@@ -78,14 +78,31 @@ pub(super) fn read_values(
         request.view.kept_since.filter(|_| through.is_none()),
         reserve,
     );
-    let reader = Reader::new(request, through);
-    if reader.reads_current() {
-        entities = reader.read_current(group, &entities, &mut builder)?;
-    }
-    if !entities.is_empty() {
-        reader.read_as_of(group, &entities, &mut builder)?;
-    }
+    Reader::new(request, through).read(group, &entities, &mut builder)?;
     builder.finish()
+}
+
+/// Like [`read_values`], for entities in several groups. `owners` has the group of each entity. `None` if a group cannot be read.
+pub(super) fn read_across<'g, R: StateReader + 'g>(
+    request: &ViewRead,
+    owners: &[GroupId],
+    open: impl Fn(GroupId) -> Option<&'g R>,
+    reserve: ReserveMemory<'_>,
+) -> Option<ViewValues> {
+    let order = request.reading_order();
+    let entity = |row: usize| request.rows[row].0;
+    let owner = |indexes: &[usize]| owners[entity(indexes[0])];
+    let mut entities: Vec<&[usize]> = order
+        .chunk_by(|one, other| entity(*one) == entity(*other))
+        .collect();
+    entities.sort_unstable_by_key(|indexes| owners[entity(indexes[0])]);
+    let mut builder = ViewValuesBuilder::new(request, request.view.kept_since, reserve);
+    let reader = Reader::new(request, None);
+    for owned in entities.chunk_by(|one, other| owner(one) == owner(other)) {
+        let group: &R = open(owner(owned[0]))?;
+        reader.read(group, owned, &mut builder).ok()?;
+    }
+    builder.finish().ok()
 }
 
 /// Executes a [`ViewRead`].
@@ -101,7 +118,7 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn new(request: &'a ViewRead, through: Option<u64>) -> Self {
-        let (mut columns, mut aggregates) = (Vec::new(), Vec::new());
+        let (mut columns, mut aggregates) = (Vec::with_capacity(request.sources.len()), Vec::new());
         for source in request.sources.iter() {
             match source {
                 FeatureSource::Column(position) => columns.push(*position),
@@ -116,6 +133,26 @@ impl<'a> Reader<'a> {
             shares_sums: !aggregates.is_empty() && request.is_within(Hop::FiveMinutes.micros()),
             aggregates,
         }
+    }
+
+    /// Reads entities of one group, each given by the indexes of its rows.
+    fn read(
+        &self,
+        group: &dyn StateReader,
+        entities: &[&[usize]],
+        builder: &mut ViewValuesBuilder<'_>,
+    ) -> Result<(), Fault> {
+        let earlier;
+        let remaining = if self.reads_current() {
+            earlier = self.read_current(group, entities, builder)?;
+            earlier.as_slice()
+        } else {
+            entities
+        };
+        if remaining.is_empty() {
+            return Ok(());
+        }
+        self.read_as_of(group, remaining, builder)
     }
 
     /// Whether a bulk read of each entity's newest row is likely to suffice. Window reads find that row anyway.

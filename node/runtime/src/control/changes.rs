@@ -11,7 +11,7 @@ use covey_state::machine::clock::GroupClock;
 use covey_state::{Fault, Key, Record, StateReader, ViewId};
 
 use super::state::read_slots;
-use super::{AccessState, ControlState};
+use super::{AccessState, ControlState, Lookups};
 
 /// The published copy and its predecessor.
 pub(super) struct Copies {
@@ -32,6 +32,7 @@ impl Copies {
             let (mut next, missed) = spare.unwrap_or_else(|| (Arc::clone(&current), Vec::new()));
             let state = Arc::make_mut(&mut next);
             state.index = index;
+            state.lookups = Lookups::default();
             if state.refresh(view, missed.iter().chain(&changed).collect())? {
                 return Ok(Self {
                     current: next,
@@ -218,6 +219,20 @@ mod tests {
         assert!(fixture.apply([Change::Put(Key::NextExperiment, Record::Number(1))]));
         assert_eq!((held.index, held.placements.len()), (1, 2));
         assert_eq!(held.placements[&GroupId::new(1)].revision, 1);
+    }
+
+    #[test]
+    fn a_reused_copy_keeps_no_lookups() {
+        let mut fixture = Fixture::new();
+        for revision in 1..4 {
+            fixture.apply([place(1, revision)]);
+            assert!(!fixture.current().has_pii());
+        }
+        let mark = Key::Derived("checkout/pii".to_owned(), "email".to_owned());
+        assert!(fixture.apply([Change::Put(mark, Record::Number(0))]));
+        assert!(fixture.current().has_pii());
+        assert!(fixture.apply([place(1, 4)]));
+        assert!(fixture.current().has_pii());
     }
 
     #[test]

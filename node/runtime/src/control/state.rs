@@ -17,7 +17,7 @@ use covey_state::topology::split::SlotTable;
 use covey_state::topology::{Cluster, Node, Placement};
 use covey_state::{ClusterVersion, Command, Fault, GroupId, Key, NodeId, Record, StateReader, Timestamp};
 
-use super::AccessState;
+use super::{AccessState, Lookups};
 
 /// The state of the control group, as applied on this node.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -59,6 +59,8 @@ pub struct ControlState {
     pub index: u64,
     /// The clock of group 0.
     pub time: Timestamp,
+    /// Derived from the other fields. Reset it when they change.
+    pub lookups: Lookups,
 }
 
 impl ControlState {

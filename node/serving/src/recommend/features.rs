@@ -14,6 +14,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::registry::{SignatureField, VersionSpec};
 use covey_state::serving::retrieval::FILTER_NAME;
+use covey_state::value::FeatureKind;
 
 use super::ranking::RankRequest;
 use crate::preparation::PREDICTING;
@@ -145,7 +146,19 @@ impl Features {
     /// A model's inputs for the eligible candidates. Their columns are moved into a table and back instead of being copied.
     pub(super) fn frame(&mut self, request: RankRequest<'_>, spec: &VersionSpec) -> Result<Frame, Failure> {
         let (mut known, mut names, mut columns) = (BTreeSet::new(), Vec::new(), Vec::new());
-        let features = spec.signature.iter().map(SignatureField::feature);
+        let constant = |field: &SignatureField| {
+            let is_shared_number = field.kind == FeatureKind::Numeric
+                && field.feature() == field.name
+                && !self.per_item.contains_key(&field.name);
+            self.shared.get(&field.name).filter(|_| is_shared_number)
+        };
+        let constants: Vec<Option<&Value>> = spec.signature.iter().map(constant).collect();
+        let varying = spec
+            .signature
+            .iter()
+            .zip(&constants)
+            .filter(|(_, constant)| constant.is_none());
+        let features = varying.map(|(field, _)| field.feature());
         for name in features.filter(|name| known.insert(*name)) {
             let column = match self.per_item.get_mut(name) {
                 Some(column) => Some(std::mem::take(column)),
@@ -157,7 +170,7 @@ impl Features {
             }
         }
         let table = TableRows::new("features", names, columns)?;
-        let frame = inputs::frame(spec, &table);
+        let frame = inputs::frame_with_constants(spec, &table, self.eligible, &constants);
         let (names, columns) = table.into_parts();
         for (name, column) in names.iter().zip(columns) {
             if let Some(moved) = self.per_item.get_mut(name) {

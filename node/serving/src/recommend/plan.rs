@@ -13,6 +13,7 @@ use covey_state::entity::JoinKey;
 use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN, Retrieval, rounded_filter};
 
 /// The reads of a recommendation.
+#[derive(Debug)]
 pub(super) struct RetrievalPlan {
     /// The type of the item key.
     pub(super) item_type: DataType,

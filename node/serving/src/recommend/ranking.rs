@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use covey_features::consistency::ReadPoints;
 use covey_features::{online, retention};
@@ -17,15 +18,14 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::catalog::revision::ServiceRef;
-use covey_state::registry::ModelVersion;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::retrieval::Retrieval;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::check::{in_plan, required_inputs, service_of, step_names};
+use super::check::{in_plan, service_of, step_names};
+use super::compiled::CompiledPlan;
 use super::features::Features;
-use super::plan::RetrievalPlan;
 use super::{candidates, declared, impressions};
 use crate::ensemble;
 use crate::loaded::LoadedVersion;
@@ -34,6 +34,9 @@ use crate::query::{PredictQuery, Prediction};
 use crate::queue_slot::QueueSlot;
 use crate::replica_table::ServedDeployment;
 use crate::scoring::{ScoreInput, ScoreResponse};
+
+/// Scoring that takes up to this long stays on the request's thread, like its vector search.
+const INLINE_MAX: Duration = Duration::from_millis(1);
 
 /// A recommendation in progress.
 #[derive(Clone, Copy)]
@@ -157,9 +160,9 @@ impl RankRequest<'_> {
         check_output(&loaded)?;
         let steps = step_names(&self.record.spec);
         let row = self.row_with_steps(&steps).await?;
-        let plan = self.plan(service, &loaded.version, &steps, &row).await?;
+        let compiled = self.plan(service, &loaded, &steps, &row).await?;
         self.authorize(&loaded, &steps)?;
-        let split = RetrievalPlan::new(&plan, self.retrieval, &steps)?;
+        let (plan, split) = (Arc::clone(&compiled.pruned), &compiled.split);
         let mut features = Features::read_shared(self, &split.shared, &row).await?;
         // A step's output replaces a stored feature of the same name.
         for step in &steps {
@@ -170,7 +173,7 @@ impl RankRequest<'_> {
             0 => self.retrieval.count,
             count => count,
         };
-        candidates::retrieve(self, &mut features, &split, count as usize).await?;
+        candidates::retrieve(self, &mut features, split, count as usize).await?;
         let scores = self.score(&mut features, slot, started).await?;
         let rows = best_first(&scores, count as usize);
         let mut names: Vec<&str> = plan.names.iter().map(String::as_str).collect();
@@ -206,31 +209,24 @@ impl RankRequest<'_> {
             })
     }
 
-    /// The plan of the version's service, without the unread parts that the request has no columns for.
+    /// The request's plan, which must be readable at the request's time.
     async fn plan(
         self,
         service: ServiceRef<'_>,
-        version: &ModelVersion,
+        loaded: &LoadedVersion,
         steps: &[&str],
         row: &TableRows,
-    ) -> Result<Arc<ServicePlan>, Failure> {
+    ) -> Result<Arc<CompiledPlan>, Failure> {
         let Self { context, query, .. } = self;
-        let provided = row.clone().with_column(&self.retrieval.item, vec![Value::Null])?;
-        let inputs = required_inputs(
-            &version.spec.signature,
-            self.retrieval.selectors().filter(|name| !steps.contains(name)),
-        );
-        let plan = online::plan(
-            context,
-            self.caller,
-            service,
-            (Some(inputs.as_slice()), &provided),
-        )
-        .await?;
+        let service = Box::pin(covey_features::plan::resolve(context, self.caller, service)).await?;
+        let signature = &loaded.version.spec.signature;
+        let plan = loaded
+            .ranking_plan
+            .get_or_compile(service, signature, self.retrieval, steps, row)?;
         // A model cannot tell incomplete history from a null.
         let times = online::resolve_read_times(context, query.as_of.clone(), 1)?;
-        retention::check(&plan, &times, 0..1, context.clock.now())?;
-        covey_features::future::check(&plan, &inputs, &times, 0..1, context.clock.now())?;
+        retention::check(&plan.pruned, &times, 0..1, context.clock.now())?;
+        covey_features::future::check(&plan.pruned, &plan.inputs, &times, 0..1, context.clock.now())?;
         Ok(plan)
     }
 
@@ -281,6 +277,7 @@ impl RankRequest<'_> {
             metadata: None,
         };
         Ok(slot
+            .inline_up_to(INLINE_MAX)
             .score(self.caller, input, &BTreeMap::new())
             .await?
             .scores

@@ -50,8 +50,24 @@ impl<'a> ViewValuesBuilder<'a> {
         let columns = &view.stored().columns;
         let ttl = view.definition.ttl_micros;
         let mut aggregates = aggregates.into_iter();
+        // All values of such a row are current.
+        let current = stored_row.filter(|row| {
+            self.kept_since.is_none()
+                && row.partial.is_none()
+                && read::row_status(row.event_time, ttl, at) == RowStatus::Present
+        });
         let lists = self.values.columns.iter_mut().zip(&mut self.values.statuses);
         for (source, (column, statuses)) in self.request.sources.iter().zip(lists) {
+            if let (Some(row), FeatureSource::Column(position)) = (current, source)
+                && copy_number(
+                    row.values.get(*position),
+                    columns[*position].data_type,
+                    &mut column[index],
+                )
+            {
+                statuses[index] = FeatureStatus::Present;
+                continue;
+            }
             let (mut value, mut status) = match source {
                 FeatureSource::Column(position) => {
                     let status = stored_row.map(|row| read::row_status(row.time_of(*position), ttl, at));
@@ -103,6 +119,18 @@ impl<'a> ViewValuesBuilder<'a> {
     }
 }
 
+/// Copies a number that has its column's type, and returns whether it did. This is much faster than assigning a clone.
+#[inline]
+fn copy_number(value: Option<&Value>, data_type: DataType, target: &mut Value) -> bool {
+    match (value, data_type) {
+        (Some(Value::Float64(number)), DataType::Float64) => *target = Value::Float64(*number),
+        (Some(Value::Float32(number)), DataType::Float32) => *target = Value::Float32(*number),
+        (Some(Value::Int64(number)), DataType::Int64) => *target = Value::Int64(*number),
+        _ => return false,
+    }
+    true
+}
+
 /// The value of a column of a row, if there is one.
 #[inline]
 fn column_value(
@@ -114,12 +142,7 @@ fn column_value(
         None => (Value::Null, FeatureStatus::NotFound),
         Some((_, RowStatus::Expired)) => (Value::Null, FeatureStatus::OutsideMaxAge),
         // A row of an older schema version is shorter and has no value for columns that were added later.
-        Some((row, RowStatus::Present)) => match row.values.get(position) {
-            Some(Value::Float64(number)) if data_type == DataType::Float64 => {
-                (Value::Float64(*number), FeatureStatus::Present)
-            }
-            other => with_status(other.cloned().unwrap_or(Value::Null).read_as(data_type)),
-        },
+        Some((row, RowStatus::Present)) => with_status(row.value(position).clone().read_as(data_type)),
     }
 }
 
