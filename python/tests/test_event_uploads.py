@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
+import grpc
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -16,6 +17,8 @@ from pyarrow import flight
 import covey
 from covey import Column, Entity, FeatureView
 from covey.features import store
+from covey.values.columns import encode
+from covey.wire.features_pb2 import PushReply, PushRequest
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
@@ -112,6 +115,68 @@ def test_a_repeated_input_with_whole_histories_stores_no_row(client: covey.Clien
     rows = table([(key, amount) for amount in (1, 2, 1, 0, 1) for key in range(600)])
     assert [client.push(view, rows).accepted for _ in range(2)] == [3_000, 0]
     assert amounts(client, view) == dict.fromkeys(range(600), 1)
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+@pytest.mark.parametrize("route", ["table", "files", "flight"])
+def test_a_leading_deletion_applies_unless_the_next_row_is_a_repeat(
+    node: Node,
+    client: covey.Client,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    route: str,
+    is_stream: bool,
+) -> None:
+    monkeypatch.setattr(store, "_ROWS_MAX", 3)
+    name = f"leading_{route}_{is_stream:d}"
+    view = declare(client, name, is_stream=is_stream)
+    client.push(name, table([(key, it) for it in (1, 0, 2, 3) for key in (1, 2, 3)]))
+    send(node, client, name, route, [table([(1, 0), (2, 0), (3, 0)]), table([(1, 2), (2, 5)])], tmp_path)
+    assert amounts(client, view) == {1: 3, 2: 5}
+    deleted = client.push(name, table([(1, 0)]))
+    assert (deleted.accepted, deleted.present, amounts(client, view)) == (1, 0, {2: 5})
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_a_recreated_event_stays_visible_during_a_repeat(
+    node: Node, client: covey.Client, is_stream: bool
+) -> None:
+    name = f"visible_{is_stream:d}"
+    view = declare(client, name, is_stream=is_stream)
+    client.push(name, table([(1, it) for it in (1, 0, 2, 3)]))
+    first = table([(1, 0), (2, 7)])
+    with flight.connect(f"grpc://{node.endpoint}") as connection:
+        writer, results = connection.do_put(flight.FlightDescriptor.for_path(name), first.schema)
+        writer.write_table(first)
+        wait_until(lambda: 2 in amounts(client, view))
+        during = amounts(client, view)
+        writer.write_table(table([(1, 2)]))
+        writer.done_writing()
+        results.read()
+        writer.close()
+    assert during == amounts(client, view) == {1: 3, 2: 7}
+
+
+def test_a_request_without_an_upload_id_is_a_whole_input(node: Node, client: covey.Client) -> None:
+    view = declare(client, "uploads_single", is_stream=False)
+    client.push(view, table([(key, it) for it in (1, 0, 2, 3) for key in (1, 2)]))
+    # The rows of event 0 fill a log entry.
+    rows = encode(table([(1, 0), (2, 0), *[(0, 1)] * 1_000, (1, 2)]))
+    request = PushRequest(view=view, rows=rows, request_id=bytes(range(16))).SerializeToString()
+    with grpc.insecure_channel(node.endpoint) as channel:
+        push: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/covey.v1.Features/Push")
+        for _ in range(2):
+            reply = PushReply.FromString(push(request))
+            assert (reply.accepted, reply.present, reply.HasField("deferred")) == (2, 1_001, False)
+    assert amounts(client, view) == {0: 1, 1: 3}
+
+
+def test_a_source_deletes_a_recreated_event(client: covey.Client, tmp_path: Path) -> None:
+    view = declare(client, "uploads_late", is_stream=True)
+    client.push("uploads_late", table([(key, it) for it in (1, 0, 2) for key in (1, 2)]))
+    pq.write_table(table([(1, 0)]), tmp_path / "rows.parquet")
+    client.apply(covey.Source(name=view, view="uploads_late", address=str(tmp_path)))
+    wait_until(lambda: amounts(client, view) == {2: 2})
 
 
 def test_a_source_applies_only_the_new_rows_of_a_grown_file(client: covey.Client, tmp_path: Path) -> None:
