@@ -18,7 +18,7 @@ import covey
 from covey import Column, Entity, FeatureView
 from covey.features import store
 from covey.values.columns import encode
-from covey.wire.features_pb2 import PushReply, PushRequest
+from covey.wire import features_pb2 as features
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
@@ -162,11 +162,11 @@ def test_a_request_without_an_upload_id_is_a_whole_input(node: Node, client: cov
     client.push(view, table([(key, it) for it in (1, 0, 2, 3) for key in (1, 2)]))
     # The rows of event 0 fill a log entry.
     rows = encode(table([(1, 0), (2, 0), *[(0, 1)] * 1_000, (1, 2)]))
-    request = PushRequest(view=view, rows=rows, request_id=bytes(range(16))).SerializeToString()
+    request = features.PushRequest(view=view, rows=rows, request_id=bytes(range(16))).SerializeToString()
     with grpc.insecure_channel(node.endpoint) as channel:
         push: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/covey.v1.Features/Push")
         for _ in range(2):
-            reply = PushReply.FromString(push(request))
+            reply = features.PushReply.FromString(push(request))
             assert (reply.accepted, reply.present, reply.HasField("deferred")) == (2, 1_001, False)
     assert amounts(client, view) == {0: 1, 1: 3}
 
@@ -205,3 +205,17 @@ def test_a_source_applies_only_the_new_rows_of_a_grown_file(client: covey.Client
     client.push(view, table([(2, 9)]))
     append((4, 0), (6, 1))
     assert amounts(client, view) == {0: 1, 1: 1, 2: 9, 3: 1, 5: 1, 6: 1}
+
+
+def test_a_large_input_fits_a_small_node_with_many_views(tmp_path: Path) -> None:
+    with running(tmp_path / "node", "--memory=512MiB") as node, node.connect() as client:
+        declare(client, "large", is_stream=True)
+        columns = [Column("id", "int64"), Column("amount", "int64")]
+        views = [
+            FeatureView(name=it, entity="till", stream="large", event_key="id", columns=columns)
+            for it in "abc"
+        ]
+        client.apply(*views)
+        pushed = client.push("large", table([(it // 60, 1 + it // 30) for it in range(81_000)]))
+        assert (pushed.accepted, pushed.present) == (2_700, 78_300)
+        assert amounts(client, "c") == {it: 2 * it + 2 for it in range(1_350)}

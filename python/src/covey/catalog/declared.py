@@ -123,6 +123,12 @@ def view_keys(name: str) -> Plan[list[str]]:
     return list(_key_types(catalog, entities))
 
 
+def is_stored_stream(name: str) -> Plan[bool]:
+    """Returns whether a view stores a stream."""
+    catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
+    return any(each.definition.name == each.definition.stream == name for each in catalog.views)
+
+
 def row_identities(name: str) -> Plan[list[set[str]]]:
     """Returns for a view, or each view of a stream, the columns in which the versions of a row are equal.
 

@@ -18,6 +18,8 @@ ROWS_MIN = 50_000
 _VALUES_MAX = 100_000
 _ROWS_MAX = 30_000
 _BYTES_MAX = 1 << 20
+# The most that a node accepts.
+_NODE_ROWS_MAX = 100_000
 # The average size of a lane relative to a request, so that most lanes fit into one.
 _FILL = 0.8
 _LANES_MAX = 1 << 16
@@ -26,8 +28,7 @@ _LANES_MAX = 1 << 16
 def lanes(table: pa.Table, keys: Sequence[pa.ChunkedArray]) -> list[RowNumbers]:
     """Partitions the row numbers, in ascending order, so that all rows with equal `keys` are in one lane.
 
-    Lanes take the keys in the order of their first rows. The events of a stored stream thus keep their order,
-    and its views append them instead of rewriting their history.
+    Lanes take the keys in the order of their first rows.
     """
     requests = max(table.num_rows / _rows_max(table), table.nbytes / _BYTES_MAX)
     count = min(int(requests / _FILL) + 1, _LANES_MAX)
@@ -50,18 +51,18 @@ def _codes(values: pa.Array) -> npt.NDArray[np.int64]:
     return np.asarray(encoded.indices.fill_null(0), np.int64)
 
 
-def pages(table: pa.Table) -> Iterator[pa.Table]:
-    """Splits a lane into requests."""
-    rows_max = _rows_max(table)
+def pages(table: pa.Table, scale: int = 1) -> Iterator[pa.Table]:
+    """Splits rows into requests of up to `scale` times the usual size."""
+    rows_max = min(scale * _rows_max(table), _NODE_ROWS_MAX)
     for start in range(0, table.num_rows, rows_max):
-        yield from _split_by_size(table.slice(start, rows_max))
+        yield from _split_by_size(table.slice(start, rows_max), scale * _BYTES_MAX)
 
 
-def _split_by_size(page: pa.Table) -> Iterator[pa.Table]:
-    if page.num_rows > 1 and page.nbytes > _BYTES_MAX:
+def _split_by_size(page: pa.Table, bytes_max: int) -> Iterator[pa.Table]:
+    if page.num_rows > 1 and page.nbytes > bytes_max:
         middle = page.num_rows // 2
-        yield from _split_by_size(page.slice(0, middle))
-        yield from _split_by_size(page.slice(middle))
+        yield from _split_by_size(page.slice(0, middle), bytes_max)
+        yield from _split_by_size(page.slice(middle), bytes_max)
     else:
         yield page
 

@@ -19,6 +19,7 @@ from ..catalog.declared import (
     Inputs,
     destination_columns,
     invalidate_schemas,
+    is_stored_stream,
     row_identities,
     service_inputs,
     view_keys,
@@ -263,6 +264,8 @@ def _send(
     keys = (yield from view_keys(template.view)) if table.num_rows > bulk.ROWS_MIN else []
     if keys:
         table = table.combine_chunks()
+        if (yield from is_stored_stream(template.view)):
+            return (yield from _send_to_stored_stream(template, table))
     # Taking rows from a column that is too large for one chunk would copy all of it every time.
     if keys and all(column.num_chunks == 1 for column in table.columns):
         return (yield from _send_by_entity(template, table, types, keys, deduplicate=deduplicate))
@@ -311,6 +314,25 @@ def _send_to_stream(
     numbered = list(_numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None))
     in_flight = (yield from _in_flight(template.view, table, types)) if numbered[1:] else 1
     yield from effects.call_each(api.PUSH, map(request, numbered), totals.add, in_flight=in_flight)
+    return (yield from totals.conclude(template))
+
+
+def _send_to_stored_stream(template: features.PushRequest, table: pa.Table) -> Plan[_PushTotals]:
+    """Sends one large request at a time, because each rewrites records of all its entities in every view."""
+    template.bulk = True
+    totals, scale, start = _PushTotals(is_rearranged=True), effects.IN_FLIGHT, 0
+    while start < table.num_rows:
+        rows = next(bulk.pages(table.slice(start), scale))
+        request = totals.request(template, _Page(rows, start + np.arange(rows.num_rows), None))
+        try:
+            totals.add((yield from effects.call(api.PUSH, request)))
+            start += rows.num_rows
+        except InvalidError as error:
+            # The memory for a request grows with the number of views.
+            if error.code != "limit" or scale == 1:
+                raise
+            totals.withdraw()
+            scale //= 2
     return (yield from totals.conclude(template))
 
 
@@ -386,6 +408,10 @@ class _PushTotals:
             request_id=uuid.uuid4().bytes,
             copies=[] if page.ordinals is None else page.ordinals.tolist(),
         )
+
+    def withdraw(self) -> None:
+        """Forgets the last request, which was rejected as a whole."""
+        self._pending.pop()
 
     def add(self, reply: features.PushReply) -> None:
         """Adds the next page's response."""
