@@ -160,8 +160,16 @@ impl CellParser {
             self.decide(column, notation(target))
         };
         let parsed = cell::parse_with(text, target, conventions);
+        let assumes_dot = conventions.decimal == Decimal::Unknown
+            && matches!(target, Some(DataType::Float32 | DataType::Float64))
+            && parsed.is_ok();
         if matches!(conventions.unit, Unit::Doubted(_)) {
             self.survey.observe(column, text, target);
+        }
+        if assumes_dot {
+            self.column(column).report(
+                "a dot before three digits is read as a decimal point, but no number shows that it is one (`decimal_separator`: dot)",
+            );
         }
         // Without its declared type, `1.000` would be inferred as a float, which converts to the integer 1.
         let is_dotted_integer =

@@ -192,3 +192,18 @@ fn a_rejected_row_is_replayed_with_its_settled_values_and_unselected_cells() {
         assert_eq!(rendered(&replayed, "shop")[0], "a");
     }
 }
+
+#[test]
+fn an_assumed_decimal_point_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.csv");
+    for (other, is_reported) in [("7", true), ("7.5", false)] {
+        std::fs::write(&path, format!("n;x\n1;45.000\n2;{other}\n")).unwrap();
+        let mut file = TableFile::open(&path, select(&["x:float64"]), 100).unwrap();
+        assert!(file.next_batch().unwrap().is_some());
+        assert_eq!(
+            file.notes().iter().any(|it| it.contains("decimal point")),
+            is_reported
+        );
+    }
+}
