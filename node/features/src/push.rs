@@ -161,7 +161,7 @@ impl Push {
         let catalog = ctx.control.current();
         let views = match catalog.views.get(&self.view) {
             Some(view) if !view.definition.stores_stream() => 1,
-            Some(_) | None => stream::members(catalog.views.values(), &self.view).count(),
+            Some(_) | None => stream::members(catalog.views_fed_by(&self.view), &self.view).count(),
         };
         memory_bytes(&self.rows) * views as u64
     }

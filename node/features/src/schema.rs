@@ -60,7 +60,7 @@ pub async fn destination(ctx: &Context, caller: &Caller, name: &str) -> Result<D
         view.check_writable()?;
         return Ok(Destination::view(usable(ctx, caller, name).await?));
     }
-    let declared: Vec<&InstalledView> = stream::members(catalog.views.values(), name).collect();
+    let declared: Vec<&InstalledView> = stream::members(catalog.views_fed_by(name), name).collect();
     if declared.is_empty() {
         return Err(ctx.control.missing("view", name));
     }

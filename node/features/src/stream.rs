@@ -170,8 +170,11 @@ async fn derive_with(
     let Some(stream) = stored(catalog).find(|it| it.id == work.stream) else {
         return Ok(derived);
     };
-    let views = stream::derived(catalog.views.values(), &stream.definition.name)
-        .filter(|it| work.view.is_none_or(|id| id == it.id));
+    let views = stream::derived(
+        catalog.views_fed_by(&stream.definition.name),
+        &stream.definition.name,
+    )
+    .filter(|it| work.view.is_none_or(|id| id == it.id));
     let projections: Vec<Projection<'_>> = views
         .map(|view| Projection::new(stream, view))
         .collect::<Result<_, _>>()?;

@@ -113,7 +113,7 @@ pub fn expand_streams<'a>(
         let Some(name) = name.filter(|name| applies && !control.views.contains_key(*name)) else {
             return Vec::new();
         };
-        stream::members(control.views.values(), name)
+        stream::members(control.views_fed_by(name), name)
             .map(|view| {
                 (
                     *action,

@@ -32,10 +32,8 @@ pub(crate) fn read_by(query: &PredictQuery, plan: Option<&ServicePlan>, features
 /// The entities of the views that receive these events.
 pub(crate) fn written_by(catalog: &ControlState, destination: &str, events: &TableRows) -> Vec<u64> {
     let mut found = Vec::new();
-    for view in catalog.views.values() {
-        if view.definition.is_fed_by(destination) {
-            found.extend(digests(&view.definition.entity, &view.join_keys, &[events]));
-        }
+    for view in catalog.views_fed_by(destination) {
+        found.extend(digests(&view.definition.entity, &view.join_keys, &[events]));
     }
     found
 }

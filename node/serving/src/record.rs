@@ -163,12 +163,7 @@ async fn check_regions(
         return Ok(());
     }
     // All views of a stream have the same regions.
-    let in_stream = || {
-        catalog
-            .views
-            .values()
-            .find(|view| view.definition.is_fed_by(destination))
-    };
+    let in_stream = || catalog.views_fed_by(destination).next();
     let view = catalog.views.get(destination).or_else(in_stream);
     let regions = view.map(|view| catalog.regions_of_group(GroupId::new(view.span.first)));
     if regions == Some(catalog.regions_of(deployment)) {

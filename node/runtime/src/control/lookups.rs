@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use covey_state::ViewId;
+use covey_state::access::project::local_name;
 use covey_state::catalog::InstalledView;
 use covey_state::governance::lineage::{Owner, PiiColumn};
 use covey_state::monitoring::monitor::Monitor;
@@ -16,6 +17,9 @@ use crate::service_plan::ServicePlan;
 /// The positions of the features that expose PII columns, each with those columns.
 pub type PiiFeatures = Arc<[(usize, BTreeSet<PiiColumn>)]>;
 
+/// The names of some views, in order, under a name that they have in common.
+type ViewIndex = BTreeMap<String, Vec<String>>;
+
 /// The derived data of a copy. A clone is empty, because a copy is cloned in order to be changed.
 #[derive(Debug, Default)]
 pub struct Lookups {
@@ -23,6 +27,8 @@ pub struct Lookups {
     /// The name of each deployment's monitor.
     monitors: OnceLock<BTreeMap<String, String>>,
     view_names: OnceLock<BTreeMap<ViewId, String>>,
+    by_destination: OnceLock<ViewIndex>,
+    by_local_name: OnceLock<ViewIndex>,
     /// For each service, the plan that was traced last.
     pii_features: Mutex<BTreeMap<String, (Arc<ServicePlan>, PiiFeatures)>>,
 }
@@ -70,6 +76,40 @@ impl ControlState {
         };
         self.views
             .get(self.lookups.view_names.get_or_init(index).get(&id)?)
+    }
+
+    /// The view with this name and the views of the stream with this name, in name order.
+    pub fn views_fed_by<'a>(
+        &'a self,
+        destination: &str,
+    ) -> impl Iterator<Item = &'a InstalledView> + use<'a> {
+        let index = self.lookups.by_destination.get_or_init(|| {
+            let mut index = ViewIndex::new();
+            for (name, view) in &self.views {
+                let stream = view.definition.stream.as_ref().filter(|stream| *stream != name);
+                for destination in stream.into_iter().chain([name]) {
+                    index.entry(destination.clone()).or_default().push(name.clone());
+                }
+            }
+            index
+        });
+        let names = index.get(destination).into_iter().flatten();
+        names.filter_map(|name| self.views.get(name))
+    }
+
+    /// The stored names of the views that have this name in their project, in order.
+    pub(super) fn views_named(&self, local: &str) -> &[String] {
+        let index = self.lookups.by_local_name.get_or_init(|| {
+            let mut index = ViewIndex::new();
+            for name in self.views.keys() {
+                index
+                    .entry(local_name(name).to_owned())
+                    .or_default()
+                    .push(name.clone());
+            }
+            index
+        });
+        index.get(local).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// The features of a read that expose PII, by this copy's marks. The plan may be from an earlier copy.

@@ -1,7 +1,7 @@
 //! Lets monitors and pipelines follow a renamed column. They name features as `VIEW__FEATURE`, and a model keeps the names that it was
 //! trained with, so either name may be in use.
 
-use covey_state::access::project::{local_name, project_of};
+use covey_state::access::project::project_of;
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::monitoring::monitor::Monitor;
 
@@ -18,10 +18,11 @@ impl ControlState {
     /// Like [`Self::renamed_feature`], given the part of the name that has the role and the view.
     fn renamed_in(&self, user: &str, prefix: &str, feature: &str) -> Option<[String; 2]> {
         let (local, project) = (prefix.rsplit("__").next()?, project_of(user));
-        let views = self.views.iter().filter(|(name, _)| {
-            local_name(name) == local && self.access.rules.is_view_available(name, project)
-        });
-        let (_, view) = views.min_by_key(|(name, _)| project_of(name) != project)?;
+        let views = self.views_named(local).iter();
+        let views = views.filter(|name| self.access.rules.is_view_available(name, project));
+        let view = self
+            .views
+            .get(views.min_by_key(|name| project_of(name) != project)?)?;
         let names = view
             .definition
             .renamed_features()
