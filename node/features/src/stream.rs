@@ -167,7 +167,10 @@ async fn derive_with(
         catalog: catalog.log_time(),
         positions: BTreeMap::new(),
     };
-    let Some(stream) = stored(catalog).find(|it| it.id == work.stream) else {
+    let Some(stream) = catalog
+        .view_by_id(work.stream)
+        .filter(|it| it.definition.stores_stream())
+    else {
         return Ok(derived);
     };
     let views = stream::derived(
