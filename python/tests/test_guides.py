@@ -58,6 +58,7 @@ TESTED_PAGES = {
     "docs/guides/ingest-files.md",
     "docs/guides/large-datasets.md",
     "docs/guides/sql-queries.md",
+    "docs/guides/write-back.md",
     "docs/operations/shard-splits.md",
     "docs/security/owners.md",
     "docs/security/projects.md",

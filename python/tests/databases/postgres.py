@@ -40,7 +40,9 @@ class Postgres:
 
     def start(self) -> None:
         settings = "listen_addresses=127.0.0.1 unix_socket_directories= wal_level=logical fsync=off"
-        options = " ".join(f"-c {setting}" for setting in [f"port={self.port}", *settings.split()])
+        options = " ".join(
+            f"-c {setting}" for setting in [f"port={self.port}", "timezone=UTC", *settings.split()]
+        )
         self._run("pg_ctl", "start", "--wait", "--log=log", "-o", options)
         self._is_running = True
 
