@@ -58,8 +58,8 @@ test-unit: nextest ## run only the unit tests of the core build, which need no P
 	@cargo nextest run $(CORE_BUILD) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Debezium, Kubernetes, MinIO, Spark, text and vector tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test debezium-test kubernetes-test minio-test spark-test text-test native-test jepsen-splits jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Debezium, Kubernetes, MinIO, Azurite, Spark, text and vector tests, fuzzing, lifecycle, table and large training set tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test debezium-test kubernetes-test minio-test cloud-test spark-test text-test native-test jepsen-splits jepsen-long
 
 .PHONY: native-test
 native-test: release python-environment ## test vector search and storage with the release build's NumKong and RocksDB
@@ -311,6 +311,13 @@ minio-test: build python-environment ## test backups and restores against a MinI
 	@deploy/prerequisites.sh --minio
 	@$(MAKE) --no-print-directory python-install
 	@cd python && PATH="$(CACHE)/minio/bin:$$PATH" $(PYTHON)/environment/bin/python -m pytest tests/minio_backups.py
+
+.PHONY: cloud-test
+cloud-test: build python-environment ## test s3://, gs:// and abfss:// locations and their connections against MinIO and Azurite
+	@deploy/prerequisites.sh --minio --node --azurite
+	@$(MAKE) --no-print-directory python-install
+	@cd python && PATH="$(CACHE)/minio/bin:$(CACHE)/azurite/node_modules/.bin:$$PATH" \
+		$(PYTHON)/environment/bin/python -m pytest tests/cloud_stores.py
 
 # PySpark is large, so it has a directory of its own. The other packages come from the tests' environment.
 SPARK = $(PYTHON)/spark

@@ -13,6 +13,7 @@
 #   --helm     Helm, if conda-forge is available
 #   --kubernetes the Kubernetes control plane, kubectl, etcd and Helm from conda-forge, and iproute2
 #   --minio    the MinIO server and client, from conda-forge
+#   --azurite  the Azure Storage emulator, from npm; needs --node
 #   --java     Java 17 or newer, for Spark and Debezium
 #   --postgres the PostgreSQL server, which the tests start themselves
 #   --tansu    the Tansu broker, built with Cargo
@@ -28,6 +29,7 @@ export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 helm_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/helm"
 kubernetes_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/kubernetes"
 minio_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/minio"
+azurite_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/azurite"
 nextest_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/nextest"
 tansu_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/tansu"
 tansu_wanted=0.6.0
@@ -193,6 +195,12 @@ install_kubernetes() {
 
 install_minio() { require_from_conda "$minio_prefix" "minio mc" minio-server minio-client; }
 
+# Azurite 3.37 needs Node.js 22.
+install_azurite() {
+    if [ -x "$azurite_prefix/node_modules/.bin/azurite-blob" ]; then return 0; fi
+    npm install --prefix "$azurite_prefix" --ignore-scripts --no-audit --no-fund --loglevel error azurite@3.35.0
+}
+
 # Debian 12 has no nextest package. The Makefile adds this prefix to the PATH.
 install_nextest() {
     local wanted found
@@ -266,6 +274,7 @@ main() {
     if wants --helm; then install_helm; fi
     if wants --kubernetes; then install_kubernetes; fi
     if wants --minio; then install_minio; fi
+    if wants --azurite; then install_azurite; fi
     if wants --nextest; then install_nextest; fi
     if wants --tansu; then install_tansu; fi
     if wants --featuretools; then install_peer featuretools; fi

@@ -76,14 +76,14 @@ alertReceiversSecret: ""
 
 # For `covey backup schedule`.
 backup:
-  # The permitted destinations: s3://BUCKET/PREFIX, or the mount path of a volume that all pods share.
+  # The permitted destinations: an s3://, gs:// or abfss:// URL, or the mount path of a volume that all pods share.
   allow: []
   # The Secret whose key `backup.key` encrypts the backups.
   keySecret: ""
 
 # Creates the cluster from a backup, instead of `init`. See docs/operations/kubernetes-runbooks.md.
 restore:
-  # The backup, or directory of backups, that the first pod restores if its volume has no node: s3://BUCKET/PREFIX or a mount path.
+  # The backup, or directory of backups, that the first pod restores if its volume has no node: such a URL or a mount path.
   # `backup.keySecret` decrypts it. Remove it once the cluster is running, for the same reason as `init`.
   from: ""
   # Restores only the control group. `covey recover groups` then loads the data groups onto all nodes.

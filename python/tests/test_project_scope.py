@@ -249,6 +249,24 @@ def test_sources_and_alert_rules_stay_within_the_project(teams: Teams) -> None:
     assert "watch" in teams.risk.fails(400, "Alerting/ApplyAlertRule", rule=RULE | {"watch": "disk"})
 
 
+def test_locations_distinguish_clouds_and_accounts(teams: Teams) -> None:
+    local, azure = [str(teams.lake / "risk")], "abfss://lake@acme.dfs.core.windows.net/risk"
+    teams.root.call(
+        "Projects/ApplyProject", project={"name": "risk", "locations": [*local, azure, "gs://lake/risk"]}
+    )
+    # The node allows no bucket, which it checks after the locations.
+    for address, reason in [
+        (f"{azure}/cards", "--allow-source"),
+        ("gs://lake/risk/cards", "--allow-source"),
+        (azure.replace("acme", "other"), "`locations`"),
+        ("gs://lake/risky", "`locations`"),
+        ("s3://lake/risk", "`locations`"),
+    ]:
+        source = {"name": "cloud", "view": "cards", "from": address, "everyMicros": 60_000_000}
+        assert reason in teams.risk.fails(403, "Sources/ApplySource", source=source)
+    teams.root.call("Projects/ApplyProject", project={"name": "risk", "locations": local})
+
+
 def test_a_source_stops_when_its_symlink_leads_out_of_the_project(teams: Teams, tmp_path: Path) -> None:
     own, link, outside = teams.lake / "risk" / "own", teams.lake / "risk" / "link", tmp_path / "link"
     own.mkdir()

@@ -89,7 +89,7 @@ pub enum Dataset {
     Export {
         /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: VersionedName,
-        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it. With --table, a database
+        /// Empty or new /PATH on the node, or {s3,gs,abfss}://BUCKET/PATH. The node's --allow-export must permit it. With --table, a database
         #[arg(id = "export_to", long = "to", value_name = "LOCATION")]
         to: String,
         #[command(flatten)]

@@ -56,7 +56,7 @@ pub enum Job {
     Export {
         /// Job ID
         id: String,
-        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it. With --table, a database
+        /// Empty or new /PATH on the node, or {s3,gs,abfss}://BUCKET/PATH. The node's --allow-export must permit it. With --table, a database
         #[arg(id = "export_to", long = "to", value_name = "LOCATION")]
         to: String,
         #[command(flatten)]

@@ -107,7 +107,7 @@ pub struct Predict {
     /// Run batch prediction and write the results to this feature view
     #[arg(long, value_name = "VIEW", group = "batch")]
     to_view: Option<String>,
-    /// Run batch prediction and export the result's part files to this empty /PATH on the node or s3://BUCKET/PATH
+    /// Run batch prediction and export the result's part files to this empty /PATH on the node or {s3,gs,abfss}://BUCKET/PATH
     #[arg(long, value_name = "LOCATION", group = "batch", conflicts_with_all = ["to", "to_view", "no_wait"])]
     export_to: Option<String>,
     #[command(flatten)]

@@ -62,8 +62,8 @@ class DeltaTable:
         """Deletes the data files that the current version does not use."""
         self._open().vacuum(retention_hours=0, dry_run=False, enforce_retention_duration=False)
 
-    def add_column(self, name: str) -> None:
-        self._open().alter.add_columns(deltalake.Field(name, "double"))
+    def add_column(self, name: str, kind: str = "double") -> None:
+        self._open().alter.add_columns(deltalake.Field(name, kind))
 
     def drop_column(self, name: str) -> None:
         self._rewrite(self._arrow(self.rows()).drop_columns([name]))

@@ -78,7 +78,7 @@ pub struct Build {
     /// Seed that selects the negative examples to keep [default: 0]
     #[arg(long, value_name = "SEED", requires = "negative_fraction")]
     sampling_seed: Option<u64>,
-    /// After the build, export the part files to this empty /PATH on the node or s3://BUCKET/PATH, like `covey dataset export`
+    /// After the build, export the part files to this empty /PATH on the node or {s3,gs,abfss}://BUCKET/PATH, like `covey dataset export`
     #[arg(long, value_name = "LOCATION", conflicts_with = "no_wait")]
     pub(super) export_to: Option<String>,
     #[command(flatten)]

@@ -106,7 +106,7 @@ def export_dataset(
 
     Args:
         name: The training set name.
-        location: An empty or new `/path` or `s3://bucket/path` that `--allow-export` permits.
+        location: An empty or new `/path` or object store URL that `--allow-export` permits.
         version: The version number. Defaults to the newest.
         table: `TABLE` or `SCHEMA.TABLE`. `location` is then a database, such as `postgresql://host/name`.
         connection: The connection with the database's credentials.
@@ -130,7 +130,7 @@ def export_predictions(
 
     Args:
         job: The ID of a batch prediction that has succeeded.
-        location: An empty or new `/path` or `s3://bucket/path` that `--allow-export` permits.
+        location: An empty or new `/path` or object store URL that `--allow-export` permits.
         table: `TABLE` or `SCHEMA.TABLE`. `location` is then a database, such as `postgresql://host/name`.
         connection: The connection with the database's credentials.
         replace: Whether to replace the table's rows instead of appending.
