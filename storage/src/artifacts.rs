@@ -14,6 +14,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use covey_state::Digest;
 
+use crate::content_hash::ContentHash;
 use crate::encryption::{Encryption, Keyring};
 use crate::error::{DataLocation, Error};
 use crate::files;
@@ -70,7 +71,7 @@ impl ArtifactStore {
 
     /// Stores a chunk durably. Idempotent, except that it replaces a corrupt copy.
     pub fn put(&self, chunk: &[u8]) -> Result<Digest, Error> {
-        let digest = Digest::of(chunk);
+        let digest = ContentHash::of(chunk);
         match self.get(digest) {
             Ok(_) if self.touch(digest)? => {
                 // The writer that stored it may not have synced the directory yet.
@@ -90,7 +91,7 @@ impl ArtifactStore {
 
     /// Durably caches a chunk fetched from another node. This does not count as a put, so it does not delay removal.
     pub fn cache(&self, chunk: &[u8]) -> Result<Digest, Error> {
-        let digest = Digest::of(chunk);
+        let digest = ContentHash::of(chunk);
         let temp_path = self.write(chunk, digest)?;
         let guard = self.lock_bucket(digest);
         let put_at = self.put_at(digest).unwrap_or(SystemTime::UNIX_EPOCH);
@@ -166,7 +167,7 @@ impl ArtifactStore {
             }
             Err(error) => return Err(Error::file("read", &path)(error)),
         };
-        let actual = Digest::of(&bytes);
+        let actual = ContentHash::of(&bytes);
         if actual == digest {
             Ok(Bytes::from(bytes))
         } else {

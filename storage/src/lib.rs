@@ -23,6 +23,7 @@ macro_rules! fault {
 }
 
 mod checksum;
+mod content_hash;
 mod encryption;
 mod error;
 mod files;
@@ -39,6 +40,7 @@ pub mod record;
 pub mod statedb;
 
 pub use artifacts::ArtifactStore;
+pub use content_hash::ContentHash;
 pub use encryption::{Encryption, InvalidKey, KeyId, Keyring, NewFile, OpenFile, OperatorKey, unlock};
 pub use error::{DataLocation, Error};
 pub use footprint::StoreMemory;

@@ -7,7 +7,7 @@
 mod in_place;
 mod packed_row;
 
-pub(crate) use in_place::{newest_time, read_row, read_tile, visit_rows};
+pub(crate) use in_place::{newest_time, read_entry, read_row, read_tile, visit_rows};
 pub use packed_row::PackedRow;
 
 use covey_state::rows::block::Block;

@@ -9,6 +9,7 @@
 mod batch;
 mod compaction;
 mod control_feed;
+mod cursor;
 mod derived;
 mod export;
 mod group;

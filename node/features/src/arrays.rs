@@ -1,5 +1,7 @@
 //! Arrow arrays as the compact form of many values, in memory and between nodes.
 
+mod builder;
+
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
@@ -16,6 +18,8 @@ use covey_files::{arrow_type, cells};
 use covey_runtime::error::Failure;
 use covey_state::{DataType, Timestamp, Value};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+
+pub(crate) use builder::ColumnBuilder;
 
 /// A batch that is serialized as a compressed Arrow IPC stream.
 #[derive(Debug, Clone, PartialEq)]

@@ -377,10 +377,16 @@ impl Aggregate {
     /// The event times of the window as of `at`.
     #[inline]
     pub fn span(&self, at: Timestamp) -> Span {
+        self.span_with(at, |time| time.floor_to(self.step()))
+    }
+
+    /// Like [`Self::span`], given a function that rounds down to the window's step.
+    #[inline]
+    pub(crate) fn span_with(&self, at: Timestamp, floor: impl Fn(Timestamp) -> Timestamp) -> Span {
         let end = at.plus_micros(-self.offset_micros);
         Span {
-            tail: end.plus_micros(-self.window_micros).floor_to(self.step()),
-            end: (self.offset_micros > 0).then(|| end.floor_to(self.step())),
+            tail: floor(end.plus_micros(-self.window_micros)),
+            end: (self.offset_micros > 0).then(|| floor(end)),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::machine::change::Change;
 use crate::record::{Record, WrongKind};
 use crate::row::{Columns, Row, RowVersion};
-use crate::rows::history;
+use crate::rows::history::{self, HistoryEntry};
 use crate::rows::read::WindowSums;
 use crate::rows::tile::{StoredTile, Tile};
 
@@ -27,6 +27,9 @@ impl From<WrongKind> for Fault {
 
 /// Receives an entity's index in a request, and its newest row if it has one.
 pub type VisitNewest<'a> = &'a mut dyn FnMut(usize, Option<&Row>) -> Result<(), Fault>;
+
+/// Receives an entry of an entity's history.
+pub type VisitHistory<'a> = &'a mut dyn FnMut(HistoryEntry<'_>) -> Result<ControlFlow<()>, Fault>;
 
 /// A consistent view of one group's map.
 ///
@@ -76,6 +79,20 @@ pub trait StateReader {
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         history::rows(self, scope, RowVersion::newest_at(newest), columns, visit)
+    }
+
+    /// Like [`Self::history`], without decoding blocks, so the first entry may also have newer rows. It is fastest for entities in
+    /// key order.
+    fn history_entries(
+        &self,
+        scope: (&EntityKey, ViewId),
+        newest: Timestamp,
+        _columns: Columns<'_>,
+        visit: VisitHistory<'_>,
+    ) -> Result<(), Fault> {
+        history::entries(self, scope, RowVersion::newest_at(newest), &mut |_, entry| {
+            visit(entry)
+        })
     }
 
     /// Visits an entity's tiles in a view that start within a time range, oldest first. Stops at the visitor's first error.

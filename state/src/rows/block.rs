@@ -130,6 +130,7 @@ impl Field<'_> {
 /// Reads an encoded block in place.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockReader<'a> {
+    bytes: &'a [u8],
     rows: usize,
     event_times: Integers<'a>,
     /// The bytes after the event times.
@@ -137,7 +138,8 @@ pub struct BlockReader<'a> {
 }
 
 /// The fields of a block's rows.
-struct Fields<'a> {
+pub(crate) struct Fields<'a> {
+    pub(crate) rows: usize,
     event_times: Integers<'a>,
     delays: Integers<'a>,
     log_indexes: Integers<'a>,
@@ -154,16 +156,28 @@ struct Fields<'a> {
 
 impl<'a> BlockReader<'a> {
     /// Reads the event times of the block in `bytes`, in constant time.
-    pub fn new(mut bytes: &'a [u8]) -> Result<Self, MalformedBlock> {
-        let rows = packing::read_count(&mut bytes, BLOCK_ROWS_MAX)?;
+    pub fn new(bytes: &'a [u8]) -> Result<Self, MalformedBlock> {
+        let mut rest = bytes;
+        let rows = packing::read_count(&mut rest, BLOCK_ROWS_MAX)?;
         if rows == 0 {
             return Err(MalformedBlock);
         }
         Ok(Self {
+            bytes,
             rows,
-            event_times: Integers::read(&mut bytes, rows)?,
-            rest: bytes,
+            event_times: Integers::read(&mut rest, rows)?,
+            rest,
         })
+    }
+
+    /// The encoded block.
+    pub(crate) const fn bytes(&self) -> &'a [u8] {
+        self.bytes
+    }
+
+    /// The version of the oldest row.
+    pub(crate) fn oldest(&self) -> Result<RowVersion, MalformedBlock> {
+        Ok(self.fields(Columns::Only(&[]))?.version(0))
     }
 
     pub const fn row_count(&self) -> usize {
@@ -217,9 +231,10 @@ impl<'a> BlockReader<'a> {
         Ok(rows)
     }
 
-    fn fields(&self, columns: Columns<'_>) -> Result<Fields<'a>, MalformedBlock> {
+    pub(crate) fn fields(&self, columns: Columns<'_>) -> Result<Fields<'a>, MalformedBlock> {
         let (input, rows) = (&mut { self.rest }, self.rows);
         let mut fields = Fields {
+            rows,
             event_times: self.event_times,
             delays: Integers::read(input, rows)?,
             log_indexes: Integers::read(input, rows)?,
@@ -253,6 +268,31 @@ impl<'a> BlockReader<'a> {
 }
 
 impl Fields<'_> {
+    /// A requested column; `None` if no row has it.
+    pub(crate) fn column(&self, position: usize) -> Option<&Column<'_>> {
+        let index = self
+            .columns
+            .binary_search_by_key(&position, |(position, _)| *position);
+        index.ok().map(|index| &self.columns[index].1)
+    }
+
+    /// Appends each row's event time, and a function of its created time and log index. Times are in microseconds.
+    pub(crate) fn append_times(
+        &self,
+        event_times: &mut Vec<i64>,
+        known: impl Fn(i64, u64) -> i64,
+        known_times: &mut Vec<i64>,
+    ) {
+        let (start, delays, log_indexes) = (event_times.len(), self.delays, self.log_indexes);
+        self.event_times.append(self.rows, |time| time, event_times);
+        known_times.extend(event_times[start..].iter().enumerate().map(|(index, time)| {
+            known(
+                time.wrapping_add(delays.get(index)),
+                log_indexes.get(index).cast_unsigned(),
+            )
+        }));
+    }
+
     #[inline(always)]
     fn version(&self, index: usize) -> RowVersion {
         let event_time = self.event_times.get(index);
@@ -266,7 +306,7 @@ impl Fields<'_> {
 
     /// Overwrites the fields and the requested columns of `row`.
     #[inline(always)]
-    fn fill(&self, index: usize, row: &mut Row) -> Result<(), MalformedBlock> {
+    pub(crate) fn fill(&self, index: usize, row: &mut Row) -> Result<(), MalformedBlock> {
         let version = self.version(index);
         (row.event_time, row.created_time) = (version.event_time, version.created_time);
         (row.log_index, row.ordinal) = (version.log_index, version.ordinal);

@@ -50,6 +50,14 @@ impl<'a> HistoryEntry<'a> {
         }
     }
 
+    /// The version of the oldest row.
+    pub(crate) fn oldest(&self) -> Result<RowVersion, Fault> {
+        match self {
+            Self::Row(row) => Ok(row.version()),
+            Self::Block(block) => Ok(block.oldest()?),
+        }
+    }
+
     /// All rows, oldest first.
     pub fn rows(&self) -> Result<Vec<Row>, Fault> {
         match self {

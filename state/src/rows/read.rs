@@ -5,6 +5,7 @@
 //!
 //! Invariant: an aggregate equals, bit for bit, the one computed directly from the rows in its span.
 
+mod columnar;
 mod cover;
 mod history;
 mod kept;
@@ -25,6 +26,7 @@ use crate::key::Key;
 use crate::machine::state_reader::{Fault, StateReader};
 use crate::row::{Columns, Row};
 
+pub use self::columnar::{ColumnarReader, VisitCurrent};
 pub use self::cover::Cover;
 pub use self::cover::Segment;
 pub use self::history::event_of;

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use covey_state::row::{Columns, RowVersion};
 use covey_state::rows::block::BlockReader;
+use covey_state::rows::history::HistoryEntry;
 use covey_state::rows::tile::{PackedTile, StoredTile};
 use covey_state::{Record, Row, Timestamp};
 
@@ -44,6 +45,20 @@ pub(crate) fn visit_rows(
     }
     let flow = block(key, value)?.visit(newest, (columns, row), visit);
     Ok(flow.map_err(|error| error.to_string())?)
+}
+
+/// The history entry under `key`. A single row is decoded into `row`.
+pub(crate) fn read_entry<'a>(
+    key: &[u8],
+    value: &'a [u8],
+    columns: Columns<'_>,
+    row: &'a mut Row,
+) -> Result<HistoryEntry<'a>, RecordDecodeError> {
+    if value.first() == Some(&FORMAT_BLOCK) {
+        return block(key, value).map(HistoryEntry::Block);
+    }
+    read_row(key, value, columns, row)?;
+    Ok(HistoryEntry::Row(row))
 }
 
 /// The newest event time of the history entry under `key`, whose oldest is `oldest`.

@@ -10,13 +10,14 @@ use std::ops::{ControlFlow, Range};
 use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
 use covey_state::key::Table;
-use covey_state::machine::state_reader::VisitNewest;
+use covey_state::machine::state_reader::{VisitHistory, VisitNewest};
 use covey_state::row::{Columns, RowVersion};
 use covey_state::rows::read::WindowSums;
 use covey_state::rows::tile::StoredTile;
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use rocksdb::{DBRawIterator, ReadOptions};
 
+use super::cursor::Cursor;
 use super::view::GroupView;
 use super::{hot_cache, layout};
 use crate::error::Error;
@@ -33,6 +34,8 @@ pub struct Session<'a> {
     fills_cache: bool,
     /// Unused iterators. A nested scan takes its own.
     idle: RefCell<Vec<(Table, DBRawIterator<'a>)>>,
+    /// Where the last [`StateReader::history_entries`] ended.
+    cursor: RefCell<Option<Cursor<'a>>>,
 }
 
 impl<'a> Session<'a> {
@@ -42,6 +45,7 @@ impl<'a> Session<'a> {
             options: view.read_options(),
             fills_cache: true,
             idle: RefCell::default(),
+            cursor: RefCell::default(),
         }
     }
 
@@ -207,6 +211,43 @@ impl StateReader for Session<'_> {
             )
             .map_err(|reason| self.view.decode_error(table, key, reason))
         })?;
+        Ok(())
+    }
+
+    fn history_entries(
+        &self,
+        (entity, view): (&EntityKey, ViewId),
+        newest: Timestamp,
+        columns: Columns<'_>,
+        visit: VisitHistory<'_>,
+    ) -> Result<(), Fault> {
+        self.view.check()?;
+        let (table, group) = (Table::History, self.view.group());
+        let start = layout::stored_key(group, &Key::history_from(entity.clone(), view, newest));
+        let end = layout::stored_key(
+            group,
+            &Key::History(entity.clone(), view, Reverse(RowVersion::OLDEST)),
+        );
+        let mut cursor = match self.cursor.take() {
+            Some(cursor) => cursor.seek(&start),
+            None => Cursor::new(self.take(table), &start),
+        };
+        let mut row = Row::default();
+        while let Some((key, value)) = cursor.item()
+            && key <= end.as_slice()
+            && !self.view.hides(table, key)
+        {
+            let entry = record::read_entry(key, value, columns, &mut row)
+                .map_err(|reason| self.view.decode_error(table, key, reason))?;
+            if visit(entry)?.is_break() {
+                break;
+            }
+            cursor.step();
+        }
+        cursor
+            .status()
+            .map_err(|(last, source)| Error::from_read(|| layout::locate(group, table, last), source))?;
+        self.cursor.replace(Some(cursor));
         Ok(())
     }
 

@@ -70,6 +70,42 @@ fn read_entity(
     (rows, starts, through)
 }
 
+/// Compares partial and whole scans of adjacent, distant, repeated, earlier and missing entities.
+fn assert_same_entries(session: &dyn StateReader) {
+    let scans = |group: &dyn StateReader| {
+        let mut found = Vec::new();
+        for entity in [0, 1, 1, 2, 50, 3, 99, 100, 98].map(EntityKey::integer) {
+            for (view, newest, limit) in [
+                (1, 9_000, 2),
+                (1, 8_000, 1),
+                (1, 8_000, 3),
+                (1, 7_000, 20),
+                (2, 9_000, 20),
+                (3, 6_000, 5),
+            ] {
+                let (scope, mut rows) = ((&entity, ViewId::new(view)), Vec::new());
+                let read = group.history_entries(
+                    scope,
+                    Timestamp::from_micros(newest),
+                    Columns::All,
+                    &mut |entry| {
+                        rows.extend(entry.rows()?);
+                        Ok(if rows.len() < limit {
+                            ControlFlow::Continue(())
+                        } else {
+                            ControlFlow::Break(())
+                        })
+                    },
+                );
+                read.unwrap();
+                found.push(rows);
+            }
+        }
+        found
+    };
+    assert_eq!(scans(session), scans(&Records(session)));
+}
+
 #[test]
 fn in_place_reads_match_records() {
     let directory = tempfile::tempdir().unwrap();
@@ -98,6 +134,7 @@ fn in_place_reads_match_records() {
     apply(&group, changes, "1");
     let view = group.read();
     let session = view.session();
+    assert_same_entries(&session);
     let records = Records(&session);
     let entity = EntityKey::integer(7);
     assert_eq!(

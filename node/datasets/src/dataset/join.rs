@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::UInt64Type;
-use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
+use arrow_array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
 use covey_features::group::bulk::{BulkQuery, BulkReply, FeatureRead};
 use covey_features::group::{Query, Reply, ViewRead};
 use covey_features::lookup::{ReadTimes, Times};
@@ -35,7 +35,7 @@ use super::examples::ExampleSchema;
 use super::inputs::Build;
 use super::memory::{BuildMemory, COPIES, INDEX_BYTES, VALUE_BYTES, buffer_bytes};
 use super::shuffle::{self, Bucket, Shuffle};
-use super::slice::{Slice, address, slice_of};
+use super::slice::{Slice, address, row_of, slice_of};
 use super::spool::{Spool, SpooledBatch, load_all};
 use super::with_step_deadline;
 
@@ -299,7 +299,8 @@ impl Stage<'_> {
                 };
                 let targets: Vec<u32> = addresses[rows.clone()].iter().copied().map(slice_of).collect();
                 let mut columns = batch.columns().to_vec();
-                columns.push(Arc::new(UInt64Array::from(addresses[rows].to_vec())));
+                let examples: Vec<u32> = addresses[rows].iter().copied().map(row_of).collect();
+                columns.push(Arc::new(UInt32Array::from(examples)));
                 shuffle.push(arrays::batch(columns)?, &targets).await?;
             }
         }

@@ -10,6 +10,9 @@ use covey_runtime::error::Failure;
 use super::memory::{BuildMemory, COPIES};
 use super::spool::{Spool, SpooledBatch};
 
+/// Rows are distributed once the average bucket gets this many, while they are still in the CPU cache.
+const BATCH_ROWS: usize = 1_536;
+
 /// The batches of a bucket, none of which is empty.
 pub(super) type Bucket = Vec<SpooledBatch>;
 
@@ -60,6 +63,9 @@ impl<'a> Shuffle<'a> {
         self.buffer_bytes += bytes;
         self.batches.push(batch);
         self.targets.extend_from_slice(targets);
+        if self.targets.len() >= buckets * BATCH_ROWS {
+            self.flush().await?;
+        }
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::UInt64Type;
+use arrow_array::types::UInt32Type;
 use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow_select::concat::concat;
 use arrow_select::nullif::nullif;
@@ -25,7 +25,7 @@ pub(super) struct Slice {
     pub(super) part: usize,
     pub(super) examples: SpooledBatch,
     /// The values of the views that were read, by position in the plan. The rows are in any order, and their last column is the
-    /// [`address`] of their example. An example without an entity has no row.
+    /// row of their example. An example without an entity has no row.
     pub(super) values: BTreeMap<usize, Bucket>,
 }
 
@@ -40,6 +40,11 @@ pub(super) const fn address(slice: usize, row: usize) -> u64 {
 /// The slice of an [`address`].
 pub(super) const fn slice_of(address: u64) -> u32 {
     (address >> 32) as u32
+}
+
+/// The row of an [`address`] within its slice.
+pub(super) const fn row_of(address: u64) -> u32 {
+    address as u32
 }
 
 impl Slice {
@@ -99,9 +104,9 @@ fn restore_order(
     let (mut positions, mut position) = (vec![found as u32; rows], 0);
     let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); data_types.len()];
     for batch in batches {
-        let addresses = batch.column(data_types.len()).as_primitive::<UInt64Type>();
-        for address in addresses.values().iter() {
-            positions[*address as u32 as usize] = position;
+        let examples = batch.column(data_types.len()).as_primitive::<UInt32Type>();
+        for row in examples.values().iter() {
+            positions[*row as usize] = position;
             position += 1;
         }
         for (chunks, chunk) in columns.iter_mut().zip(batch.columns()) {
@@ -124,8 +129,8 @@ fn restore_order(
 
 #[cfg(test)]
 mod tests {
+    use arrow_array::Int64Array;
     use arrow_array::types::Int64Type;
-    use arrow_array::{Int64Array, UInt64Array};
 
     use super::*;
 
@@ -133,7 +138,7 @@ mod tests {
     fn values_return_to_their_examples_and_the_others_are_null() {
         let batch = |rows: &[usize]| {
             let values = Int64Array::from_iter_values(rows.iter().map(|row| *row as i64 * 10));
-            let addresses = UInt64Array::from_iter_values(rows.iter().map(|row| address(7, *row)));
+            let addresses = UInt32Array::from_iter_values(rows.iter().map(|row| row_of(address(7, *row))));
             arrays::batch(vec![
                 Arc::new(values) as ArrayRef,
                 Arc::new(addresses) as ArrayRef,

@@ -1,6 +1,7 @@
 //! Queries for training sets, whose replies are Arrow batches of bounded size. They need cluster version 3.
 
 mod examples;
+mod features;
 mod grid;
 
 use std::cell::Cell;
@@ -18,7 +19,7 @@ use covey_state::rows::read::ReadTime;
 use covey_state::{DataType, Fault, Record, StateReader, ViewId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::{ReserveMemory, ViewRead, ViewValues, spine, vectors};
+use super::{ReserveMemory, ViewRead, ViewValues, spine};
 use crate::arrays::{self, WireBatch};
 pub use examples::{ExampleOutput, ExamplePage, ExampleQuery, ScanCursor};
 pub use grid::{GridPage, GridQuery, GridSeries};
@@ -128,12 +129,11 @@ impl FeatureRead {
                 reserve(bytes)
             }
         };
-        let values = vectors::read_values(group, &self.read, through, &limited);
+        let batch = features::read(group, self, through, &limited);
         if is_too_large() {
             return Ok(None);
         }
-        let batch = values?.to_batch(&self.read.view.definition.name, &self.data_types)?;
-        Ok(Some(WireBatch(batch)))
+        Ok(Some(WireBatch(batch?)))
     }
 }
 

@@ -11,11 +11,11 @@ use covey_files::footer::MergedFooter;
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::Part;
 use covey_state::{Digest, GroupId};
+use covey_storage::ContentHash;
 use covey_storage::artifacts::CHUNK_BYTES;
 use futures::future::BoxFuture;
 use parquet::errors::Result as ParquetResult;
 use parquet::file::reader::{ChunkReader, Length};
-use sha2::{Digest as _, Sha256};
 
 use super::{FILE_BYTES_MAX, LocalArtifact, Upload};
 use crate::context::Context;
@@ -225,7 +225,7 @@ impl ChunkReader for Unpadded {
 #[derive(Default)]
 struct WholeFile {
     bytes: u64,
-    hash: Sha256,
+    hash: ContentHash,
     footer: MergedFooter,
 }
 
@@ -255,7 +255,7 @@ impl WholeFile {
         let footer = self.footer.finish()?;
         self.hash.update(&footer);
         let bytes = self.bytes + footer.len() as u64;
-        Ok((footer, bytes, Digest::new(self.hash.finalize().into())))
+        Ok((footer, bytes, self.hash.finish()))
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId};
+use covey_storage::ContentHash;
 use covey_storage::artifacts::CHUNK_BYTES;
 use futures::future::BoxFuture;
-use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
 use super::{Artifacts, CHUNK_CONCURRENCY, FILE_BYTES_MAX};
@@ -18,7 +18,7 @@ use crate::error::Failure;
 pub struct Upload {
     artifacts: Artifacts,
     name: String,
-    hash: Sha256,
+    hash: ContentHash,
     bytes: u64,
     /// The group whose record will reference the file, if it is known.
     group: Option<GroupId>,
@@ -37,7 +37,7 @@ impl Upload {
         Self {
             artifacts,
             name,
-            hash: Sha256::new(),
+            hash: ContentHash::default(),
             bytes: 0,
             group: None,
             tail: BytesMut::new(),
@@ -89,7 +89,7 @@ impl Upload {
             while !self.storing.is_empty() {
                 self.join_one().await?;
             }
-            let digest = Digest::new(self.hash.finalize().into());
+            let digest = self.hash.finish();
             Ok(Artifact {
                 name: self.name,
                 bytes: self.bytes,

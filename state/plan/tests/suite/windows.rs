@@ -1,6 +1,7 @@
 //! Compares row and window reads with a naive computation over all rows.
 
 mod cached_sums;
+mod columnar;
 mod extended;
 mod row_scan;
 mod sealing;

@@ -177,6 +177,35 @@ impl<'a> Column<'a> {
         Ok(())
     }
 
+    /// Appends the first `count` values as windows aggregate them: NaN for null, and 0 for a value that is not a number.
+    pub(crate) fn append_numbers(&self, count: usize, out: &mut Vec<f64>) -> Result<(), MalformedBlock> {
+        let tag = self.tags.constant().and_then(|tag| u8::try_from(tag).ok());
+        match (tag, self.power) {
+            (Some(INT64 | BOOL), _) => self.payloads.append(count, |it| it as f64, out),
+            (Some(FLOAT64), Some(power)) => self.payloads.append(count, |it| unscale(it, power), out),
+            (Some(FLOAT64), None) => {
+                self.payloads
+                    .append(count, |it| f64::from_bits(it.cast_unsigned()), out)
+            }
+            _ => {
+                for index in 0..count {
+                    self.get(
+                        index,
+                        #[inline(always)]
+                        |value| {
+                            out.push(if value.is_null() {
+                                f64::NAN
+                            } else {
+                                value.as_number().unwrap_or(0.0)
+                            })
+                        },
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The payload at `index` in a column of integers; `None` for null.
     #[inline]
     pub(super) fn integer(&self, index: usize) -> Option<i64> {

@@ -124,6 +124,27 @@ impl<'a> Integers<'a> {
         })
     }
 
+    /// The value of all integers, if they are equal.
+    #[inline]
+    pub(super) fn constant(&self) -> Option<i64> {
+        (self.width == 0).then_some(self.base)
+    }
+
+    /// Appends a function of each of the first `count` integers to `out`.
+    #[inline]
+    pub(super) fn append<T>(self, count: usize, convert: impl Fn(i64) -> T, out: &mut Vec<T>) {
+        // An integer of up to 56 bits is within one word, which must not reach beyond the bytes.
+        if self.width > 56 || count * self.width / 8 + 8 > self.bytes.len() {
+            return out.extend((0..count).map(|index| convert(self.get(index))));
+        }
+        out.extend((0..count).map(move |index| {
+            let bit = index * self.width;
+            let word = self.bytes[bit / 8..bit / 8 + 8].try_into().expect("eight bytes");
+            let offset = (u64::from_le_bytes(word) >> (bit % 8)) & self.mask;
+            convert(self.base.wrapping_add_unsigned(offset.wrapping_mul(self.step)))
+        }));
+    }
+
     /// The integer at `index`, which must be less than their count.
     #[inline(always)]
     pub fn get(&self, index: usize) -> i64 {
@@ -161,6 +182,11 @@ mod tests {
             let mut input = bytes.as_slice();
             let packed = Integers::read(&mut input, numbers.len()).unwrap();
             prop_assert!(input.is_empty());
+            for padding in [0, 8] {
+                let (padded, mut all) = ([bytes.clone(), vec![0xff; padding]].concat(), Vec::new());
+                Integers::read(&mut padded.as_slice(), numbers.len()).unwrap().append(numbers.len(), |it| it, &mut all);
+                prop_assert_eq!(&all, &numbers);
+            }
             prop_assert_eq!((0..numbers.len()).map(|index| packed.get(index)).collect::<Vec<_>>(), numbers);
         }
     }

@@ -1,4 +1,5 @@
-//! Computes one entity's windows at many read times in one pass over its rows: the merge scan for training sets.
+//! Computes one entity's windows at many read times in one pass over its rows. Unlike [`super::ColumnarReader`], it
+//! supports every function and any number of rows in a window.
 //!
 //! Rows and read times advance together, oldest first. If the entity has many rows before the first read time, tiles stand in
 //! for them, so memory does not depend on the window length.

@@ -20,19 +20,19 @@ pub struct WindowPlan<'a> {
     pub(super) tiling: Tiling,
     /// One aggregate for each distinct window length, step and offset.
     pub(super) windows: Vec<&'a Aggregate>,
-    requested: Vec<Option<Requested<'a>>>,
+    pub(super) requested: Vec<Option<Requested<'a>>>,
     /// The positions of the columns that are read.
     pub(super) columns: Vec<usize>,
     /// The allocations of the last sweep's rows, which the next one reuses.
     pub(super) spare_values: Cell<Vec<Vec<Value>>>,
 }
 
-struct Requested<'a> {
-    aggregate: &'a Aggregate,
+pub(super) struct Requested<'a> {
+    pub(super) aggregate: &'a Aggregate,
     /// See [`Layout::index_of`].
     part: Option<usize>,
     /// The index in [`WindowPlan::windows`].
-    window: usize,
+    pub(super) window: usize,
 }
 
 impl<'a> WindowPlan<'a> {

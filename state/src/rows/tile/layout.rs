@@ -7,6 +7,7 @@ use crate::catalog::window::condition::{Condition, to_text};
 use crate::catalog::window::{Aggregate, Function};
 use crate::id::Timestamp;
 use crate::row::{Row, RowVersion};
+use crate::rows::block::{Fields, MalformedBlock};
 use crate::rows::tile::{Frequent, Recent, Tile};
 use crate::time_span::SECOND;
 use crate::value::Value;
@@ -188,7 +189,18 @@ impl<'a> Layout<'a> {
 
     /// The kind and the index of an aggregate's part, which are the same in all versions of a view.
     pub(crate) fn part_of(&self, aggregate: &Aggregate) -> Option<(u8, usize)> {
-        let (kind, parts) = match aggregate.function {
+        let (kind, parts) = self.parts_for(aggregate.function);
+        Some((kind, part_index(parts, aggregate)?))
+    }
+
+    /// The input of an aggregate's part.
+    pub(crate) fn source_of(&self, aggregate: &Aggregate) -> Option<&Source<'a>> {
+        let (_, parts) = self.parts_for(aggregate.function);
+        parts.get(part_index(parts, aggregate)?)
+    }
+
+    fn parts_for(&self, function: Function) -> (u8, &[Source<'a>]) {
+        match function {
             Function::Count
             | Function::Sum
             | Function::Mean
@@ -202,8 +214,7 @@ impl<'a> Layout<'a> {
             Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
                 (5, &self.recent)
             }
-        };
-        Some((kind, part_index(parts, aggregate)?))
+        }
     }
 
     /// The value of an aggregate as of `at`, from the merged tile of its window.
@@ -354,6 +365,42 @@ impl<'a> Source<'a> {
                 .is_some_and(|value| condition.matches(value))
         };
         conditions.all(is_met).then_some(value)
+    }
+
+    /// [`Self::value`] as a number: NaN if there is none, and 0 for a value of another type.
+    pub(crate) fn number(&self, row: &Row) -> f64 {
+        self.value(row)
+            .map_or(f64::NAN, |value| value.as_number().unwrap_or(0.0))
+    }
+
+    /// Appends [`Self::number`] for each row of a block.
+    pub(crate) fn append_numbers(
+        &self,
+        block: &Fields<'_>,
+        out: &mut Vec<f64>,
+    ) -> Result<(), MalformedBlock> {
+        let start = out.len();
+        match block.column(self.position) {
+            Some(column) => column.append_numbers(block.rows, out)?,
+            None => out.resize(
+                start + block.rows,
+                if self.position == EVERY_ROW { 1.0 } else { f64::NAN },
+            ),
+        }
+        for (condition, position) in self.conditions.iter().zip(&self.condition_positions) {
+            let Some(column) = block.column(*position) else {
+                out[start..].fill(f64::NAN);
+                break;
+            };
+            for (index, number) in out[start..].iter_mut().enumerate() {
+                column.get(index, |value| {
+                    if !condition.matches(&value) {
+                        *number = f64::NAN;
+                    }
+                })?;
+            }
+        }
+        Ok(())
     }
 
     fn describe(&self) -> String {

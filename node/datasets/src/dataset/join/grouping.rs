@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
-use arrow_array::{ArrayRef, UInt32Array};
+use arrow_array::{Array, ArrayRef, UInt32Array};
 use arrow_select::take::take;
 use covey_features::arrays;
 use covey_features::group::ViewRead;
@@ -49,6 +49,9 @@ impl Grouping {
         let (mut ids, mut first_rows) = (vec![0_u32; at.len()], vec![0_u32]);
         for (array, data_type) in keys {
             first_rows = match data_type {
+                DataType::Int64 if keys.len() == 1 && array.null_count() == 0 => {
+                    number_integers(&mut ids, array.as_primitive::<Int64Type>().values())
+                }
                 DataType::Int64 => refine(&mut ids, array.as_primitive::<Int64Type>().iter()),
                 DataType::String => refine(&mut ids, array.as_string::<i32>().iter()),
                 _ => refine(
@@ -60,25 +63,28 @@ impl Grouping {
         let mut counts = vec![0_usize; first_rows.len()];
         ids.iter().for_each(|id| counts[*id as usize] += 1);
         // For each ID, the next free grouped row; `None` if the ID has no entity.
-        let mut next: Vec<Option<usize>> = vec![None; first_rows.len()];
+        let mut next: Vec<Option<u32>> = vec![None; first_rows.len()];
         let (mut entities, mut total) = (Vec::with_capacity(first_rows.len()), 0);
         for (group, key, id) in sorted_entities(&plan, keys, first_rows, slots)? {
-            next[id] = Some(total);
+            next[id] = Some(total as u32);
             let rows = total..total + counts[id];
             total = rows.end;
             entities.push(GroupedEntity { group, key, rows });
         }
-        let mut grouped = vec![(0_i64, 0_u32); total];
+        let mut order = vec![0_u32; total];
         for (row, id) in ids.iter().enumerate() {
             if let Some(position) = &mut next[*id as usize] {
-                grouped[*position] = (at[row], row as u32);
+                order[*position as usize] = row as u32;
                 *position += 1;
             }
         }
-        for entity in &entities {
-            grouped[entity.rows.clone()].sort_unstable();
+        // The examples of a view are already in time order.
+        if !at.is_sorted() {
+            for entity in &entities {
+                order[entity.rows.clone()].sort_unstable_by_key(|row| (at[*row as usize], *row));
+            }
         }
-        let (times, order): (Vec<i64>, Vec<u32>) = grouped.into_iter().unzip();
+        let times = order.iter().map(|row| at[*row as usize]).collect();
         Ok((
             Self {
                 plan,
@@ -173,6 +179,24 @@ fn refine<T: Hash + Eq>(ids: &mut [u32], values: impl Iterator<Item = T>) -> Vec
     let (mut seen, mut first_rows) = (HashMap::with_hasher(hasher), Vec::new());
     for (row, (id, value)) in ids.iter_mut().zip(values).enumerate() {
         *id = *seen.entry((*id, value)).or_insert_with(|| {
+            first_rows.push(row as u32);
+            first_rows.len() as u32 - 1
+        });
+    }
+    first_rows
+}
+
+/// Like [`refine`] for a single key. Integers in a narrow range, as serial IDs are, index a table and need no hash.
+fn number_integers(ids: &mut [u32], keys: &[i64]) -> Vec<u32> {
+    let (min, max) = keys.iter().fold((i64::MAX, i64::MIN), |(min, max), key| {
+        (min.min(*key), max.max(*key))
+    });
+    if max.abs_diff(min) > keys.len() as u64 {
+        return refine(ids, keys.iter().copied());
+    }
+    let (mut seen, mut first_rows) = (vec![None; max.abs_diff(min) as usize + 1], Vec::new());
+    for (row, (id, key)) in ids.iter_mut().zip(keys).enumerate() {
+        *id = *seen[(key - min) as usize].get_or_insert_with(|| {
             first_rows.push(row as u32);
             first_rows.len() as u32 - 1
         });
@@ -276,6 +300,15 @@ mod tests {
                 let found = position.map(|position| grouped[position].clone());
                 assert_eq!(found, origin.map(|origin| (EntityKey::text(origin), at)));
             }
+        }
+    }
+
+    #[test]
+    fn integers_are_numbered_by_first_occurrence_in_narrow_and_wide_ranges() {
+        for (low, high) in [(-2, 1), (i64::MIN, i64::MAX)] {
+            let mut ids = [0; 5];
+            assert_eq!(number_integers(&mut ids, &[high, low, high, 0, low]), [0, 1, 3]);
+            assert_eq!(ids, [0, 1, 0, 2, 1]);
         }
     }
 

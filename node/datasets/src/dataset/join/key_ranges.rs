@@ -39,6 +39,17 @@ impl KeyRanges {
     /// The range of each of `rows` keys.
     pub(super) fn assign(&self, keys: &[(ArrayRef, DataType)], rows: usize) -> Vec<u32> {
         let columns = columns(keys);
+        if let [KeyColumn::Int64(numbers)] = columns.as_slice() {
+            let starts = self.0.iter().filter_map(|start| match start.as_slice() {
+                [KeyPart::Int64(number)] => Some(*number),
+                _ => None,
+            });
+            let starts: Vec<i64> = starts.collect();
+            return numbers[..rows]
+                .iter()
+                .map(|key| starts.partition_point(|start| start <= key) as u32)
+                .collect();
+        }
         let is_before = |row: usize, start: &[KeyPart]| {
             let mut parts = columns
                 .iter()
@@ -112,6 +123,11 @@ mod tests {
             .map(|row| (row % 2 * 2 + row / (rows / 2)) as u32)
             .collect();
         assert_eq!((ranges.count(), ranges.assign(&keys, rows)), (4, expected));
+        let by_item: Vec<u32> = (0..rows).map(|row| (row / SAMPLES_PER_RANGE) as u32).collect();
+        assert_eq!(
+            KeyRanges::new(sample(&keys[1..], 0..rows)).assign(&keys[1..], rows),
+            by_item
+        );
         assert_eq!(KeyRanges::new(Vec::new()).assign(&keys, 2), [0, 0]);
     }
 }

@@ -3,7 +3,6 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-use covey_files::arrow_array;
 use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::example_hash::ExampleHash;
@@ -13,7 +12,7 @@ use covey_state::rows::read::{AsOf, Scan};
 use covey_state::{DataType, Fault, Row, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::arrays::{self, WireBatch};
+use crate::arrays::{self, ColumnBuilder, WireBatch};
 use crate::group::spine::{self, PAGE_BYTES_MAX, SpinePage, SpineRows};
 use crate::scan::CREATED_TIME_POSITION;
 
@@ -118,6 +117,7 @@ impl ExampleQuery {
         let mut previous = (first.entity.clone(), first.version.event_time, first.tie);
         let mut entity_hash = ExampleHash::of_entity(&first.entity);
         let (mut builder, mut scanned) = (PageBuilder::new(self), 0);
+        builder.set_entity(&first.entity);
         spine::completed_rows(
             group,
             &scan,
@@ -126,6 +126,7 @@ impl ExampleQuery {
                 if previous.0 != *entity {
                     (previous.0, previous.2) = (entity.clone(), 0);
                     entity_hash = ExampleHash::of_entity(entity);
+                    builder.set_entity(entity);
                 }
                 let tie = if previous.1 == row.event_time { previous.2 } else { 0 };
                 (previous.1, previous.2) = (row.event_time, tie + 1);
@@ -164,7 +165,8 @@ impl ExampleQuery {
         for row in found.rows {
             if label.is_none_or(|slot| !row.values[slot].is_null()) {
                 builder.page.count += 1;
-                builder.push((row.at, &row.entity, row.event_time, 0), row.values.into_iter());
+                builder.set_entity(&row.entity);
+                builder.push((row.at, &row.entity, row.event_time, 0), row.values.iter());
             }
         }
         builder.finish()
@@ -185,21 +187,35 @@ struct PageBuilder<'a> {
     at: Vec<i64>,
     event_times: Vec<i64>,
     /// The join keys, then the requested columns.
-    columns: Vec<Vec<Value>>,
+    columns: Vec<ColumnBuilder>,
+    /// The join keys of the current entity.
+    keys: Vec<Value>,
+    /// The times of the query's splits.
+    split_times: Vec<Timestamp>,
     /// The approximate memory of the page.
     bytes: usize,
 }
 
 impl<'a> PageBuilder<'a> {
     fn new(query: &'a ExampleQuery) -> Self {
+        let data_types = query.key_types.iter().chain(&query.column_types);
         Self {
             query,
             page: ExamplePage::default(),
             at: Vec::new(),
             event_times: Vec::new(),
-            columns: vec![Vec::new(); query.key_types.len() + query.column_types.len()],
+            columns: data_types.map(|it| ColumnBuilder::new(*it, 0)).collect(),
+            keys: Vec::new(),
+            split_times: query.splits.iter().map(|split| split.at).collect(),
             bytes: 0,
         }
+    }
+
+    /// Sets the entity of the following rows.
+    fn set_entity(&mut self, entity: &EntityKey) {
+        self.keys.clear();
+        self.keys.extend(entity.0.iter().map(Value::from));
+        self.keys.resize(self.query.key_types.len(), Value::Null);
     }
 
     /// Adds a row within the time range, if it is an example.
@@ -240,24 +256,31 @@ impl<'a> PageBuilder<'a> {
             }
             ExampleOutput::Count | ExampleOutput::Positions(_) => {}
             ExampleOutput::Rows => {
-                let value = |column: &usize| spine::value_at(row, *column);
+                let created = Value::Timestamp(row.created_time);
+                let value = |column: &usize| match *column {
+                    CREATED_TIME_POSITION => &created,
+                    column => row.values.get(column).unwrap_or(&Value::Null),
+                };
                 self.push(position, query.page.columns.iter().map(value));
             }
         }
     }
 
-    fn push(&mut self, position: PositionRef<'_>, values: impl Iterator<Item = Value>) {
-        let (query, (at, entity, event_time, _)) = (self.query, position);
-        let range = query
-            .splits
-            .partition_point(|split| compare(position, split).is_ge());
+    fn push<'v>(&mut self, position: PositionRef<'_>, values: impl Iterator<Item = &'v Value>) {
+        let (at, _, event_time, _) = position;
+        let mut range = self.split_times.partition_point(|time| *time < at);
+        if self.split_times.get(range) == Some(&at) {
+            range += self.query.splits[range..].partition_point(|split| compare(position, split).is_ge());
+        }
         self.page.ranges.push(range as u32);
         self.at.push(at.micros());
         self.event_times.push(event_time.micros());
-        let keys = (0..query.key_types.len()).map(|part| entity.0.get(part).map_or(Value::Null, Value::from));
-        let values = values.zip(&query.column_types);
-        let values = values.map(|(value, data_type)| value.read_as(*data_type));
-        for (column, value) in self.columns.iter_mut().zip(keys.chain(values)) {
+        let (keys, others) = self.columns.split_at_mut(self.keys.len());
+        for (column, key) in keys.iter_mut().zip(&self.keys) {
+            self.bytes += size_of::<Value>() + key.content_bytes();
+            column.push(key);
+        }
+        for (column, value) in others.iter_mut().zip(values) {
             self.bytes += size_of::<Value>() + value.content_bytes();
             column.push(value);
         }
@@ -268,9 +291,8 @@ impl<'a> PageBuilder<'a> {
             return Ok(self.page);
         }
         let mut columns = vec![arrays::timestamps(self.at)];
-        let data_types = self.query.key_types.iter().chain(&self.query.column_types);
-        for (values, data_type) in self.columns.into_iter().zip(data_types) {
-            columns.push(arrow_array("spine", *data_type, &values)?);
+        for column in self.columns {
+            columns.push(column.finish("spine")?);
         }
         columns.push(arrays::timestamps(self.event_times));
         self.page.rows = Some(WireBatch(arrays::batch(columns)?));
