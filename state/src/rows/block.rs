@@ -15,7 +15,7 @@
 pub mod column;
 pub mod packing;
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -138,7 +138,7 @@ pub struct BlockReader<'a> {
 }
 
 /// The fields of a block's rows.
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     pub(crate) rows: usize,
     event_times: Integers<'a>,
     delays: Integers<'a>,
@@ -268,6 +268,29 @@ impl<'a> BlockReader<'a> {
 }
 
 impl Fields<'_> {
+    pub(crate) const fn has_partial_rows(&self) -> bool {
+        self.markers.is_some()
+    }
+
+    /// Replaces `out` with the index and event time of the rows within `times` that `is_wanted` accepts, newest first.
+    pub(crate) fn select(
+        &self,
+        times: &Range<Timestamp>,
+        is_wanted: impl Fn(RowVersion) -> bool,
+        out: &mut Vec<(usize, Timestamp)>,
+    ) {
+        out.clear();
+        for index in (0..self.rows).rev() {
+            let time = Timestamp::from_micros(self.event_times.get(index));
+            if time < times.start {
+                break;
+            }
+            if time < times.end && is_wanted(self.version(index)) {
+                out.push((index, time));
+            }
+        }
+    }
+
     /// A requested column; `None` if no row has it.
     pub(crate) fn column(&self, position: usize) -> Option<&Column<'_>> {
         let index = self
@@ -294,7 +317,7 @@ impl Fields<'_> {
     }
 
     #[inline(always)]
-    fn version(&self, index: usize) -> RowVersion {
+    pub(crate) fn version(&self, index: usize) -> RowVersion {
         let event_time = self.event_times.get(index);
         RowVersion {
             event_time: Timestamp::from_micros(event_time),

@@ -212,7 +212,7 @@ pub(super) fn newest_schema(group: &dyn StateReader, view: ViewId) -> Result<Opt
 }
 
 /// The value of a requested column.
-pub(super) fn value_at(row: &Row, position: usize) -> Value {
+fn value_at(row: &Row, position: usize) -> Value {
     match position {
         crate::scan::CREATED_TIME_POSITION => Value::Timestamp(row.created_time),
         position => row.values.get(position).cloned().unwrap_or(Value::Null),

@@ -8,13 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{Bytes, BytesMut};
 use covey_state::Digest;
 use covey_state::registry::Artifact;
-use covey_storage::ArtifactStore;
 use covey_storage::artifacts::CHUNK_BYTES;
+use covey_storage::{ArtifactStore, ContentHash};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::reader::{ChunkReader, Length};
-use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 
 use super::{Artifacts, CHUNK_CONCURRENCY, FILE_BYTES_MAX, check_size};
@@ -49,7 +48,7 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<LocalArtifact, Failure>> {
         Box::pin(async move {
             let file = self.open_lazy(std::slice::from_ref(artifact))?;
-            let mut hash = Sha256::new();
+            let mut hash = ContentHash::default();
             let mut remaining = artifact.bytes;
             for digest in &artifact.chunks {
                 let chunk = self.chunk(*digest).await?;
@@ -61,7 +60,7 @@ impl Artifacts {
                 remaining -= expected;
                 hash.update(&chunk);
             }
-            let found = Digest::new(hash.finalize().into());
+            let found = hash.finish();
             if found != artifact.digest {
                 let reason = format!("the chunks of `{}` hash to {found}", artifact.name);
                 return Err(Failure::invalid("artifact.sha256", reason));

@@ -14,9 +14,9 @@ use crate::machine::state_reader::{Fault, StateReader};
 use crate::record::{Record, WrongKind};
 use crate::row::{Columns, Row, RowVersion};
 use crate::rows::event::{Event, Replacement};
-use crate::rows::history;
+use crate::rows::history::{self, HistoryEntry};
 use crate::rows::read::visibility::RowVisibility;
-use crate::rows::read::{AsOf, ReadTime, RowScope};
+use crate::rows::read::{AsOf, ReadTime, RowBatch, RowScope};
 
 /// Replaced rows that are read in one batch.
 const CHUNK_ROWS: usize = 16;
@@ -124,6 +124,9 @@ pub struct Scan<'a> {
 /// Receives a row with its entity.
 type VisitRow<'a> = &'a mut dyn FnMut(&EntityKey, &Row) -> ControlFlow<()>;
 
+/// Receives rows of a block with their entity.
+type VisitBlock<'a> = &'a dyn Fn(&EntityKey, RowBatch<'_>) -> ControlFlow<()>;
+
 /// A row's place in a scan: by entity, then newest first.
 type Place<'a> = (&'a EntityKey, RowVersion);
 
@@ -133,6 +136,34 @@ pub fn rows(
     scan: &Scan<'_>,
     from: (&EntityKey, RowVersion),
     visit: &mut dyn FnMut(&EntityKey, &Row) -> ControlFlow<()>,
+) -> Result<(), Fault> {
+    scan_history(view, scan, from, visit, None)
+}
+
+/// Like [`rows`], but leaves a block encoded unless it has partial rows or spans replaced ones.
+pub fn row_batches(
+    view: &dyn StateReader,
+    scan: &Scan<'_>,
+    from: (&EntityKey, RowVersion),
+    visit: &mut dyn FnMut(&EntityKey, RowBatch<'_>) -> ControlFlow<()>,
+) -> Result<(), Fault> {
+    let visit = RefCell::new(visit);
+    let visit = |entity: &EntityKey, rows: RowBatch<'_>| visit.borrow_mut()(entity, rows);
+    scan_history(
+        view,
+        scan,
+        from,
+        &mut |entity, row| visit(entity, RowBatch::Single(row)),
+        Some(&visit),
+    )
+}
+
+fn scan_history(
+    view: &dyn StateReader,
+    scan: &Scan<'_>,
+    from: Place<'_>,
+    visit: VisitRow<'_>,
+    visit_block: Option<VisitBlock<'_>>,
 ) -> Result<(), Fault> {
     let (installed, visibility) = (scan.installed, RowVisibility::new(scan.as_of));
     let has_versions = !installed.definition.event_key.is_empty() || installed.schema_version > 1;
@@ -151,11 +182,26 @@ pub fn rows(
         Row::default(),
     );
     let last = RowVersion::newest_at(scan.times.end.plus_micros(-1));
+    let mut selected = Vec::new();
     history::scan(view, &start, &mut |(entity, id, oldest), entry| {
         if id != installed.id || oldest > last || entry.newest_time() < scan.times.start {
             return Ok(ControlFlow::Continue(()));
         }
         let newest = if entity == from.0 { last.min(from.1) } else { last };
+        if let (HistoryEntry::Block(block), Some(visit_block)) = (entry, visit_block) {
+            let fields = block.fields(scan.columns)?;
+            if !fields.has_partial_rows() && merge.has_none_until((entity, oldest))? {
+                let is_wanted =
+                    |row: RowVersion| row <= newest && visibility.is_visible(row.created_time, row.log_index);
+                fields.select(&scan.times, is_wanted, &mut selected);
+                let flow = match selected.as_slice() {
+                    [] => ControlFlow::Continue(()),
+                    rows => visit_block(entity, RowBatch::Block(&fields, rows)),
+                };
+                merge.outcome = Ok(flow);
+                return Ok(flow);
+            }
+        }
         entry.visit(newest, (scan.columns, &mut buffer), &mut |row| {
             merge.visit(entity, row, visit)
         })
@@ -188,6 +234,20 @@ impl<'m, 'a> Merge<'m, 'a> {
             *flow = visit(entity, row);
         }
         *self.outcome.as_ref().unwrap_or(&ControlFlow::Break(()))
+    }
+
+    /// Whether all remaining replaced rows are after `end`.
+    fn has_none_until(&mut self, end: Place<'_>) -> Result<bool, Fault> {
+        let Some(replaced) = &mut self.replaced else {
+            return Ok(true);
+        };
+        while replaced.position == replaced.buffer.len() && replaced.next.is_some() {
+            replaced.read_chunk()?;
+        }
+        Ok(replaced
+            .buffer
+            .get(replaced.position)
+            .is_none_or(|next| precedes(end, next.place())))
     }
 
     /// Visits the remaining replaced rows up to `end`, unless the visitor has stopped.

@@ -1,23 +1,21 @@
 //! Scans a view in one group for the examples of a training set: counts them, samples their positions, or returns them as columns.
 
-use std::cmp::Ordering;
+mod page_builder;
+
 use std::ops::ControlFlow;
 
 use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
-use covey_state::example_hash::ExampleHash;
 use covey_state::jobs::dataset::{NegativeSampling, ViewPosition};
 use covey_state::row::{Columns, RowVersion};
-use covey_state::rows::read::{AsOf, Scan};
+use covey_state::rows::read::{self, AsOf, KeptValues, RowBatch, Scan};
 use covey_state::{DataType, Fault, Row, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::arrays::{self, ColumnBuilder, WireBatch};
-use crate::group::spine::{self, PAGE_BYTES_MAX, SpinePage, SpineRows};
+use crate::arrays::WireBatch;
+use crate::group::spine::{self, SpinePage, SpineRows};
 use crate::scan::CREATED_TIME_POSITION;
-
-/// The maximum number of rows that a page visits, which bounds its time.
-const SCANNED_ROWS_MAX: usize = 1 << 20;
+use page_builder::PageBuilder;
 
 /// A request for a page of examples.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -108,44 +106,36 @@ impl ExampleQuery {
             times: page.event_times(),
             columns: Columns::Only(&columns),
         };
-        let first = self.cursor.clone().unwrap_or_else(|| ScanCursor {
-            entity: EntityKey(Vec::new()),
-            version: RowVersion::newest_at(Timestamp::MAX),
-            tie: 0,
-        });
-        // The previous row's entity and event time, and the tie number of the next row that has the same.
-        let mut previous = (first.entity.clone(), first.version.event_time, first.tie);
-        let mut entity_hash = ExampleHash::of_entity(&first.entity);
-        let (mut builder, mut scanned) = (PageBuilder::new(self), 0);
-        builder.set_entity(&first.entity);
-        spine::completed_rows(
+        let mut kept = KeptValues::new(group, &schema, &columns, through);
+        let (first, mut builder, mut outcome) = (self.first_row(), PageBuilder::new(self), Ok(true));
+        read::row_batches(
             group,
             &scan,
             (&first.entity, first.version),
-            &mut |entity, row| {
-                if previous.0 != *entity {
-                    (previous.0, previous.2) = (entity.clone(), 0);
-                    entity_hash = ExampleHash::of_entity(entity);
-                    builder.set_entity(entity);
+            &mut |entity, rows| {
+                outcome = match rows {
+                    RowBatch::Single(row) => kept
+                        .for_scan(entity, row)
+                        .and_then(|row| builder.add(entity, RowBatch::Single(&row), keeps_ties)),
+                    RowBatch::Block(..) => builder.add(entity, rows, keeps_ties),
+                };
+                if matches!(outcome, Ok(true)) {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
-                let tie = if previous.1 == row.event_time { previous.2 } else { 0 };
-                (previous.1, previous.2) = (row.event_time, tie + 1);
-                scanned += 1;
-                if scanned > SCANNED_ROWS_MAX || builder.bytes >= PAGE_BYTES_MAX {
-                    let (entity, version) = (entity.clone(), row.version());
-                    builder.page.next = Some(ScanCursor { entity, version, tie });
-                    return ControlFlow::Break(());
-                }
-                match page.time_of(row) {
-                    Some(_) if tie > 0 && !keeps_ties => builder.page.skipped_ties += 1,
-                    Some(_) if self.repeats_label(row, keeps_ties) => {}
-                    Some(at) => builder.visit((at, entity, row.event_time, tie), entity_hash, row),
-                    None => {}
-                }
-                ControlFlow::Continue(())
             },
         )?;
+        outcome?;
         Ok(builder.finish()?)
+    }
+
+    fn first_row(&self) -> ScanCursor {
+        self.cursor.clone().unwrap_or_else(|| ScanCursor {
+            entity: EntityKey(Vec::new()),
+            version: RowVersion::newest_at(Timestamp::MAX),
+            tie: 0,
+        })
     }
 
     /// Whether a partial row only keeps the label of another example.
@@ -164,139 +154,10 @@ impl ExampleQuery {
         let mut builder = PageBuilder::new(self);
         for row in found.rows {
             if label.is_none_or(|slot| !row.values[slot].is_null()) {
-                builder.page.count += 1;
-                builder.set_entity(&row.entity);
-                builder.push((row.at, &row.entity, row.event_time, 0), row.values.iter());
+                builder.add_selected(row);
             }
         }
         builder.finish()
-    }
-}
-
-/// The fields of a [`ViewPosition`].
-type PositionRef<'a> = (Timestamp, &'a EntityKey, Timestamp, u64);
-
-fn compare(position: PositionRef<'_>, bound: &ViewPosition) -> Ordering {
-    position.cmp(&(bound.at, &bound.entity, bound.event_time, bound.tie))
-}
-
-/// Accumulates a page.
-struct PageBuilder<'a> {
-    query: &'a ExampleQuery,
-    page: ExamplePage,
-    at: Vec<i64>,
-    event_times: Vec<i64>,
-    /// The join keys, then the requested columns.
-    columns: Vec<ColumnBuilder>,
-    /// The join keys of the current entity.
-    keys: Vec<Value>,
-    /// The times of the query's splits.
-    split_times: Vec<Timestamp>,
-    /// The approximate memory of the page.
-    bytes: usize,
-}
-
-impl<'a> PageBuilder<'a> {
-    fn new(query: &'a ExampleQuery) -> Self {
-        let data_types = query.key_types.iter().chain(&query.column_types);
-        Self {
-            query,
-            page: ExamplePage::default(),
-            at: Vec::new(),
-            event_times: Vec::new(),
-            columns: data_types.map(|it| ColumnBuilder::new(*it, 0)).collect(),
-            keys: Vec::new(),
-            split_times: query.splits.iter().map(|split| split.at).collect(),
-            bytes: 0,
-        }
-    }
-
-    /// Sets the entity of the following rows.
-    fn set_entity(&mut self, entity: &EntityKey) {
-        self.keys.clear();
-        self.keys.extend(entity.0.iter().map(Value::from));
-        self.keys.resize(self.query.key_types.len(), Value::Null);
-    }
-
-    /// Adds a row within the time range, if it is an example.
-    fn visit(&mut self, position: PositionRef<'_>, entity_hash: ExampleHash, row: &Row) {
-        let (query, (at, entity, event_time, tie)) = (self.query, position);
-        let label = query.label.and_then(|label| row.values.get(label));
-        if query
-            .start
-            .as_ref()
-            .is_some_and(|start| compare(position, start).is_lt())
-            || query
-                .end
-                .as_ref()
-                .is_some_and(|end| compare(position, end).is_ge())
-            || (query.label.is_some() && label.is_none_or(Value::is_null))
-        {
-            return;
-        }
-        let hash = entity_hash.with(event_time.micros().cast_unsigned()).with(tie);
-        if let (Some(sampling), Some(label)) = (query.sampling, label) {
-            match sampling.keeps(hash, label) {
-                Some(true) => {}
-                Some(false) => return,
-                None => self.page.non_binary_label = Some(label.clone()),
-            }
-        }
-        self.page.count += 1;
-        match query.output {
-            ExampleOutput::Positions(one_of) if hash.get().is_multiple_of(one_of) => {
-                let parts = entity.0.iter().map(|part| Value::from(part).content_bytes());
-                self.bytes += size_of::<ViewPosition>() + parts.sum::<usize>();
-                self.page.positions.push(ViewPosition {
-                    at,
-                    entity: entity.clone(),
-                    event_time,
-                    tie,
-                });
-            }
-            ExampleOutput::Count | ExampleOutput::Positions(_) => {}
-            ExampleOutput::Rows => {
-                let created = Value::Timestamp(row.created_time);
-                let value = |column: &usize| match *column {
-                    CREATED_TIME_POSITION => &created,
-                    column => row.values.get(column).unwrap_or(&Value::Null),
-                };
-                self.push(position, query.page.columns.iter().map(value));
-            }
-        }
-    }
-
-    fn push<'v>(&mut self, position: PositionRef<'_>, values: impl Iterator<Item = &'v Value>) {
-        let (at, _, event_time, _) = position;
-        let mut range = self.split_times.partition_point(|time| *time < at);
-        if self.split_times.get(range) == Some(&at) {
-            range += self.query.splits[range..].partition_point(|split| compare(position, split).is_ge());
-        }
-        self.page.ranges.push(range as u32);
-        self.at.push(at.micros());
-        self.event_times.push(event_time.micros());
-        let (keys, others) = self.columns.split_at_mut(self.keys.len());
-        for (column, key) in keys.iter_mut().zip(&self.keys) {
-            self.bytes += size_of::<Value>() + key.content_bytes();
-            column.push(key);
-        }
-        for (column, value) in others.iter_mut().zip(values) {
-            self.bytes += size_of::<Value>() + value.content_bytes();
-            column.push(value);
-        }
-    }
-
-    fn finish(mut self) -> Result<ExamplePage, Failure> {
-        if self.at.is_empty() {
-            return Ok(self.page);
-        }
-        let mut columns = vec![arrays::timestamps(self.at)];
-        for column in self.columns {
-            columns.push(column.finish("spine")?);
-        }
-        columns.push(arrays::timestamps(self.event_times));
-        self.page.rows = Some(WireBatch(arrays::batch(columns)?));
-        Ok(self.page)
     }
 }
 
@@ -306,6 +167,7 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
+    use crate::arrays;
     use crate::group::replay::TestGroup;
 
     /// Three rows for each of three airports, all at one time, with winds from 0 to 8.
