@@ -4,7 +4,7 @@ use bytes::Bytes;
 use covey_runtime::artifacts::Upload;
 use covey_runtime::error::Failure;
 use covey_state::Digest;
-use sha2::{Digest as _, Sha256};
+use covey_storage::ContentHash;
 
 /// A consumer of a file's bytes, in their order.
 pub(super) trait Destination {
@@ -20,12 +20,12 @@ impl Destination for Upload {
 
 /// Computes the digest of the bytes and discards them.
 #[derive(Default)]
-pub(super) struct HashingSink(Sha256);
+pub(super) struct HashingSink(ContentHash);
 
 impl HashingSink {
     /// The digest of all bytes.
     pub(super) fn finish(self) -> Digest {
-        Digest::new(self.0.finalize().into())
+        self.0.finish()
     }
 }
 

@@ -48,7 +48,7 @@ impl SpinePage {
     }
 
     /// A row's time as an example, if it is within the requested range.
-    pub(super) fn time_of(&self, row: &Row) -> Option<Timestamp> {
+    fn time_of(&self, row: &Row) -> Option<Timestamp> {
         let at = match self.timestamp {
             None => row.event_time,
             Some(position) => match row.values.get(position) {
@@ -150,7 +150,7 @@ pub(super) fn read_page(
 }
 
 /// Like [`read::rows`], with the values that partial rows keep.
-pub(super) fn completed_rows(
+fn completed_rows(
     group: &dyn StateReader,
     scan: &Scan<'_>,
     from: (&EntityKey, RowVersion),

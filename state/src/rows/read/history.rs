@@ -125,7 +125,7 @@ pub struct Scan<'a> {
 type VisitRow<'a> = &'a mut dyn FnMut(&EntityKey, &Row) -> ControlFlow<()>;
 
 /// Receives rows of a block with their entity.
-type VisitBlock<'a> = &'a dyn Fn(&EntityKey, RowBatch<'_>) -> ControlFlow<()>;
+type VisitBlock<'a> = &'a dyn Fn(&EntityKey, RowBatch<'_, '_>) -> ControlFlow<()>;
 
 /// A row's place in a scan: by entity, then newest first.
 type Place<'a> = (&'a EntityKey, RowVersion);
@@ -145,10 +145,10 @@ pub fn row_batches(
     view: &dyn StateReader,
     scan: &Scan<'_>,
     from: (&EntityKey, RowVersion),
-    visit: &mut dyn FnMut(&EntityKey, RowBatch<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(&EntityKey, RowBatch<'_, '_>) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
     let visit = RefCell::new(visit);
-    let visit = |entity: &EntityKey, rows: RowBatch<'_>| visit.borrow_mut()(entity, rows);
+    let visit = |entity: &EntityKey, rows: RowBatch<'_, '_>| visit.borrow_mut()(entity, rows);
     scan_history(
         view,
         scan,

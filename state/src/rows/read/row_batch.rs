@@ -7,13 +7,13 @@ use crate::value::Value;
 
 /// At least one row. A partial row is always single.
 #[derive(Clone, Copy)]
-pub enum RowBatch<'a> {
+pub enum RowBatch<'a, 'block> {
     Single(&'a Row),
     /// The index and event time of some rows of a block, newest first.
-    Block(&'a Fields<'a>, &'a [(usize, Timestamp)]),
+    Block(&'a Fields<'block>, &'a [(usize, Timestamp)]),
 }
 
-impl RowBatch<'_> {
+impl RowBatch<'_, '_> {
     /// Visits the index and event time of each row, newest first.
     #[inline]
     pub fn for_each_row(self, mut visit: impl FnMut(usize, Timestamp)) {

@@ -110,10 +110,32 @@ fn scan(world: &TestGroup, installed: &InstalledView, as_of: AsOf) -> Vec<Row> {
             }
         };
         read::rows(&world.map, &scan, (&card, from), visit).unwrap();
+        assert_same_batches(world, &scan, (&card, from));
         if rows.len() < full {
             return rows;
         }
     }
+}
+
+/// Asserts that a scan by column has the rows of a scan by row.
+fn assert_same_batches(world: &TestGroup, scan: &Scan<'_>, from: (&EntityKey, RowVersion)) {
+    let (mut found, mut expected) = (Vec::new(), Vec::new());
+    let by_row = read::rows(&world.map, scan, from, &mut |_, row| {
+        expected.push(((row.event_time, row.created_time), row.value(0).clone()));
+        ControlFlow::Continue(())
+    });
+    let by_column = read::row_batches(&world.map, scan, from, &mut |_, batch| {
+        let mut rows = Vec::new();
+        batch.for_each_row(|index, time| rows.push((index, (time, batch.created_time(index)))));
+        batch
+            .for_each_value(0, rows.into_iter(), |times, value| {
+                found.push((times, value.clone()))
+            })
+            .expect("valid block");
+        ControlFlow::Continue(())
+    });
+    by_row.and(by_column).expect("in-memory read");
+    assert_eq!(found, expected);
 }
 
 fn counts(world: &TestGroup) -> (usize, usize) {

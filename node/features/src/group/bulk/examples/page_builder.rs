@@ -79,7 +79,7 @@ impl<'a> PageBuilder<'a> {
     pub(super) fn add(
         &mut self,
         entity: &EntityKey,
-        rows: RowBatch<'_>,
+        rows: RowBatch<'_, '_>,
         keeps_ties: bool,
     ) -> Result<bool, Fault> {
         if self.entity != *entity {
@@ -157,7 +157,7 @@ impl<'a> PageBuilder<'a> {
     }
 
     /// Drops the candidates that have no time, are outside the query's range or were corrected.
-    fn select_by_position(&mut self, rows: RowBatch<'_>, keeps_ties: bool) -> Result<(), Fault> {
+    fn select_by_position(&mut self, rows: RowBatch<'_, '_>, keeps_ties: bool) -> Result<(), Fault> {
         let ExampleQuery { page, start, end, .. } = self.query;
         if let Some(position) = page.timestamp {
             let candidates = self.candidates.iter_mut().map(|it| (it.index, it));
@@ -182,7 +182,7 @@ impl<'a> PageBuilder<'a> {
     }
 
     /// Drops the candidates without a label, and the negatives that are not sampled.
-    fn select_by_label(&mut self, rows: RowBatch<'_>) -> Result<(), Fault> {
+    fn select_by_label(&mut self, rows: RowBatch<'_, '_>) -> Result<(), Fault> {
         let Some(position) = self.query.label else {
             return Ok(());
         };
@@ -239,7 +239,7 @@ impl<'a> PageBuilder<'a> {
     }
 
     /// Appends the examples' requested columns.
-    fn push_values(&mut self, rows: RowBatch<'_>) -> Result<(), Fault> {
+    fn push_values(&mut self, rows: RowBatch<'_, '_>) -> Result<(), Fault> {
         for (column, position) in self.columns.iter_mut().zip(&self.query.page.columns) {
             let examples = self.candidates.iter();
             self.bytes += examples.len() * size_of::<Value>();
