@@ -69,6 +69,9 @@ pub(super) fn read(
     if declined.is_empty() {
         return Ok(batch);
     }
+    if batch.num_rows() == 0 {
+        return by_row(read);
+    }
     let mut rest = read.clone();
     rest.rows = declined
         .iter()

@@ -83,10 +83,10 @@ impl Membership {
 
     pub(super) fn set_window(&mut self, window: &Aggregate, event_times: &[i64]) {
         let step = window.step();
-        let spans = self
-            .times
-            .iter()
-            .map(|at| window.span_with(Timestamp::from_micros(*at), |time| floor(time, step)));
+        let spans = self.times.iter().map(
+            #[inline(always)]
+            |at| window.span_with(Timestamp::from_micros(*at), |time| floor(time, step)),
+        );
         if window.offset_micros > 0 {
             refill(
                 &mut self.bounds,
