@@ -223,9 +223,8 @@ def test_export_equals_the_training_set(lake: Lake, view: View, tmp_path: Path) 
         {"card_id": noise(n, 150), "at": row["event_time"]} for n, row in enumerate(payments(range(60_000)))
     ]
     pq.write_table(pa.Table.from_pylist(spine), tmp_path / "spine.parquet")
-    lake.shell.run(
-        f"covey dataset build set --service {view.name} --spine-file {tmp_path}/spine.parquet --timestamp at --part-rows 60000"
-    )
+    examples = f"--spine-file {tmp_path}/spine.parquet --timestamp at --part-rows 60000"
+    lake.shell.run(f"covey dataset build set --service {view.name} {examples}")
     with connect_in(lake.shell) as client:
         for name, store in lake.stores.items():
             for _ in range(2):
@@ -323,7 +322,8 @@ def test_cli_uses_an_aws_profile(lake: Lake, view: View, profile: str, tmp_path:
     shell.write("credentials", f"[keys]\naws_access_key_id = {key}\naws_secret_access_key = {secret}\n")
     address = store.upload(parquet(tmp_path, payments(range(5))), f"team/{view.name}")
     # Even a client that ignored the profile would stay on loopback.
-    settings = f"AWS_METADATA_ENDPOINT={lake.ambient.url} AWS_CONFIG_FILE=config AWS_SHARED_CREDENTIALS_FILE=credentials"
+    settings = f"AWS_METADATA_ENDPOINT={lake.ambient.url}"
+    settings += " AWS_CONFIG_FILE=config AWS_SHARED_CREDENTIALS_FILE=credentials"
     push = f"{settings} covey feature push {view.name} --file {address}"
     unset = "unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_REGION AWS_ALLOW_HTTP;"
     assert "`typo` is not defined" in shell.run(f"{unset} AWS_PROFILE=typo {push}", code=1)
