@@ -85,6 +85,13 @@ pub(super) fn buffer_bytes(ctx: &Context) -> u64 {
     (ctx.memory.requests.caller_limit() / BUFFER_SHARES).min(BUFFER_BYTES_MAX)
 }
 
+/// One more writer for large parts, if there is memory to spare. It keeps the CPUs busy while another writer stores a chunk or has no
+/// part left.
+pub(super) fn extra_writers(ctx: &Context, parts: &[DatasetPart]) -> usize {
+    let has_memory = ctx.memory.requests.caller_limit() / BUFFER_SHARES >= 2 * BUFFER_BYTES_MAX;
+    usize::from(has_memory && parts.first().is_some_and(|part| part.rows > SLICE_ROWS_MAX))
+}
+
 /// The number of examples in a slice, which are in memory together with their features.
 pub(super) fn slice_rows(ctx: &Context, part: &DatasetPart) -> usize {
     let rows = match part.row_bytes {

@@ -17,7 +17,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::assembly::{self, BuildSummary, CONCURRENT_PARTS, Run};
 use super::inputs::{Build, BuildInputs};
-use super::memory::RUN_PARTS_MAX;
+use super::memory::{RUN_PARTS_MAX, extra_writers};
 use super::{registration, with_step_deadline};
 
 /// The name of a build's coordinator in the log.
@@ -91,7 +91,7 @@ impl LoadedBuild {
                 inputs: &self.inputs,
             };
             let (shared, parts) = (
-                self.shared_run(&run),
+                self.shared_run(ctx, &run),
                 &parts[run.start as usize..run.end as usize],
             );
             let prepare = move || async move {
@@ -118,14 +118,14 @@ impl LoadedBuild {
         })
     }
 
-    fn shared_run(&self, run: &Range<u64>) -> Arc<SharedRun> {
+    fn shared_run(&self, ctx: &Context, run: &Range<u64>) -> Arc<SharedRun> {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         runs.retain(|_, shared| shared.strong_count() > 0);
         let known = runs.entry((run.start, run.end)).or_default();
         known.upgrade().unwrap_or_else(|| {
             let shared = Arc::new(SharedRun {
                 prepared: OnceCell::new(),
-                writers: Semaphore::new(CONCURRENT_PARTS),
+                writers: Semaphore::new(CONCURRENT_PARTS + extra_writers(ctx, &self.build.parts)),
             });
             *known = Arc::downgrade(&shared);
             shared
