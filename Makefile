@@ -98,9 +98,27 @@ bench: release ## run every benchmark in a release build; prints tables and writ
 	@deploy/prerequisites.sh --bench
 	@$(RELEASE) bench --all --output-dir bench-results
 
-# The recorded binary of release 0.2.0, which the compatibility tests also use.
-RECORDED_RELEASE = $(wildcard ../shared/compat/338050b/covey.zst)
-BASELINE ?= $(if $(RECORDED_RELEASE),$(TARGET_DIR)/covey-0.2.0)
+# The recorded binary of release 0.3.0, which the compatibility tests also use.
+RECORDED_RELEASE = $(wildcard ../shared/compat/b8b6233/covey.zst)
+BASELINE ?= $(if $(RECORDED_RELEASE),$(TARGET_DIR)/covey-0.3.0)
+
+$(TARGET_DIR)/covey-0.3.0:
+	@mkdir -p $(@D) && zstd --decompress --quiet $(RECORDED_RELEASE) -o $@ && chmod +x $@
+
+# Recorded results and their tables do not change the build.
+COMMIT ?= $(if $(BINARY),$(error BINARY needs COMMIT),$(shell git rev-parse --short=8 HEAD)$(shell git diff --quiet HEAD -- . ':!docs' ':!README.md' || echo -dirty))
+
+.PHONY: figures
+figures: $(if $(BINARY),,release) python-environment $(BASELINE) ## record the benchmarks NAMES, or all, on the release build or BINARY, and regenerate their tables
+	@$(if $(BINARY),,deploy/prerequisites.sh --bench)
+	@$(MAKE) --no-print-directory python-install COVEY=$(or $(BINARY),$(RELEASE))
+	@$(CACHE)/peers/use-cases/bin/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
+	@PYTHONPATH=python/benchmarks $(PYTHON)/environment/bin/python -m figures run $(or $(BINARY),$(RELEASE)) $(NAMES) \
+		--commit $(COMMIT) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
+
+.PHONY: figures-tables
+figures-tables: ## regenerate the benchmark tables from the recorded results
+	@PYTHONPATH=python/benchmarks python3 -B -m figures write
 
 .PHONY: use-cases-bench
 use-cases-bench: release ## run `covey bench use-cases`
@@ -109,9 +127,8 @@ use-cases-bench: release ## run `covey bench use-cases`
 	@$(RELEASE) bench use-cases --output-dir bench-results
 
 .PHONY: history-bench
-history-bench: release ## run `covey bench history`, and compare online reads and writes with the binary BASELINE or release 0.2.0
+history-bench: release $(BASELINE) ## run `covey bench history`, and compare online reads and writes with the binary BASELINE or release 0.3.0
 	@deploy/prerequisites.sh --bench
-	@$(if $(RECORDED_RELEASE),zstd --decompress --quiet --force $(RECORDED_RELEASE) -o $(TARGET_DIR)/covey-0.2.0 && chmod +x $(TARGET_DIR)/covey-0.2.0)
 	@$(RELEASE) bench history --output-dir bench-results $(if $(BASELINE),--baseline $(BASELINE))
 
 # As root, the nodes run in network namespaces with every fault; otherwise on loopback with the faults that need neither, and the
@@ -198,7 +215,7 @@ python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Pa
 	@for system in covey parquet; do $(PYTHON)/environment/bin/python python/benchmarks/frames.py $$system || exit 1; done
 	@$(CACHE)/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
 	@$(PYTHON)/environment/bin/python python/benchmarks/backfill.py
-	@$(PYTHON)/environment/bin/python python/benchmarks/client_overhead.py --build release --output bench-results/python-client.json
+	@$(PYTHON)/environment/bin/python python/benchmarks/client_overhead.py $(RELEASE)
 	@$(MAKE) --no-print-directory suggest-bench
 
 .PHONY: suggest-bench
@@ -368,17 +385,6 @@ sources-bench: release python-environment ## benchmark a Kafka source and table 
 backup-bench: release python-environment ## benchmark backups and restores, and the size of an incremental backup
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@$(PYTHON)/environment/bin/python python/benchmarks/backups.py $(RELEASE)
-
-.PHONY: catalog-bench
-catalog-bench: release python-environment ## compare the cost of a large and a small catalog; writes bench-results/catalog.json
-	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
-	@$(PYTHON)/environment/bin/python python/benchmarks/catalog.py $(RELEASE) --build "release $$(git describe --always --dirty)"
-
-.PHONY: vector-restart-bench
-vector-restart-bench: release python-environment ## time a restart to indexed vector search; writes bench-results/vector-restart.json
-	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
-	@$(PYTHON)/environment/bin/python python/benchmarks/vector_restart.py $(RELEASE) \
-		--build "release $$(git describe --always --dirty)" --output bench-results/vector-restart.json
 
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original

@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 
 import numpy as np
 import pyarrow as pa
+from measured_node import free_port
 
 import covey
 
@@ -75,7 +76,7 @@ class Benchmark:
         self._start()
 
     def _start(self) -> None:
-        self._client = covey.start(self._directory / "node", timeout=600)
+        self._client = covey.start(self._directory / "node", port=free_port(), timeout=600)
         assert self._client.node  # noqa: S101 (for the type checker)
         self._endpoint = f"http://{self._client.node.endpoint}"
         self._relay = Relay(self._endpoint)

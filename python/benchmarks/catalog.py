@@ -1,20 +1,17 @@
 """Measures how a node's idle CPU, `apply` and predictions depend on the size of its catalog.
 
-Usage: python catalog.py BINARY --build NAME [--sizes SMALL LARGE] [--output FILE]. Needs Linux.
+Usage: python catalog.py BINARY [--sizes SMALL LARGE]. Prints one JSON object. Needs Linux.
 """
 
 from __future__ import annotations
 
 import argparse
-import ctypes
 import json
 import os
-import socket
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from datetime import datetime, timezone
 from pathlib import Path
 
@@ -22,6 +19,7 @@ import lightgbm
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+from measured_node import Node, running
 
 import covey
 
@@ -29,19 +27,6 @@ SETTLE_SECONDS, IDLE_SECONDS = 10, 30
 APPLIES, PREDICTIONS = 10, 1000
 # Lets the background work of a change finish, so that its CPU time is counted.
 APPLY_PAUSE_SECONDS = 0.3
-
-
-@contextmanager
-def node(directory: Path) -> Iterator[covey.Client]:
-    """Runs a node on a free port. With `stays`, the process ID is the server's and not its watchdog's."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-    with covey.start(directory, port=port, stays=True, timeout=600) as client:
-        try:
-            yield client
-        finally:
-            if client.node:
-                client.node.stop()
 
 
 def view(name: str, description: str = "") -> covey.FeatureView:
@@ -58,15 +43,12 @@ def view(name: str, description: str = "") -> covey.FeatureView:
 class Benchmark:
     """One node whose catalog grows."""
 
-    def __init__(self, client: covey.Client, directory: Path) -> None:
-        assert client.node  # noqa: S101 (for the type checker)
-        self._client, self._model, self._clock = client, directory / "model.txt", ctypes.c_int()
-        if error := ctypes.CDLL(None).clock_getcpuclockid(client.node.process_id, ctypes.byref(self._clock)):
-            raise OSError(error, os.strerror(error))
+    def __init__(self, node: Node, directory: Path) -> None:
+        self._node, self._client, self._model = node, node.client, directory / "model.txt"
         amounts = np.arange(100.0)
         rows = lightgbm.Dataset(amounts.reshape(-1, 1), amounts)
         lightgbm.train({"verbose": -1, "num_threads": 1}, rows, num_boost_round=3).save_model(self._model)
-        client.apply(covey.Entity(name="card", join_keys={"card_id": "int64"}))
+        node.client.apply(covey.Entity(name="card", join_keys={"card_id": "int64"}))
 
     def grow(self, numbers: range) -> None:
         """Adds a view, a service, a model and a deployment for each number, and predicts once with each."""
@@ -94,13 +76,13 @@ class Benchmark:
         self, call: Callable[[int], object], count: int, pause: float = 0
     ) -> tuple[float, float, float]:
         """Returns the median latency, and the node's CPU time and the elapsed time per call, in seconds."""
-        cpu, began, latencies = time.clock_gettime(self._clock.value), time.perf_counter(), []
+        cpu, began, latencies = self._node.cpu_seconds(), time.perf_counter(), []
         for number in range(count):
             started = time.perf_counter()
             call(number)
             latencies.append(time.perf_counter() - started)
             time.sleep(pause)
-        cpu, elapsed = time.clock_gettime(self._clock.value) - cpu, time.perf_counter() - began
+        cpu, elapsed = self._node.cpu_seconds() - cpu, time.perf_counter() - began
         return statistics.median(latencies), cpu / count, elapsed / count
 
     def measure(self, size: int) -> dict[str, float]:
@@ -132,31 +114,19 @@ def main() -> None:
     """Runs the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--build", required=True, help="the binary's profile and commit, for the report")
     parser.add_argument("--sizes", type=int, nargs=2, default=[50, 500])
-    parser.add_argument("--output", type=Path, default=Path("bench-results/catalog.json"))
     options = parser.parse_args()
     if not 1 < options.sizes[0] < options.sizes[1]:
         parser.error("--sizes must be ascending and at least 2")
-    os.environ["COVEY_BINARY"] = options.binary
     results = []
-    with tempfile.TemporaryDirectory() as directory, node(Path(directory, "node")) as client:
-        benchmark = Benchmark(client, Path(directory))
+    with tempfile.TemporaryDirectory() as directory, running(options.binary, Path(directory, "node")) as node:
+        benchmark = Benchmark(node, Path(directory))
         for numbers in (range(options.sizes[0]), range(*options.sizes)):
             benchmark.grow(numbers)
             results.append(benchmark.measure(numbers.stop))
     small, large = results
-    cpus = [it for it in Path("/proc/cpuinfo").read_text().splitlines() if it.startswith("model name")]
-    report = {
-        "build": options.build,
-        "cpu": cpus[0].partition(": ")[2] if cpus else os.uname().machine,
-        "small": small,
-        "large": large,
-        "ratio": {key: large[key] / small[key] for key in small},
-    }
-    options.output.parent.mkdir(parents=True, exist_ok=True)
-    options.output.write_text(json.dumps(report, indent=2) + "\n")
-    print(json.dumps(report))
+    ratio = {key: large[key] / small[key] for key in small}
+    print(json.dumps({"small": small, "large": large, "ratio": ratio}))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Measures the time that the client adds to a single-row read, prediction and vector search.
 
-Usage: python client_overhead.py --build release [--output FILE] [--rounds N]. Prints one JSON object.
+Usage: python client_overhead.py BINARY [--rounds N]. Prints one JSON object.
 """
 
 from __future__ import annotations
@@ -8,14 +8,11 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import platform
-import socket
 import statistics
 import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +20,7 @@ import grpc
 import numpy as np
 import pyarrow as pa
 from google.protobuf.message import Message
+from measured_node import running
 
 import covey
 from covey.v1 import common_pb2 as common
@@ -152,42 +150,22 @@ def measure(case: Case, rounds: int) -> dict[str, float]:
     return {name: round(value, 3) for name, value in medians.items()}
 
 
-def free_port() -> int:
-    """A port that no other client connects to by default."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
 def main() -> None:
     """Runs the benchmark on one node."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--build", required=True, help="how the node was built, for the record")
-    parser.add_argument("--output", type=Path, help="a file that also receives the results")
+    parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rounds", type=int, default=100)
     arguments = parser.parse_args()
     with (
         tempfile.TemporaryDirectory() as directory,
-        covey.start(Path(directory) / "node", port=free_port()) as client,
+        running(arguments.binary, Path(directory, "node")) as node,
     ):
-        if client.node is None:
-            raise RuntimeError("the client has no local node")
+        client = node.client
         load(client)
-        target = client.node.endpoint.removeprefix("http://")
+        target = node.endpoint.removeprefix("http://")
         with grpc.insecure_channel(target, [("grpc.enable_http_proxy", 0)]) as channel:
             results = {name: measure(case, arguments.rounds) for name, case in cases(client, channel).items()}
-    versions = {name: version(name) for name in ("grpcio", "protobuf", "pyarrow")}
-    report = {
-        "build": arguments.build,
-        "cpus": os.cpu_count(),
-        "versions": {"python": platform.python_version(), **versions},
-        "calls": arguments.rounds * CALLS_PER_ROUND,
-        "cases": results,
-    }
-    print(json.dumps(report))
-    if arguments.output:
-        arguments.output.parent.mkdir(parents=True, exist_ok=True)
-        arguments.output.write_text(json.dumps(report, indent=2) + "\n")
+    print(json.dumps(results))
 
 
 if __name__ == "__main__":

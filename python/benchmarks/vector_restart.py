@@ -6,6 +6,7 @@ import argparse
 import json
 import os
 import shutil
+import statistics
 import tempfile
 import time
 from datetime import datetime, timezone
@@ -15,6 +16,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+from measured_node import free_port
 
 import covey
 
@@ -59,7 +61,7 @@ def restart(directory: Path, vectors: Floats) -> dict[str, float]:
     """Starts the node, measures it, and stops it once its index is stored."""
     queries = generate(QUERIES, len(vectors), seed=2)
     started = time.perf_counter()
-    with covey.start(directory, timeout=TIMEOUT_SECONDS) as client:
+    with covey.start(directory, port=free_port(), timeout=TIMEOUT_SECONDS) as client:
         result = {"node_ready_s": time.perf_counter() - started}
         # Polling with searches would scan the rows, and delay the index.
         while client.index_status("items")["state"].to_pylist() == ["building"]:
@@ -81,17 +83,18 @@ def restart(directory: Path, vectors: Floats) -> dict[str, float]:
 def measure(directory: Path, rows: int) -> dict[str, Any]:
     """Restarts without a file, with a current one, and with an outdated one."""
     vectors, derived = generate(rows, rows, seed=1), directory / "state" / "derived"
-    with covey.start(directory, timeout=TIMEOUT_SECONDS) as client:
+    with covey.start(directory, port=free_port(), timeout=TIMEOUT_SECONDS) as client:
         declare(client)
         push(client, vectors)
         declare(client, covey.VectorIndex("embedding"))
     shutil.rmtree(derived, ignore_errors=True)
     rebuilt = restart(directory, vectors)
-    stored = [restart(directory, vectors) for _ in range(RESTARTS)]
+    runs = [restart(directory, vectors) for _ in range(RESTARTS)]
+    stored = {key: statistics.median(run[key] for run in runs) for key in rebuilt}
     (file,) = derived.glob("vectors-*")
     outdated, changed = file.read_bytes(), int(rows * CHANGED_SHARE)
     vectors[:changed] = generate(changed, rows, seed=3)
-    with covey.start(directory, timeout=TIMEOUT_SECONDS) as client:
+    with covey.start(directory, port=free_port(), timeout=TIMEOUT_SECONDS) as client:
         push(client, vectors[:changed])
     file.write_bytes(outdated)
     return {"rebuilt": rebuilt, "stored": stored, "outdated": restart(directory, vectors)}
@@ -102,26 +105,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rows", type=int, default=200_000)
-    parser.add_argument("--build", required=True, help="the node's profile and commit, for the record")
-    parser.add_argument("--output", type=Path, required=True)
     options = parser.parse_args()
     os.environ["COVEY_BINARY"] = options.binary
-    models = [
-        line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")
-    ]
-    cpu = models[0].partition(": ")[2] if models else None
-    result = {
-        "build": options.build,
-        "cpu": cpu,
-        "cpus": os.cpu_count(),
-        "rows": options.rows,
-        "dimension": DIMENSION,
-    }
     with tempfile.TemporaryDirectory() as directory:
-        result |= measure(Path(directory) / "node", options.rows)
-    options.output.parent.mkdir(parents=True, exist_ok=True)
-    options.output.write_text(json.dumps(result, indent=2) + "\n")
-    print(json.dumps(result))
+        print(json.dumps(measure(Path(directory) / "node", options.rows)))
 
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ mod trees;
 mod use_cases;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use comfy_table::Table;
@@ -190,6 +191,12 @@ fn print_partial(results: Measurements) -> Measurements {
 fn with_owned_names(results: Measurements) -> Vec<(String, f64)> {
     let owned = |(name, value): (&str, f64)| (name.to_owned(), value);
     results.into_iter().map(owned).collect()
+}
+
+/// The duration of a timed load. `COVEY_BENCH_SMOKE` shortens it, for runs that only check that a benchmark works.
+fn load_duration(full: Duration) -> Duration {
+    let is_smoke_test = std::env::var_os("COVEY_BENCH_SMOKE").is_some();
+    if is_smoke_test { full / 20 } else { full }
 }
 
 /// The value at this quantile (0 to 1) of sorted values.

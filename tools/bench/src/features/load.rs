@@ -13,7 +13,7 @@ use super::redis::RedisClient;
 use super::release::PaymentsClient;
 use super::store::{Predictor, Reader};
 use super::{check, values};
-use crate::{percentile, process};
+use crate::{load_duration, percentile, process};
 
 /// The warm-up period, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(300);
@@ -115,7 +115,7 @@ async fn run(
     next: &Arc<AtomicU64>,
     time: Duration,
 ) -> Result<(Vec<Session>, Vec<f64>)> {
-    let deadline = Instant::now() + time;
+    let deadline = Instant::now() + load_duration(time);
     let clients = sessions.into_iter().map(|mut session| {
         let next = Arc::clone(next);
         tokio::spawn(async move {

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 
 use super::target::{Session, Target};
-use crate::{percentile, process};
+use crate::{load_duration, percentile, process};
 
 /// The warm-up period, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(300);
@@ -91,7 +91,7 @@ async fn run(
     counter: &RowCounter,
     time: Duration,
 ) -> Result<(Vec<Session>, Vec<f64>)> {
-    let deadline = Instant::now() + time;
+    let deadline = Instant::now() + load_duration(time);
     let clients = sessions.into_iter().map(|mut session| {
         let counter = counter.clone();
         tokio::spawn(async move {

@@ -1,0 +1,1 @@
+"""Records benchmark results and generates their tables. See docs/benchmarks/method.md."""

@@ -1,0 +1,1 @@
+"""Benchmarks on real flights. See docs/benchmarks/flights.md."""
