@@ -115,7 +115,7 @@ impl From<Status> for CreateError {
 ///
 /// It blocks on the destination, so a node must call it on a blocking thread.
 pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backup, CreateError> {
-    let (store, name) = (Store::open(request.root, request.connections)?, request.name());
+    let (store, name) = (Store::connect(request.root, request.connections)?, request.name());
     let path = request.root.join(&name);
     if Backup::exists_at(&store, &path)? {
         let message = format!("backup `{name}` already exists for this second");
@@ -133,7 +133,7 @@ pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backu
 
 /// Cleans up after a call of [`create`] that was dropped before it completed.
 pub fn abandon(request: &Request<'_>) -> Result<(), BackupError> {
-    Store::open(request.root, request.connections)?.abandon(&request.root.join(request.name()))
+    Store::connect(request.root, request.connections)?.abandon(&request.root.join(request.name()))
 }
 
 async fn write(source: &impl Source, request: &Request<'_>, store: &Store) -> Result<Backup, CreateError> {

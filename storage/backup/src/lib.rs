@@ -301,7 +301,7 @@ impl Backup {
 
     /// Whether the backup with this name is in `root`.
     pub fn is_in(root: &Path, connections: &BucketConnections, name: &str) -> Result<bool, BackupError> {
-        Self::exists_at(&Store::open(root, connections)?, &root.join(name))
+        Self::exists_at(&Store::connect(root, connections)?, &root.join(name))
     }
 
     /// Whether a directory holds a complete backup.

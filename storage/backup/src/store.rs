@@ -34,11 +34,11 @@ pub enum PendingFile {
 impl Store {
     /// Selects the backend for a command-line path.
     pub fn for_path(path: &Path) -> Result<Self, BackupError> {
-        Self::open(path, &BucketConnections::default())
+        Self::connect(path, &BucketConnections::default())
     }
 
     /// Selects the backend for a path on a node with these connections.
-    pub(crate) fn open(path: &Path, connections: &BucketConnections) -> Result<Self, BackupError> {
+    pub(crate) fn connect(path: &Path, connections: &BucketConnections) -> Result<Self, BackupError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
         };
