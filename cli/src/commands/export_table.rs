@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_proto::v1;
 
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct TableFlags {
+pub struct TableFlags {
     /// Export to this TABLE or SCHEMA.TABLE, which is created if it is missing. The export location is then a database, such as
     /// postgresql://HOST:PORT/NAME. Repeating the export adds no rows
     #[arg(long, value_name = "TABLE", requires = "export_to")]
