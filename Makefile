@@ -59,7 +59,7 @@ test-unit: nextest ## run only the unit tests of the core build, which need no P
 
 .PHONY: test-long
 test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Debezium, Kubernetes, MinIO, Azurite, Spark, text and vector tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test debezium-test kubernetes-test minio-test cloud-test spark-test text-test native-test jepsen-splits jepsen-long
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test sql-source-test kafka-test debezium-test kubernetes-test minio-test cloud-test spark-test text-test native-test jepsen-splits jepsen-long
 
 .PHONY: native-test
 native-test: release python-environment ## test vector search and storage with the release build's NumKong and RocksDB
@@ -372,6 +372,14 @@ lake-test: release python-environment ## follow LAKE_SEQUENCES=10 random Delta a
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_LAKE_SEQUENCES=$(LAKE_SEQUENCES) COVEY_LAKE_SEED=$(FIRST) COVEY_LAKE_STEPS=30 \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_lake_property.py
+
+SQL_SEQUENCES ?= 10
+
+.PHONY: sql-source-test
+sql-source-test: release python-environment ## ingest SQL_SEQUENCES=10 random transaction histories from seed FIRST while nodes and PostgreSQL are killed
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@cd python && COVEY_SQL_SEQUENCES=$(SQL_SEQUENCES) COVEY_SQL_SEED=$(FIRST) COVEY_SQL_STEPS=20 \
+		$(PYTHON)/environment/bin/python -m pytest tests/test_sql_source_property.py
 
 # It uses the tests' launcher, and their Kafka, Delta and Iceberg clients.
 .PHONY: sources-bench

@@ -1,7 +1,7 @@
 """Measures a Kafka source's throughput and latency, the CPU time of polling a table, and peak memory.
 
 Usage: python sources.py COVEY [--brokers HOST:PORT] [--output FILE]. Needs confluent-kafka, deltalake and
-pyiceberg, and `python/tests` in PYTHONPATH. Prints one JSON object.
+pyiceberg, and `python/tests` in PYTHONPATH. Prints one JSON object, with the results of `sql_source.py`.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ import deltalake
 import launcher
 import pyarrow as pa
 import pyarrow.parquet as pq
+import sql_source
 from confluent_kafka import Consumer, Producer, TopicPartition
 from pyiceberg.catalog.sql import SqlCatalog
 
@@ -287,6 +288,7 @@ def main() -> None:
     parser.add_argument("covey", help="the release binary")
     parser.add_argument("--brokers", help="brokers that create topics on demand [default: a mock cluster]")
     parser.add_argument("--rows", type=int, default=600_000)
+    parser.add_argument("--sql-rows", type=int, help="rows in PostgreSQL [default: five times --rows]")
     parser.add_argument("--output", type=Path, help="also write the results to this file")
     arguments = parser.parse_args()
     os.environ["COVEY_BINARY"] = arguments.covey
@@ -308,6 +310,7 @@ def main() -> None:
         results |= throughput(node, brokers, rows, messages)
         results |= latency(node, brokers, messages, results["kafka_rows_per_s"] / 2)
         results |= {"peak_mib": node.peak_mib(), "memory_mib": MEMORY_MIB}
+    results |= sql_source.measure(arguments.sql_rows or 5 * arguments.rows)
     text = json.dumps({name: round(value, 3) for name, value in results.items()}, indent=2)
     print(text)
     if arguments.output:

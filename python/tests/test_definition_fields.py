@@ -59,9 +59,10 @@ EFFECTIVE = {
     "Source": "name view from rename every_micros options",
     "SourceOptions": (
         "lag_max_micros file_options mode catalog format schema_registry envelope start start_at_micros "
-        "consumer_group connection on_recreate"
+        "consumer_group connection on_recreate sql"
     ),
     "SourceOptions.IcebergCatalog": "url table warehouse connection",
+    "SourceOptions.Sql": "table query cursor overlap_micros snapshot_every_micros",
     "DatasetSpec": "name service spine label negative_sampling keep",
     "NegativeSampling": "fraction seed",
     "Spine": "view file served grid",

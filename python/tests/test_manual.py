@@ -100,6 +100,7 @@ def test_every_page_with_commands_has_its_test() -> None:
     pages = {str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")}
     with_commands = {page for page in pages - TESTED_PAGES if runnable_commands(page)}
     guides = {ROLLOUTS, VECTORS, EXTERNAL_MODELS, DELTA, ICEBERG, KAFKA, EMBEDDINGS}
+    guides.add("docs/guides/ingest-database.md")  # In `test_sql_source.py`.
     assert with_commands == {TOUR, *OPERATIONS, *guides, WEB_UI}
 
 

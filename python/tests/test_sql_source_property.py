@@ -1,0 +1,93 @@
+"""A view equals its table after random transactions, some late, while nodes and the database are killed.
+
+COVEY_SQL_SEQUENCES is the number of sequences, COVEY_SQL_SEED the seed of the first one, and COVEY_SQL_STEPS
+their length.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+
+import pyarrow as pa
+import pytest
+from databases.payments import Payments, Sqlite, node_options
+from databases.postgres import Postgres, postgres
+from launcher import Cluster
+
+SEQUENCES = int(os.environ.get("COVEY_SQL_SEQUENCES", "1"))
+SEED = int(os.environ.get("COVEY_SQL_SEED", "0"))
+STEPS = int(os.environ.get("COVEY_SQL_STEPS", "4"))
+CARDS, ROWS = 5, 60
+
+
+def transaction(random: Random, table: Payments, keys: list[int]) -> str:
+    """Few distinct values make rows return to earlier ones. A negative amount is invalid."""
+    statements, is_snapshot = [], not table.source.cursor
+    for key in keys:
+        card = random.randrange(CARDS) if is_snapshot else key % CARDS
+        row = (key, f"c{card}", key + random.choice([0, -3 * 24 * 60]), random.choice([-1, 1.25, 1.25, 8, 8]))
+        statements.append(table.upsert(row, deleted=random.random() < 0.15))
+        if is_snapshot and random.random() < 0.15:
+            statements.append(f"DELETE FROM {table.name} WHERE id = {key}")
+    return "; ".join(statements)
+
+
+def step(random: Random, cluster: Cluster, server: Postgres, tables: list[Payments], fault: str) -> None:
+    keys = random.sample(range(1, ROWS), 36)
+    with ExitStack() as late:
+        for table in tables:
+            late.enter_context(table.database.transaction(transaction(random, table, keys[:12])))
+            table.execute(f"BEGIN; {transaction(random, table, keys[12:24])}; COMMIT")
+        # The sources see later cursor values than those of the open transactions.
+        for table in tables:
+            table.converge()
+        for table in tables:
+            end = random.choice(["COMMIT", "COMMIT", "ROLLBACK"])
+            table.execute(f"BEGIN; {transaction(random, table, keys[18:])}; {end}")
+        if fault == "database":
+            server.kill()
+            server.start()
+        elif fault == "nodes":
+            for node in random.sample(cluster.nodes, random.randint(1, 3)):
+                node.kill()
+    stopped = [node for node in cluster.nodes if not node.is_started]
+    for node in stopped:
+        node.start()
+    cluster.connect_to(cluster.nodes[0])
+
+
+def check_windows(table: Payments) -> None:
+    """The windows reach back a day, so they lack the rows that were moved to before the start."""
+    cards, rows = [f"c{it}" for it in range(CARDS)], table.expected()
+    found = pa.table(
+        table.cluster.client.features(table.name, {"card_id": cards}, consistency="linearizable")
+    )
+    for card, vector in zip(cards, found.to_pylist(), strict=True):
+        amounts = [amount for _, owner, minute, amount in rows if owner == card and minute >= 0]
+        assert (vector["total"] or 0, vector["payments"] or 0) == (sum(amounts), len(amounts))
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + SEQUENCES))
+def test_rows_and_windows_equal_those_of_the_table(tmp_path: Path, seed: int) -> None:
+    random = Random(seed)  # noqa: S311 (test data)
+    with (
+        postgres() as server,
+        Cluster(tmp_path, *node_options(tmp_path, server), nodes=3, replication_factor=3) as cluster,
+    ):
+        cluster.wait_until_replicated()
+        tables = []
+        for database in (server, Sqlite(tmp_path / "shop.db")):
+            for cursor in ("version", "Changed At", ""):
+                table = Payments(cluster, database)
+                table.execute(transaction(random, table, list(range(1, ROWS, 2))))
+                table.apply(**({"cursor": cursor, "overlap": "1h"} if cursor else {"mode": "follow"}))
+                tables.append(table)
+        for number in range(STEPS):
+            step(random, cluster, server, tables, ["nodes", "database", "nodes", "none"][number % 4])
+            random.choice([it for it in tables if it.source.cursor]).settle()
+            for table in tables:
+                table.converge()
+                check_windows(table)
