@@ -78,7 +78,7 @@ def test_the_guide_serves_a_feature(shell: Shell, server: Postgres) -> None:
     (shell.directory / "drivers").symlink_to(library("postgresql").parents[1])
     for name, text in files(GUIDE).items():
         shell.write(name, text.replace("postgresql://db:5432/shop", server.address))
-    _install, start, apply, status, read = commands(GUIDE)
+    start, apply, status, read = commands(GUIDE)
     shell.run(start.replace("postgresql://db:5432/shop", server.address))
     shell.run(apply)
     shell.wait_for(read, "55.5")
@@ -110,7 +110,7 @@ def test_a_correction_does_not_change_past_reads(table: Payments) -> None:
     table.converge()
     for time, total in ((before, 5), (None, 8)):
         features = table.cluster.client.features(table.name, {"card_id": ["a"]}, time=time)
-        assert pa.table(features)["total"].to_pylist() == [total]
+        assert pa.table(features)[f"{table.name}:total"].to_pylist() == [total]
 
 
 @BOTH_DATABASES
@@ -236,7 +236,12 @@ def test_a_missing_driver_is_reported(tmp_path: Path) -> None:
 @BOTH_MODES
 def test_a_stored_stream_moves_an_event_to_its_new_entity(table: Payments, mode: dict[str, str]) -> None:
     event = covey.Entity("payment", {"id": "int64"})
-    derived = replace(table.view, name=f"{table.name}_cards", stream=table.name)
+    derived = replace(
+        table.view,
+        name=f"{table.name}_cards",
+        columns={"id": "int64", "amount": "float64"},
+        stream=table.name,
+    )
     columns = {"card_id": "string", "amount": "float64"}
     table.view = covey.FeatureView(table.name, event, columns, event_key="id", stream=table.name)
     table.cluster.client.apply(CARD, event, table.view, derived)

@@ -67,7 +67,8 @@ def check_windows(table: Payments) -> None:
     )
     for card, vector in zip(cards, found.to_pylist(), strict=True):
         amounts = [amount for _, owner, minute, amount in rows if owner == card and minute >= 0]
-        assert (vector["total"] or 0, vector["payments"] or 0) == (sum(amounts), len(amounts))
+        windows = [vector[f"{table.name}:{name}"] or 0 for name in ("total", "payments")]
+        assert windows == [sum(amounts), len(amounts)]
 
 
 @pytest.mark.parametrize("seed", range(SEED, SEED + SEQUENCES))

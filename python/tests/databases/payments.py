@@ -86,7 +86,7 @@ class Payments:
         if "query" in options:
             options |= {"table": "", "query": options["query"].replace("@", self.name)}
         self.source = replace(self.source, **options)
-        service = covey.FeatureService(self.name, [self.name])
+        service = covey.FeatureService(self.name, views=[self.name])
         launcher.eventually(lambda: self.cluster.client.apply(CARD, self.view, service, self.source))
 
     def remove(self) -> None:

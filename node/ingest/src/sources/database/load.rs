@@ -7,7 +7,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::LeaseOwner;
 use covey_state::rows::source::Counts;
 use futures::StreamExt as _;
-use futures::future::{BoxFuture, try_join};
+use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
@@ -100,12 +100,16 @@ impl Poll<'_> {
         let read = async move {
             while let Some(batch) = gathered.next().await? {
                 // If a write has failed, its error ends the load.
-                let _ = sender.send(batch).await;
+                if sender.send(batch).await.is_err() {
+                    break;
+                }
             }
             drop(sender);
             Ok::<_, IngestError>((gathered.rows.keys, gathered.rows.skipped))
         };
-        let ((keys, mut counts), written) = try_join(read, self.write_all(receiver)).await?;
+        // Writes finish after a failed read too, so that none arrives during the next poll's comparison.
+        let (read, written) = join(read, self.write_all(receiver)).await;
+        let (written, (keys, mut counts)) = (written?, read?);
         let (mut keys, mut previous) = (keys.finish().await?, None);
         while let Some(key) = keys.next_if(|_| true).await? {
             if previous.replace(key) == Some(key) {
