@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -263,6 +264,21 @@ def test_a_retry_after_a_crash_writes_once(shop: Setup, victim: str, phase: str)
             shop.wait_for_blocked(2)
     assert ("already exported" in retry.result()) == (phase == "commit" and victim != "database")
     assert shop.keys(table) == list(range(ROWS))
+
+
+def test_a_killed_client_cancels_the_running_statement(shop: Setup) -> None:
+    shop.create("canceled")
+    node = shop.cluster.nodes[0]
+    words = f"dataset export fraud --to {shop.server.address} --connection shop --table canceled".split()
+    with shop.server.transaction("LOCK canceled IN SHARE MODE"):
+        with subprocess.Popen([node.binary, *words, "--endpoint", node.endpoint]) as client:
+            try:
+                shop.wait_for_blocked(1)
+            finally:
+                client.kill()
+        shop.wait_for_blocked(0)
+    assert "already" not in shop.export("canceled")
+    assert shop.keys("canceled") == list(range(ROWS))
 
 
 def test_another_driver_takes_its_database_from_the_connection(shop: Setup) -> None:
