@@ -110,7 +110,7 @@ def test_a_correction_does_not_change_past_reads(table: Payments) -> None:
     table.converge()
     for time, total in ((before, 5), (None, 8)):
         features = table.cluster.client.features(table.name, {"card_id": ["a"]}, time=time)
-        assert pa.table(features)[f"{table.name}:total"].to_pylist() == [total]
+        assert pa.table(features)[f"{table.name}__total"].to_pylist() == [total]
 
 
 @BOTH_DATABASES
@@ -279,8 +279,8 @@ def test_postgres_types_keep_their_values(table: Payments) -> None:
         ("'[1,3)'::int4range", "string", "[1,3)"),
         ("interval '2 days'", "string", "2 days"),
         ("'ab'::bytea", "bytes", b"ab"),
-        ("ARRAY[1, 2]", "list<int64>", [1, 2]),
-        ("ARRAY[1.125]", "list<float64>", [1.125]),
+        ("ARRAY[1, 2]", "list(int64)", [1, 2]),
+        ("ARRAY[1.125]", "list(float64)", [1.125]),
         ("date '2025-03-01'", "date", date(2025, 3, 1)),
         ("timestamp '2025-03-01 12:00'", "timestamp", noon),
         ("timestamptz '2025-03-01 21:00+09'", "timestamp", noon),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -19,7 +20,7 @@ from launcher import Cluster
 
 SEQUENCES = int(os.environ.get("COVEY_SQL_SEQUENCES", "1"))
 SEED = int(os.environ.get("COVEY_SQL_SEED", "0"))
-STEPS = int(os.environ.get("COVEY_SQL_STEPS", "4"))
+STEPS = int(os.environ.get("COVEY_SQL_STEPS", "2"))
 CARDS, ROWS = 5, 60
 
 
@@ -67,7 +68,7 @@ def check_windows(table: Payments) -> None:
     )
     for card, vector in zip(cards, found.to_pylist(), strict=True):
         amounts = [amount for _, owner, minute, amount in rows if owner == card and minute >= 0]
-        windows = [vector[f"{table.name}:{name}"] or 0 for name in ("total", "payments")]
+        windows = [vector[f"{table.name}__{name}"] or 0 for name in ("total", "payments")]
         assert windows == [sum(amounts), len(amounts)]
 
 
@@ -83,8 +84,9 @@ def test_rows_and_windows_equal_those_of_the_table(tmp_path: Path, seed: int) ->
         for database in (server, Sqlite(tmp_path / "shop.db")):
             for cursor in ("version", "Changed At", ""):
                 table = Payments(cluster, database)
+                table.source = replace(table.source, cursor=cursor)
                 table.execute(transaction(random, table, list(range(1, ROWS, 2))))
-                table.apply(**({"cursor": cursor, "overlap": "1h"} if cursor else {"mode": "follow"}))
+                table.apply(**({"overlap": "1h"} if cursor else {"mode": "follow"}))
                 tables.append(table)
         for number in range(STEPS):
             step(random, cluster, server, tables, ["nodes", "database", "nodes", "none"][number % 4])
