@@ -220,23 +220,26 @@ def test_stale_version_hint_leads_to_gzipped_metadata(view: View, table: Remote)
         (metadata / f"v{version}.gz.metadata.json").write_bytes(content)
     table.append(payments([3]))
     (metadata / "version-hint.text").write_text("1")
-    error = view.shell.run(f"covey feature push {view.name} --file {table.location()}", code=1)
-    assert "version-hint.text` is stale" in error
-    assert Path(table.metadata_file()).name in error
-    Path(table.metadata_file()).unlink()
+    assert "may be stale" in view.shell.run(f"covey feature push {view.name} --file {table.location()} 2>&1")
     assert_pushes(view, table.location(), payments([1, 2]))
 
 
-def test_source_reports_a_stale_version_hint_until_it_is_deleted(view: View, table: Remote) -> None:
+def test_source_follows_a_lagging_version_hint_with_a_warning(view: View, table: Remote) -> None:
     table.append(payments([1]))
     hint = Path(table.location(), "metadata/version-hint.text")
     hint.write_text(Path(table.metadata_file()).name)
     view.add_source(table.location())
     assert_follows(view, payments([1]))
     table.append(payments([2]))
-    view.shell.wait_for("covey source list --output json", "is stale")
-    hint.unlink()
+    view.shell.wait_for("covey source list --output json", "may be stale")
+    published = hint.with_suffix(".new")
+    published.write_text(Path(table.metadata_file()).name)
+    table.append(payments([3]))
+    published.replace(hint)
     assert_follows(view, payments([1, 2]))
+    assert not view.source()["trouble"]
+    hint.unlink()
+    assert_follows(view, payments([1, 2, 3]))
     view.remove_source()
 
 

@@ -150,6 +150,13 @@ impl TableLog for Reader {
         let file = self.locate(&mut locator).await?;
         Ok(file.is_some_and(|file| stamp(&file) == version.stamp))
     }
+
+    async fn warning(&self) -> Option<String> {
+        match &*self.locator.lock().await {
+            Locator::Directory(directory) => directory.hint.warning(),
+            Locator::File | Locator::Catalog(_) => None,
+        }
+    }
 }
 
 fn stamp(file: &MetadataFile) -> String {

@@ -125,6 +125,16 @@ impl Table {
         Ok(false)
     }
 
+    /// Why the version that was last found to be current may not be.
+    pub async fn warning(&self) -> Option<String> {
+        for log in &self.logs {
+            if let Some(warning) = log.warning().await {
+                return Some(warning);
+            }
+        }
+        None
+    }
+
     /// Lists the current files of the table or directory.
     ///
     /// # Errors

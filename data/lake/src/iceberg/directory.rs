@@ -21,7 +21,7 @@ const LEAVES_MAX: usize = 1_000;
 pub(super) struct Directory {
     /// Whether it had files, but no metadata file. A new table writes its metadata first.
     is_plain: bool,
-    hint: VersionHint,
+    pub(super) hint: VersionHint,
     /// The files that the newest one does not descend from.
     leaves: BTreeMap<MetadataFile, Leaf>,
 }
@@ -233,8 +233,10 @@ mod tests {
         let location = StorageLocation::Local(table.path().to_owned());
         let store = Arc::new(Store::open(location, Access::default()).unwrap());
         let cache = MetadataCache::default();
-        let file = Directory::default().locate(&store, &cache).await?.unwrap();
-        Ok(metadata_stem(file_name(&file.path)).unwrap().to_owned())
+        let mut state = Directory::default();
+        let file = state.locate(&store, &cache).await?.unwrap();
+        let note = state.hint.warning().map_or("", |_| " with a warning");
+        Ok(format!("{}{note}", metadata_stem(file_name(&file.path)).unwrap()))
     }
 
     #[tokio::test]
@@ -282,8 +284,10 @@ mod tests {
     async fn hint_that_hides_a_later_commit_is_reported() {
         for (hinted, later) in [("1-a", "2-b"), ("v7", "0-b"), ("v1", "v3")] {
             let files: [Written<'_>; 2] = [(hinted, "t", 1, ""), (later, "t", 2, hinted)];
-            let error = locate(&files, Some(hinted)).await.unwrap_err();
-            assert!(error.message.contains("is stale"), "{error}");
+            assert_eq!(
+                locate(&files, Some(hinted)).await.unwrap(),
+                format!("{hinted} with a warning")
+            );
             assert_eq!(locate(&files, Some(later)).await.unwrap(), later);
         }
         let copied: [Written<'_>; 2] = [("v1", "t", 5, ""), ("5-a", "t", 5, "")];

@@ -1,4 +1,6 @@
 //! Follows `version-hint.text`, and reports a hint that the table's writers no longer update.
+//!
+//! That is only a warning: a later metadata file may also belong to a commit that is in progress, has failed or was rolled back.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +28,8 @@ pub(super) struct VersionHint {
     next_check: Option<Instant>,
     /// The update times of the files that the last check has read.
     updated_ms: BTreeMap<MetadataFile, i64>,
+    /// The hinted file, if the last check has found a later one.
+    outdated: Option<MetadataFile>,
 }
 
 impl VersionHint {
@@ -35,41 +39,34 @@ impl VersionHint {
         store: &Store,
         cache: &MetadataCache,
     ) -> Result<Option<MetadataFile>, FileReadError> {
-        let Some(file) = hinted(store).await? else {
-            return Ok(None);
-        };
-        if self.next_check.is_some_and(|time| Instant::now() < time) {
-            return Ok(Some(file));
-        }
-        let entries = store.children(METADATA, "").await?;
-        let pause = Duration::from_millis(PAUSE_MS_PER_FILE * entries.len() as u64);
-        let hinted_ms = cache.get(store, &file).await?.last_updated_ms;
-        let Some(later) = self
-            .written_after(store, candidates(&entries, &file), hinted_ms)
-            .await
-        else {
-            self.next_check = Some(Instant::now() + pause);
-            return Ok(Some(file));
-        };
-        // A writer may have committed since the hint was read.
         let current = hinted(store).await?;
-        if current.as_ref() != Some(&file) {
-            return Ok(current);
+        if self.outdated != current {
+            self.outdated = None;
         }
-        let (hint, hinted) = (store.display_name(VERSION_HINT), file.path);
-        Err(FileReadError::new(
-            format!("`{hint}` is stale: it leads to `{hinted}`, but `{later}` was written later"),
-            "update or delete the hint, use a `.metadata.json` file as the address, or declare a source with `catalog`",
+        if let Some(file) = &current
+            && self.next_check.is_none_or(|time| time <= Instant::now())
+            // The table can be read without a listing.
+            && let Ok(entries) = store.children(METADATA, "").await
+        {
+            let hinted_ms = cache.get(store, file).await?.last_updated_ms;
+            let is_outdated = self.has_later(store, candidates(&entries, file), hinted_ms).await;
+            self.outdated = is_outdated.then(|| file.clone());
+            let pause = Duration::from_millis(PAUSE_MS_PER_FILE * entries.len() as u64);
+            self.next_check = Some(Instant::now() + pause);
+        }
+        Ok(current)
+    }
+
+    /// The warning about the file that was located last. It stays the same until the hint moves.
+    pub(super) fn warning(&self) -> Option<String> {
+        let hinted = file_name(&self.outdated.as_ref()?.path);
+        Some(format!(
+            "`{VERSION_HINT}` may be stale: `{hinted}` is read, but a later metadata file exists; update or delete the hint"
         ))
     }
 
-    /// The path of a file with a later update time. One that cannot be read may be incomplete, and is tried at the next check.
-    async fn written_after(
-        &mut self,
-        store: &Store,
-        files: Vec<MetadataFile>,
-        time_ms: i64,
-    ) -> Option<String> {
+    /// Whether a file has a later update time. One that cannot be read may be incomplete, and is tried at the next check.
+    async fn has_later(&mut self, store: &Store, files: Vec<MetadataFile>, time_ms: i64) -> bool {
         let known = std::mem::take(&mut self.updated_ms);
         for file in files {
             let updated_ms = match known.get(&file) {
@@ -82,11 +79,7 @@ impl VersionHint {
             self.updated_ms
                 .extend(updated_ms.map(|updated_ms| (file, updated_ms)));
         }
-        let later = self
-            .updated_ms
-            .iter()
-            .find(|(_, updated_ms)| **updated_ms > time_ms);
-        later.map(|(file, _)| file.path.clone())
+        self.updated_ms.values().any(|updated_ms| *updated_ms > time_ms)
     }
 }
 

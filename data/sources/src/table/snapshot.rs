@@ -93,4 +93,9 @@ pub trait TableLog: Debug + Send + Sync {
 
     /// Whether a version is certainly still the current one. The cost does not depend on the table's history.
     async fn is_latest(&self, version: &TableVersion) -> Result<bool, FileReadError>;
+
+    /// Why the version that was last found to be current may not be.
+    async fn warning(&self) -> Option<String> {
+        None
+    }
 }

@@ -34,6 +34,8 @@ const LISTING: Purpose = Purpose {
 #[derive(Default)]
 pub(super) struct ReaderState {
     table: Option<Table>,
+    /// The table's warning at the previous poll.
+    warning: Option<String>,
     append: append::State,
     follow: follow::State,
 }
@@ -52,15 +54,25 @@ pub(super) async fn read(
     directory: StorageLocation,
     state: &mut ReaderState,
 ) -> Result<(), IngestError> {
+    let is_first = state.table.is_none();
     let table = match state.table.take().filter(|table| !table.has_moved()) {
         Some(table) => table,
         None => open(session, directory)?,
     };
     let table = &*state.table.insert(table);
-    match session.record.source.options.mode.unwrap_or_default() {
+    let outcome = match session.record.source.options.mode.unwrap_or_default() {
         TableMode::Append => append::read(session, table, &mut state.append).await,
         TableMode::Follow => follow::read(session, table, &mut state.follow).await,
+    };
+    let warning = table.warning().await;
+    // A warning that lasts for one poll comes from a commit in progress.
+    if let Some(text) = &warning
+        && (is_first || warning == state.warning)
+    {
+        session.warnings.add(text);
     }
+    state.warning = warning;
+    outcome
 }
 
 fn open(session: &IngestSession, directory: StorageLocation) -> Result<Table, IngestError> {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
+use covey_cli_core::output::print_notice;
 use covey_files::{ColumnSelection, FileReadError, ReadOptions, TableFile, partition_values, skip_reason};
 use covey_sources::{Access, Address, DataFile, Listing, SkippedFile, StorageLocation, Table};
 
@@ -68,6 +69,9 @@ impl Files {
         let is_local = matches!(directory, StorageLocation::Local(_));
         let table = Table::open(directory, Access::Any)?;
         let listing = table.list().await?;
+        if let Some(warning) = table.warning().await {
+            print_notice(&format!("warning: {warning}"));
+        }
         if listing.files.is_empty() && table.latest().await?.is_none() {
             let skipped = listing.skipped.first();
             let skipped = skipped.map(|file| format!(" (`{}` is skipped: {})", file.name, file.reason));
