@@ -252,6 +252,10 @@ def test_scheduled_backups_expire_and_restore(lake: Lake, store: Store, view: Vi
     shell.run("covey backup schedule remove nightly")
     assert list_backups(shell, root) == names[1:]
     shell.run(f"covey backup create {root} && covey restore {root} --data-dir {tmp_path}/n1")
+    rejected = " ".join(
+        f"{name}={lake.ambient.url}" for name, it in store.environment.items() if store.proxy.url in it
+    )
+    shell.run(f"{rejected} covey restore {root} --data-dir {tmp_path}/n2 --connections connections.yaml")
     with Shell(tmp_path) as restored:
         restored.environment = shell.environment | {"COVEY_ENDPOINT": restored.environment["COVEY_ENDPOINT"]}
         start_in(restored, 1)
@@ -326,7 +330,9 @@ def test_cli_uses_an_aws_profile(lake: Lake, view: View, profile: str, tmp_path:
     settings += " AWS_CONFIG_FILE=config AWS_SHARED_CREDENTIALS_FILE=credentials"
     push = f"{settings} covey feature push {view.name} --file {address}"
     unset = "unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_REGION AWS_ALLOW_HTTP;"
-    assert "`typo` is not defined" in shell.run(f"{unset} AWS_PROFILE=typo {push}", code=1)
+    assert "`typo` is not defined" in shell.run(
+        f"{unset} AWS_ALLOW_HTTP=true AWS_PROFILE=typo {push}", code=1
+    )
     shell.run(f"{unset} AWS_PROFILE={profile} {push}")
     assert_rows(view, payments(range(5)))
     assert shell.run("cat calls") == calls

@@ -14,7 +14,7 @@ use object_store::path::Path as ObjectPath;
 use object_store::{MultipartUpload, ObjectStoreExt as _};
 use tokio::runtime::Handle;
 
-use crate::client::Client;
+use crate::client::{Client, Role};
 
 /// Part size for large objects. Each part gets its own request timeout. S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -27,14 +27,18 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Opens a bucket for the objects under `prefix`. Requires a multi-threaded runtime.
+    /// Opens a bucket for the objects under `prefix`, as a node with its `connections` or else as a user. Requires a multi-threaded runtime.
     pub fn open(
         name: &BucketName,
         prefix: &str,
-        connections: &BucketConnections,
+        connections: Option<&BucketConnections>,
     ) -> Result<Self, FileReadError> {
+        let client = match connections {
+            Some(connections) => Client::new(name, connections.find(name, prefix)?, Role::Node)?,
+            None => Client::new(name, None, Role::User)?,
+        };
         Ok(Self {
-            client: Arc::new(Client::new(name, connections.find(name, prefix)?)?),
+            client: Arc::new(client),
             runtime: Handle::current(),
         })
     }

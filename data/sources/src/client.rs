@@ -32,19 +32,36 @@ pub(crate) struct Client {
     pub(crate) hint: String,
 }
 
+/// Who accesses a bucket. Only a user's command follows `AWS_PROFILE` without a connection entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    User,
+    Node,
+}
+
 /// The two interfaces of a store.
 type Interfaces = (Arc<dyn ObjectStore>, Arc<dyn PaginatedListStore>);
 
 impl Client {
     /// Sends no request.
-    pub(crate) fn new(bucket: &BucketName, entry: Option<&BucketEntry>) -> Result<Self, FileReadError> {
+    pub(crate) fn new(
+        bucket: &BucketName,
+        entry: Option<&BucketEntry>,
+        role: Role,
+    ) -> Result<Self, FileReadError> {
         covey_tls::external::install_crypto_provider();
-        let hint = hint(bucket, entry);
-        let failed = |reason: String| FileReadError::new(format!("`{bucket}`: {reason}"), hint.as_str());
         let variables = std::env::vars_os();
         let variables =
             variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let settings = Settings::resolve(bucket, entry, &variables.collect())?;
+        let settings = Settings::resolve(bucket, entry, &variables.collect(), role)?;
+        let hint = match &settings.ignored_profile {
+            Some(reason) => format!(
+                "AWS_PROFILE is ignored, because {reason}; {}",
+                hint(bucket, entry)
+            ),
+            None => hint(bucket, entry),
+        };
+        let failed = |reason: String| FileReadError::new(format!("`{bucket}`: {reason}"), hint.as_str());
         let mut options = ClientOptions::new();
         if let Some(path) = entry.and_then(|entry| entry.ca.as_ref()) {
             let pem = std::fs::read(path).map_err(|error| FileReadError::unreadable(path, &error))?;

@@ -188,7 +188,7 @@ impl Target {
         let storage = match location {
             StorageLocation::Local(path) => Storage::Directory(path),
             StorageLocation::Bucket { name, prefix } => {
-                let bucket = Bucket::open(&name, &prefix, connections)
+                let bucket = Bucket::open(&name, &prefix, Some(connections))
                     .map_err(|error| Failure::invalid("location", error.to_string()))?;
                 Storage::Bucket(bucket, prefix)
             }

@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use covey_backup::encryption::Keys;
+use covey_backup::store::Store;
 use covey_backup::{Backup, RestorePoint};
 use covey_cli::access::Access;
 use covey_cli::clear_text::{self, ENCRYPT_DIRECTORY};
 use covey_cli::suppression_list::{self, ListFiles};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, print_notice, warn};
+use covey_files::bucket::BucketConnections;
 use covey_files::{format_timestamp, parse_timestamp};
 use covey_runtime::config::{Config, Options};
 use covey_state::Timestamp;
@@ -54,11 +56,14 @@ impl Restore {
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let key_file = config.backup_key_file.as_deref();
         let keys = key_file.map(Keys::read).transpose()?.unwrap_or_default();
+        let connections =
+            Some(config.connections.buckets()).filter(|it| **it != BucketConnections::default());
+        let store = Store::connect(&self.backup, connections)?;
         let point = match self.as_of {
-            Some(at) => RestorePoint::between(&self.backup, at, keys)?,
-            None => RestorePoint::from_backup(&self.backup, keys)?,
+            Some(at) => RestorePoint::between(&store, &self.backup, at, keys)?,
+            None => RestorePoint::from_backup(&store, &self.backup, keys)?,
         };
-        warn_about_point(&self.backup, &point);
+        warn_about_point(&store, &self.backup, &point);
         let erasures = run::Erasures {
             list: self.lists.read()?,
             follows_newer_backups: !self.ignore_newer_erasures,
@@ -102,11 +107,11 @@ impl Restore {
 }
 
 /// Warns about manifests without a MAC, and about a newer backup that was passed over.
-fn warn_about_point(path: &Path, point: &RestorePoint) {
+fn warn_about_point(store: &Store, path: &Path, point: &RestorePoint) {
     for note in point.backups().filter_map(Backup::authentication_note) {
         warn(&note);
     }
-    if let Ok(newest) = Backup::open(path)
+    if let Ok(newest) = Backup::open_in(store, path)
         && point.next.is_none()
         && newest.name != point.base.name
     {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
 use covey_backup::encryption::Keys;
+use covey_backup::store::Store;
 use covey_backup::{Backup, FileChunks, RestorePoint};
 use covey_client::{Client, with_long_timeout};
 use covey_membership::backup::export;
@@ -45,8 +46,9 @@ pub(crate) fn restore_points(
     keys: &Keys,
     plan: &v1::RecoveryPlan,
 ) -> anyhow::Result<Vec<RestorePoint>> {
+    let store = Store::for_path(path)?;
     let (all, origin_as_of) = (
-        Backup::all_at(path)?,
+        Backup::all_at(&store, path)?,
         Timestamp::from_micros(plan.origin_as_of_micros),
     );
     let mut points = Vec::new();
@@ -67,7 +69,7 @@ pub(crate) fn restore_points(
         }
     }
     if points.iter().all(|point| point.at != Some(origin_as_of)) && all.len() > 1 {
-        let between = RestorePoint::between(path, origin_as_of, keys.clone()).ok();
+        let between = RestorePoint::between(&store, path, origin_as_of, keys.clone()).ok();
         points.extend(between.filter(|point| point.base.manifest.cluster.0 == plan.origin_cluster_id));
     }
     anyhow::ensure!(

@@ -76,8 +76,8 @@ pub enum LogHistory {
 pub struct Request<'a> {
     /// The directory or object store URL that holds all backups.
     pub root: &'a Path,
-    /// How buckets are accessed.
-    pub connections: &'a BucketConnections,
+    /// The node's connections; `None` in a user's command.
+    pub connections: Option<&'a BucketConnections>,
     /// The encryption keys; empty for a plaintext backup.
     pub keys: &'a Keys,
     /// Whether to include the logs since the previous backup.

@@ -232,9 +232,13 @@ pub struct Backup {
 impl Backup {
     /// Opens the backup at `path`, or the newest one in the directory `path`.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        let store = Store::for_path(path)?;
-        if !Self::exists_at(&store, path)? {
-            let newest = Self::all_in(&store, path)?.pop();
+        Self::open_in(&Store::for_path(path)?, path)
+    }
+
+    /// Like [`Self::open`], in a given store.
+    pub fn open_in(store: &Store, path: &Path) -> Result<Self, BackupError> {
+        if !Self::exists_at(store, path)? {
+            let newest = Self::all_in(store, path)?.pop();
             return newest.ok_or_else(|| {
                 BackupError::rejected(
                     format!("`{}` holds no backup", path.display()),
@@ -245,7 +249,7 @@ impl Backup {
         let path = store.absolute(path)?;
         let root = path.parent().unwrap_or(Path::new("/"));
         Self::load(
-            &store,
+            store,
             root,
             path.file_name()
                 .unwrap_or_default()
@@ -260,11 +264,11 @@ impl Backup {
     }
 
     /// The backup at `path`, or all in that directory, oldest first.
-    pub fn all_at(path: &Path) -> Result<Vec<Self>, BackupError> {
-        if Self::exists_at(&Store::for_path(path)?, path)? {
-            Ok(vec![Self::open(path)?])
+    pub fn all_at(store: &Store, path: &Path) -> Result<Vec<Self>, BackupError> {
+        if Self::exists_at(store, path)? {
+            Ok(vec![Self::open_in(store, path)?])
         } else {
-            Self::all(path)
+            Self::all_in(store, path)
         }
     }
 
@@ -301,7 +305,7 @@ impl Backup {
 
     /// Whether the backup with this name is in `root`.
     pub fn is_in(root: &Path, connections: &BucketConnections, name: &str) -> Result<bool, BackupError> {
-        Self::exists_at(&Store::connect(root, connections)?, &root.join(name))
+        Self::exists_at(&Store::connect(root, Some(connections))?, &root.join(name))
     }
 
     /// Whether a directory holds a complete backup.

@@ -12,6 +12,7 @@ use covey_state::{Digest, Timestamp};
 use prost::Message as _;
 
 use super::encryption::Keys;
+use super::store::Store;
 use super::{Backup, BackupChunk, Group, describe_missing};
 use crate::BackupError;
 
@@ -28,15 +29,15 @@ pub struct RestorePoint {
 
 impl RestorePoint {
     /// The cut of the backup at `path`. In a directory, that of the newest one, unless it lacks groups that an earlier one has.
-    pub fn from_backup(path: &Path, keys: Keys) -> Result<Self, BackupError> {
-        let newest = Backup::open(path)?;
+    pub fn from_backup(store: &Store, path: &Path, keys: Keys) -> Result<Self, BackupError> {
+        let newest = Backup::open_in(store, path)?;
         if newest.manifest.missing_groups.is_empty() {
             return Self::at_cut(newest, keys);
         }
         let is_whole = |it: &Backup| {
             it.manifest.missing_groups.is_empty() && it.manifest.cluster == newest.manifest.cluster
         };
-        let whole = Backup::all_at(path)?.into_iter().rfind(is_whole);
+        let whole = Backup::all_at(store, path)?.into_iter().rfind(is_whole);
         Self::at_cut(whole.unwrap_or(newest), keys)
     }
 
@@ -81,8 +82,8 @@ impl RestorePoint {
     }
 
     /// A point in time between two backups in `root`.
-    pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
-        let all = Backup::all(root)?;
+    pub fn between(store: &Store, root: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
+        let all = Backup::all_in(store, root)?;
         let spans = all.iter().filter_map(|next| {
             let base = all.iter().find(|base| next.continues_from(base))?;
             Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))

@@ -35,7 +35,7 @@ pub fn prune(
     keys: &Keys,
     retention: &Retention<'_>,
 ) -> Result<Vec<String>, BackupError> {
-    let store = Store::connect(root, connections)?;
+    let store = Store::connect(root, Some(connections))?;
     let all = Backup::all_in(&store, root)?;
     let mut authenticated = Vec::new();
     for backup in &all {

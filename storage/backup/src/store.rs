@@ -34,11 +34,11 @@ pub enum PendingFile {
 impl Store {
     /// Selects the backend for a command-line path.
     pub fn for_path(path: &Path) -> Result<Self, BackupError> {
-        Self::connect(path, &BucketConnections::default())
+        Self::connect(path, None)
     }
 
-    /// Selects the backend for a path on a node with these connections.
-    pub(crate) fn connect(path: &Path, connections: &BucketConnections) -> Result<Self, BackupError> {
+    /// Selects the backend for a path with a node's connections, or else with the user's environment.
+    pub fn connect(path: &Path, connections: Option<&BucketConnections>) -> Result<Self, BackupError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
         };

@@ -12,7 +12,6 @@ use covey_cli_core::progress;
 use covey_client::{Client, with_long_timeout};
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
-use covey_sources::BucketConnections;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::bytes::Bytes;
 use tonic::{Code, Status};
@@ -34,7 +33,7 @@ pub(super) async fn create(
     }
     let request = Request {
         root,
-        connections: &BucketConnections::default(),
+        connections: None,
         keys,
         history,
         begun_at: covey_cli_core::clock::now(),

@@ -4,24 +4,44 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use covey_files::FileReadError;
-
+use super::Role;
 use super::aws_process::CredentialProcess;
 use super::settings::{Environment, Settings};
 
 /// The settings of a profile whose credentials the AWS CLI must obtain.
 const DELEGATED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "login_session"];
 const KEYS: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
+/// The variables that choose other credentials.
+const OVERRIDES: [&str; 4] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+];
 
 /// The settings of a section. A nested one is named like `s3.endpoint_url`.
 type Section = BTreeMap<String, String>;
 
-/// Applies the profile, unless there is none or the environment has an access key.
-pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> Result<(), FileReadError> {
-    let name = environment.get("AWS_PROFILE").filter(|name| !name.is_empty());
-    let Some(name) = name.filter(|_| !environment.contains_key("AWS_ACCESS_KEY_ID")) else {
+/// Applies the named profile. An error changes nothing and is not fatal, because the variable may be meant for other programs.
+pub(super) fn configure(
+    settings: &mut Settings,
+    environment: &Environment,
+    role: Role,
+) -> Result<(), String> {
+    let Some(name) = environment.get("AWS_PROFILE").filter(|name| !name.is_empty()) else {
         return Ok(());
     };
+    if role == Role::Node {
+        return Err("the bucket has no connection entry with `identity: node`".to_owned());
+    }
+    let is_true =
+        |value: &String| ["1", "true", "on", "yes", "y"].contains(&value.to_ascii_lowercase().as_str());
+    if environment.get("AWS_SKIP_SIGNATURE").is_some_and(is_true) {
+        return Err("AWS_SKIP_SIGNATURE is set".to_owned());
+    }
+    if let Some(variable) = OVERRIDES.into_iter().find(|it| environment.contains_key(*it)) {
+        return Err(format!("{variable} is set"));
+    }
     let mut config = read(environment, "AWS_CONFIG_FILE", "config")?;
     let sections = [
         config.remove("default").filter(|_| name == "default"),
@@ -29,12 +49,13 @@ pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> R
         read(environment, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?.remove(name),
     ];
     if sections.iter().all(Option::is_none) {
-        return Err(FileReadError::new(
-            format!("the AWS profile `{name}` is not defined"),
-            "correct AWS_PROFILE, or create the profile with `aws configure`",
-        ));
+        return Err(format!("`{name}` is not defined"));
     }
     let profile: Section = sections.into_iter().flatten().flatten().collect();
+    let mut logins = DELEGATED.into_iter().chain([KEYS[0], "credential_process"]);
+    if !logins.any(|key| profile.contains_key(key)) {
+        return Err(format!("`{name}` has no credentials"));
+    }
     if let Some(region) = environment.get("AWS_DEFAULT_REGION").or(profile.get("region")) {
         settings.set("region", region);
     }
@@ -71,11 +92,7 @@ pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> R
 }
 
 /// The sections of the file in `variable`, or else of `~/.aws/NAME`. A missing file has none.
-fn read(
-    environment: &Environment,
-    variable: &str,
-    name: &str,
-) -> Result<BTreeMap<String, Section>, FileReadError> {
+fn read(environment: &Environment, variable: &str, name: &str) -> Result<BTreeMap<String, Section>, String> {
     let default = environment
         .get("HOME")
         .map(|home| Path::new(home).join(".aws").join(name));
@@ -85,7 +102,7 @@ fn read(
     match std::fs::read_to_string(&path) {
         Ok(text) => Ok(parse(&text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeMap::new()),
-        Err(error) => Err(FileReadError::unreadable(&path, &error)),
+        Err(error) => Err(format!("`{}` cannot be read: {error}", path.display())),
     }
 }
 

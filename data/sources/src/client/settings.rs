@@ -7,7 +7,7 @@ use covey_files::FileReadError;
 use covey_files::bucket::{BucketEntry, BucketName, Identity};
 
 use super::aws_process::CredentialProcess;
-use super::aws_profile;
+use super::{Role, aws_profile};
 
 /// Environment variables by name.
 pub(super) type Environment = BTreeMap<String, String>;
@@ -19,6 +19,8 @@ pub(super) struct Settings {
     pairs: Vec<(String, String)>,
     /// The command that prints the credentials of an AWS profile.
     pub(super) process: Option<CredentialProcess>,
+    /// Why `AWS_PROFILE` is ignored.
+    pub(super) ignored_profile: Option<String>,
 }
 
 impl Settings {
@@ -26,11 +28,13 @@ impl Settings {
         bucket: &BucketName,
         entry: Option<&BucketEntry>,
         environment: &Environment,
+        role: Role,
     ) -> Result<Self, FileReadError> {
         let mut settings = Self::default();
         match entry.map_or(Identity::Node, |entry| entry.identity) {
             Identity::Entry => {}
-            Identity::Node => settings.inherit(bucket, environment)?,
+            // An entry that asks for the environment gets all of it.
+            Identity::Node => settings.inherit(bucket, environment, entry.map_or(role, |_| Role::User))?,
             Identity::Anonymous => {
                 settings.set("skip_signature", "true");
                 // Google's client would still get a token from the machine's identity for an upload.
@@ -78,9 +82,14 @@ impl Settings {
         found.map(|(_, value)| value.as_str())
     }
 
-    fn inherit(&mut self, bucket: &BucketName, environment: &Environment) -> Result<(), FileReadError> {
+    fn inherit(
+        &mut self,
+        bucket: &BucketName,
+        environment: &Environment,
+        role: Role,
+    ) -> Result<(), FileReadError> {
         match bucket {
-            BucketName::S3(_) => aws_profile::configure(self, environment)?,
+            BucketName::S3(_) => self.ignored_profile = aws_profile::configure(self, environment, role).err(),
             BucketName::Gcs(_) => {}
             BucketName::Azure { account, .. } => {
                 // Its endpoint would lead to another account's container of the same name.
@@ -163,7 +172,7 @@ mod tests {
         let mut all = BucketConnections::default();
         all.add("c", bucket.clone(), String::new(), pairs(entry)).unwrap();
         let environment = pairs("AWS_SESSION_TOKEN=node");
-        Settings::resolve(&bucket, all.find(&bucket, "").unwrap(), &environment).unwrap()
+        Settings::resolve(&bucket, all.find(&bucket, "").unwrap(), &environment, Role::Node).unwrap()
     }
 
     fn knows_all<K: FromStr>(settings: &Settings) -> bool {
@@ -178,6 +187,41 @@ mod tests {
             ("identity=node", Some("node")),
         ] {
             assert_eq!(resolve("s3", "lake", entry).get("AWS_SESSION_TOKEN"), expected);
+        }
+    }
+
+    #[test]
+    fn profile_does_not_disturb_a_setup_that_works_without_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("config");
+        std::fs::write(
+            &path,
+            "[profile a]\nregion=far\nsso_session=s\n[profile b]\nregion=far",
+        )
+        .unwrap();
+        let bucket = BucketName::S3("lake".to_owned());
+        for (role, given, applies) in [
+            (Role::User, "AWS_PROFILE=a", true),
+            (Role::User, "AWS_PROFILE=a AWS_SKIP_SIGNATURE=false", true),
+            (Role::Node, "AWS_PROFILE=a", false),
+            (Role::User, "AWS_PROFILE=b", false),
+            (Role::User, "AWS_PROFILE=missing", false),
+            (Role::User, "AWS_PROFILE=a AWS_SHARED_CREDENTIALS_FILE=/", false),
+            (Role::User, "AWS_PROFILE=a AWS_ACCESS_KEY_ID", false),
+            (Role::User, "AWS_PROFILE=a AWS_WEB_IDENTITY_TOKEN_FILE", false),
+            (
+                Role::User,
+                "AWS_PROFILE=a AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+                false,
+            ),
+            (Role::User, "AWS_PROFILE=a AWS_SKIP_SIGNATURE=True", false),
+        ] {
+            let mut environment = pairs(given);
+            environment.insert("AWS_CONFIG_FILE".to_owned(), path.display().to_string());
+            let settings = Settings::resolve(&bucket, None, &environment, role).unwrap();
+            assert_eq!(settings.get("region").is_some(), applies, "{given}");
+            assert_eq!(settings.process.is_some(), applies, "{given}");
+            assert_eq!(settings.ignored_profile.is_none(), applies, "{given}");
         }
     }
 

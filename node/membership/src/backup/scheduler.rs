@@ -232,7 +232,7 @@ impl Job {
         };
         let request = Request {
             root: &root,
-            connections: self.source.context.config.connections.buckets(),
+            connections: Some(self.source.context.config.connections.buckets()),
             keys: &keys,
             history: LogHistory::Included,
             begun_at: self.attempt.started_at,
