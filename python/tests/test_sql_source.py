@@ -127,6 +127,24 @@ def test_null_future_and_tied_cursors_hide_no_row(table: Payments) -> None:
     assert "in the future" in str(table.status())
 
 
+def test_another_connection_is_read_from_its_beginning(table: Payments) -> None:
+    table.apply(cursor="version")
+    table.settle()
+    table.execute("CREATE SCHEMA archive; CREATE TABLE archive.@ AS SELECT * FROM @")
+    table.execute(f"INSERT INTO archive.@ VALUES (7, 'old', 0, '{START}', 1, false, 0, NULL)")
+    table.apply(connection="archive")
+    wait_for(table.stored, lambda rows: (7, "old", 0, 1) in rows)
+
+
+@pytest.mark.parametrize("table", ["sqlite"], indirect=True)
+def test_a_broken_symlink_is_not_followed(table: Payments) -> None:
+    path = Path(table.database.address.removeprefix("sqlite://"))
+    link = path.with_suffix(".link")
+    link.symlink_to(f"missing/../{path.name}")
+    table.apply(address=f"sqlite://{link}", mode="follow")
+    wait_for(table.status, lambda it: "broken symlink" in it["trouble"])
+
+
 def test_a_cursor_without_a_zone_is_compared_as_stored(table: Payments) -> None:
     query = """SELECT *, "Changed At" AT TIME ZONE 'America/Lima' AS local FROM @ -- no zone"""
     table.apply(query=query, cursor="local", file_options={"timezone": "America/Lima"})

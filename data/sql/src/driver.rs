@@ -26,6 +26,13 @@ const POSTGRES_DEFAULTS: [(&str, &str); 6] = [
 static LOADED: Mutex<BTreeMap<PathBuf, ManagedDriver>> = Mutex::new(BTreeMap::new());
 
 pub(crate) fn connect(login: &DatabaseLogin, mode: Mode) -> Result<ManagedConnection, DatabaseError> {
+    // The allowlist cannot resolve such a link, but SQLite would follow it.
+    if let DatabaseName::Sqlite(path) = &login.name
+        && let Some(link) = path.ancestors().find(|it| it.is_symlink() && !it.exists())
+    {
+        let message = format!("`{}` is a broken symlink", link.display());
+        return Err(DatabaseError::new(ErrorKind::Connection, message));
+    }
     let options = options(login, mode).into_iter();
     let options = options.map(|(key, value)| (OptionDatabase::from(key), OptionValue::String(value)));
     load(&login.driver)?

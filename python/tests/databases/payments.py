@@ -55,9 +55,10 @@ class Sqlite:
 
 
 def node_options(directory: Path, server: Postgres) -> list[str]:
-    """Allows a server, with the connection `shop`, and the SQLite files in a directory."""
+    """Allows a server, with the connections `shop` and `archive`, and the SQLite files in a directory."""
     path = directory / "connections.yaml"
-    path.write_text(f"shop: [{{address: '{server.address}', username: {USER}}}]")
+    entry = f"address: '{server.address}', username: {USER}"
+    path.write_text(f"shop: [{{{entry}}}]\narchive: [{{{entry}, options: -csearch_path=archive}}]")
     path.chmod(0o600)
     allowed = [f"--allow-source={it}" for it in (server.address, f"sqlite://{directory}")]
     return [*driver_flags().split(), *allowed, f"--connections={path}"]

@@ -155,8 +155,16 @@ impl Poll<'_> {
         let (session, sql, started) = (self.session, &settings.sql, self.session.context.clock.now());
         let mut result = QueryResult::describe(session, settings, started).await?;
         self.check_flag(&result)?;
+        // Another connection may have another search path, row policies or database.
+        let connection = session
+            .record
+            .source
+            .options
+            .connection
+            .as_deref()
+            .unwrap_or_default();
         let current = format!(
-            "{} {} {}",
+            "{} {} {} {connection}",
             session.cluster,
             files::settings(session),
             result.statement.digest()
