@@ -145,6 +145,14 @@ def test_a_broken_symlink_is_not_followed(table: Payments) -> None:
     wait_for(table.status, lambda it: "broken symlink" in it["trouble"])
 
 
+@pytest.mark.parametrize("table", ["sqlite"], indirect=True)
+def test_sqlite_timestamps_may_mix_separators(table: Payments) -> None:
+    table.apply(cursor="Changed At")
+    table.settle()
+    table.execute(f"INSERT INTO @ VALUES (7, 'a', 0, '{START}', 1, false, 0, datetime('now', '+1 second'))")
+    table.converge()
+
+
 def test_a_cursor_without_a_zone_is_compared_as_stored(table: Payments) -> None:
     query = """SELECT *, "Changed At" AT TIME ZONE 'America/Lima' AS local FROM @ -- no zone"""
     table.apply(query=query, cursor="local", file_options={"timezone": "America/Lima"})

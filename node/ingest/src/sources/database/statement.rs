@@ -138,10 +138,24 @@ impl Statement {
             }
         };
         let (cursor, parameter) = (self.column(field), self.dialect.parameter(0, value.data_type()));
-        (
-            format!("{all} WHERE {cursor} > {parameter} OR {cursor} IS NULL"),
-            vec![value],
-        )
+        // With `OR`, SQLite scans the whole table if the cursor is declared `NOT NULL`.
+        let or = if self.dialect == Dialect::Sqlite {
+            format!("UNION ALL {all} WHERE")
+        } else {
+            "OR".to_owned()
+        };
+        let mut sql = format!("{all} WHERE {cursor} > {parameter} {or} {cursor} IS NULL");
+        let mut values = vec![value];
+        // SQLite's own functions write a space, which sorts before `T`. That day's later times in this form are a second range.
+        if let Position::Text(text) = start
+            && let Some((date, time)) = text.split_once('T')
+        {
+            sql.push_str(&format!(" {or} {cursor} > ? AND {cursor} < ?"));
+            for bound in [format!("{date} {time}"), format!("{date}T")] {
+                values.push(Arc::new(StringArray::from(vec![bound])));
+            }
+        }
+        (sql, values)
     }
 
     /// The query for the largest cursor value.

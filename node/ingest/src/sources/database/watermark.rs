@@ -11,13 +11,15 @@ use serde::{Deserialize, Serialize};
 
 /// A result with more rows is read again once, at the end of its overlap, instead of at every poll.
 const REREAD_ROWS_MAX: u64 = 100_000;
+/// The length of `YYYY-MM-DD`.
+const DATE_BYTES: usize = 10;
 
 /// A cursor value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Position {
     Integer(i64),
     Time(Timestamp),
-    /// A timestamp in SQLite, which compares it as a string.
+    /// A timestamp in SQLite, which compares it as a string. A `T` separates its date and time.
     Text(String),
 }
 
@@ -116,7 +118,10 @@ impl CursorValues {
             // Only strings that begin with the year sort by time.
             Value::String(text) if text.as_bytes().get(4) == Some(&b'-') => (
                 Some(parse_timestamp(&text).map_err(|_| invalid())?),
-                Position::Text(text),
+                Position::Text(match text.split_once(' ') {
+                    Some((date, time)) if date.len() == DATE_BYTES => format!("{date}T{time}"),
+                    _ => text,
+                }),
             ),
             _ => return Err(invalid()),
         };
