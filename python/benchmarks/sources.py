@@ -288,7 +288,7 @@ def main() -> None:
     parser.add_argument("covey", help="the release binary")
     parser.add_argument("--brokers", help="brokers that create topics on demand [default: a mock cluster]")
     parser.add_argument("--rows", type=int, default=600_000)
-    parser.add_argument("--sql-rows", type=int, help="rows in PostgreSQL [default: five times --rows]")
+    parser.add_argument("--sql-rows", type=int, help="rows in PostgreSQL, or 0 [default: five times --rows]")
     parser.add_argument("--output", type=Path, help="also write the results to this file")
     arguments = parser.parse_args()
     os.environ["COVEY_BINARY"] = arguments.covey
@@ -310,7 +310,8 @@ def main() -> None:
         results |= throughput(node, brokers, rows, messages)
         results |= latency(node, brokers, messages, results["kafka_rows_per_s"] / 2)
         results |= {"peak_mib": node.peak_mib(), "memory_mib": MEMORY_MIB}
-    results |= sql_source.measure(arguments.sql_rows or 5 * arguments.rows)
+    if arguments.sql_rows != 0:
+        results |= sql_source.measure(arguments.sql_rows or 5 * arguments.rows)
     text = json.dumps({name: round(value, 3) for name, value in results.items()}, indent=2)
     print(text)
     if arguments.output:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,7 @@ class Benchmark:
 
 
 BENCH, MODULE = "{binary} bench --output-dir {output}", "{python} -m"
+WITH_TESTS = f"env PYTHONPATH={{tests}} {MODULE}"
 FEW_EVENTS, FEW_FLIGHTS, SMALL = "--events 100000", "--rows 10000 --rounds 1 --calls 50", "--scale 0.01"
 # In order of priority.
 BENCHMARKS = {
@@ -40,11 +42,12 @@ BENCHMARKS = {
     "score": Benchmark(3, f"{BENCH} use-cases --phase score --baseline {{baseline}}", SMALL),
     "encryption": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --encrypted", FEW_FLIGHTS),
     "monitored": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --baseline {{baseline}}", FEW_FLIGHTS),
-    "serving": Benchmark(3, f"{BENCH} serving", ""),
+    "serving": Benchmark(3.5, f"{BENCH} serving", ""),
     "history": Benchmark(2, f"{BENCH} history --phase peer,ingest,join,training,disk,hot-key", FEW_EVENTS),
+    "sql-source": Benchmark(4, f"{WITH_TESTS} sql_source {{binary}}", "--rows 10000"),
     "features": Benchmark(5, f"{BENCH} features", ""),
-    "sources": Benchmark(4, f"{MODULE} sources {{binary}} --output {{output}}/sources.json", "--rows 5000"),
     "forecast": Benchmark(2, f"{BENCH} use-cases --phase forecast", SMALL),
+    "sources": Benchmark(3, f"{WITH_TESTS} sources {{binary}} --sql-rows 0", "--rows 2000"),
     "history-large": Benchmark(10, f"{BENCH} history --phase ingest,join,training --events 30000000"),
     "ann": Benchmark(18, f"{BENCH} use-cases --phase ann --spread 0.5", SMALL),
     "release": Benchmark(3, f"{BENCH} history --phase release --baseline {{baseline}}", ""),
@@ -67,10 +70,20 @@ def run(command: str, binary: Path, baseline: Path | None, build: Build) -> Resu
     started = time.monotonic()
     with tempfile.TemporaryDirectory() as output:
         paths = {"binary": binary, "baseline": baseline, "output": output, "python": sys.executable}
+        if "{tests}" in command:
+            paths["tests"] = _tests_path()
         printed = _output(*(word.format_map(paths) for word in command.split()))
         report = next(Path(output).glob("*.json")).read_text() if "{output}" in command else printed
     version = _output(str(baseline), "--version") if compares else None
     return Result(build, round(time.monotonic() - started), version, numbers(json.loads(report)))
+
+
+def _tests_path() -> str:
+    """This process's import path, followed by the tests' modules and their Delta and Iceberg clients."""
+    path = os.pathsep.join([*sys.path, str(ROOT / "python/tests")])
+    script = "import test_sources; print(test_sources.python())"
+    lake = _output("env", f"PYTHONPATH={path}", sys.executable, "-c", script)
+    return path + os.pathsep + _output(lake, "-c", "import site; print(site.getsitepackages()[0])")
 
 
 def _output(*words: str) -> str:
