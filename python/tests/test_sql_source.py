@@ -153,6 +153,22 @@ def test_sqlite_timestamps_may_mix_separators(table: Payments) -> None:
     table.converge()
 
 
+def test_an_early_row_is_stored_once_it_is_within_the_tolerance(table: Payments) -> None:
+    table.apply(mode="follow")
+    table.wait_for_poll()
+    table.execute("INSERT INTO @ VALUES (7, 'a', 0, now() + '1h 5s', 1, false, 0, NULL)")
+    wait_for(table.status, lambda it: it["rows"] == 2)
+    wait_for(lambda: letters(table), lambda it: not it)
+
+
+def test_an_ip_address_has_no_netmask(table: Payments) -> None:
+    declare(table, ip="string", ips="list<string>")
+    table.write((1, "a", 0, 1))
+    table.apply(query="SELECT *, inet '10.0.0.1' ip, '{::1,10.0.0.1/8}'::inet[] ips FROM @", mode="follow")
+    table.converge()
+    assert [(it["ip"], it["ips"]) for it in table.history()] == [("10.0.0.1", ["::1", "10.0.0.1/8"])]
+
+
 def test_a_cursor_without_a_zone_is_compared_as_stored(table: Payments) -> None:
     query = """SELECT *, "Changed At" AT TIME ZONE 'America/Lima' AS local FROM @ -- no zone"""
     table.apply(query=query, cursor="local", file_options={"timezone": "America/Lima"})

@@ -2,6 +2,7 @@
 
 use covey_cli_core::error::CliError;
 use covey_proto::v1;
+use covey_sources::database::TableName;
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct TableFlags {
@@ -28,6 +29,10 @@ impl TableFlags {
                 "--table needs --export-to",
                 "give the database in --export-to",
             ));
+        }
+        // Otherwise the node would reject it only after the job.
+        if let Some(Err(reason)) = self.table.as_deref().map(str::parse::<TableName>) {
+            return Err(CliError::usage(reason, "correct --table"));
         }
         Ok(location.map(|it| self.request(it)))
     }

@@ -165,7 +165,7 @@ async fn export(client: &Client, request: v1::ExportOutputRequest) -> Result<(),
             bar.finish_and_clear();
             if message.repeated {
                 print_notice(&format!(
-                    "already exported to this table of {location}; nothing was written"
+                    "already exported to this table of {location}; nothing was written. To export it again, delete its row in `covey_exports`"
                 ));
             } else {
                 print_notice(&format!("exported to {location}"));

@@ -44,7 +44,7 @@ pub(super) fn for_table(wanted: &Schema, table: &Schema, dialect: Dialect) -> Re
             None if name == RUN_COLUMN => continue,
             None => return Err(format!("it has no column `{name}`; add the column, or export to a new table")),
             Some(column) if dialect == Dialect::Postgres => postgres_type(own, column).ok_or_else(|| {
-                format!("its column `{name}` has another type than the output's {own}; change it, or export to a new table")
+                format!("its column `{name}` has another type than the output; change it to `{}`, or export to a new table", postgres_name(own))
             })?,
             Some(_) => own.clone(),
         };
@@ -116,6 +116,24 @@ fn postgres_type(own: &DataType, column: &Field) -> Option<DataType> {
         }
         (_, stored) => (own == stored).then(|| own.clone()),
     }
+}
+
+/// The name in PostgreSQL of a result of [`stored_type`].
+fn postgres_name(stored: &DataType) -> String {
+    let name = match stored {
+        DataType::List(element) => return format!("{}[]", postgres_name(element.data_type())),
+        DataType::Boolean => "boolean",
+        DataType::Int64 => "bigint",
+        DataType::Float32 => "real",
+        DataType::Float64 => "double precision",
+        DataType::Decimal128(..) => "numeric",
+        DataType::Binary => "bytea",
+        DataType::Date32 => "date",
+        DataType::Timestamp(_, Some(_)) => "timestamptz",
+        DataType::Timestamp(_, None) => "timestamp",
+        _ => "text",
+    };
+    name.to_owned()
 }
 
 fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {

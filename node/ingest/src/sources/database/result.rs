@@ -112,12 +112,13 @@ impl<'a> QueryResult<'a> {
         };
         let (decoder, shape) = (Arc::clone(&self.decoder), Arc::clone(&self.shape));
         let (first, now) = (self.rows_read, self.seen.started);
+        let horizon = acceptance_horizon(self.session, now);
         self.rows_read += records.num_rows() as u64;
         let decoded = self.session.context.compute.run(move || {
             let mut batch = decoder.rows(&records, first)?;
             let entries = shape.entries(&batch, Side::Added, 0);
             for (location, entry) in batch.locations.iter_mut().zip(&entries) {
-                location.line = row_hash(entry, now);
+                location.line = row_hash(entry, horizon);
             }
             Ok::<_, FileReadError>((batch, entries, decoder.cursors(&records)?))
         });
@@ -175,14 +176,20 @@ impl<'a> QueryResult<'a> {
     }
 }
 
-/// Identifies a row by its values. It changes when the row's times have passed, so a row that was rejected as too early is retried.
-fn row_hash(entry: &Entry, now: Timestamp) -> u64 {
+/// The latest time that every group accepts. This node's clock and a leader's may each be off by the allowed skew.
+fn acceptance_horizon(session: &IngestSession, now: Timestamp) -> Timestamp {
+    let margin = i64::try_from(2 * session.context.config.max_clock_skew.as_micros()).unwrap_or(0);
+    now.plus_micros(session.view.definition.future_tolerance_micros - margin)
+}
+
+/// Identifies a row by its values. It changes when `horizon` passes the row's times, so a row that was rejected as too early is retried.
+fn row_hash(entry: &Entry, horizon: Timestamp) -> u64 {
     let bytes = entry
         .digest
         .as_bytes()
         .first_chunk::<8>()
         .expect("a digest has 32 bytes");
-    (u64::from_le_bytes(*bytes) >> 1) ^ u64::from(entry.times.0.max(entry.times.1) > Some(now))
+    (u64::from_le_bytes(*bytes) >> 1) ^ u64::from(entry.times.0.max(entry.times.1) > Some(horizon))
 }
 
 /// Waits for the database, and reports meanwhile that the reader is alive.

@@ -189,6 +189,14 @@ impl Statement {
             Dialect::Postgres if postgres_type(field) == Some("money") => {
                 format!("{column}::numeric{array}::text{array}")
             }
+            // A cast of an address adds its netmask.
+            Dialect::Postgres if postgres_type(field) == Some("inet") => {
+                if array.is_empty() {
+                    format!("abbrev({column})")
+                } else {
+                    format!("{column}::text::text[]")
+                }
+            }
             Dialect::Postgres if file_type(item).is_none() => format!("{column}::text{array}"),
             Dialect::Postgres | Dialect::Backticks | Dialect::Standard => column,
         }
