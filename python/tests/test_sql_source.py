@@ -162,7 +162,7 @@ def test_an_early_row_is_stored_once_it_is_within_the_tolerance(table: Payments)
 
 
 def test_an_ip_address_has_no_netmask(table: Payments) -> None:
-    declare(table, ip="string", ips="list<string>")
+    declare(table, ip="string", ips="list(string)")
     table.write((1, "a", 0, 1))
     table.apply(query="SELECT *, inet '10.0.0.1' ip, '{::1,10.0.0.1/8}'::inet[] ips FROM @", mode="follow")
     table.converge()
