@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
+from launcher import cli, wait_for
 from lightgbm import LGBMRegressor
 from manual import Shell
 
@@ -132,7 +134,7 @@ def test_a_replay_applies_other_settings_and_changes_nothing(shop: covey.Client,
 
 
 @pytest.mark.parametrize(("skip_faults", "day"), [(False, 1), (True, 5)])
-def test_a_pipeline_can_skip_faults(shop: covey.Client, skip_faults: bool, day: int) -> None:
+def test_a_pipeline_can_skip_faults(shop: covey.Client, tmp_path: Path, skip_faults: bool, day: int) -> None:
     name = f"tr_retrain_{day}"
     columns = [covey.Column(it, "float64") for it in [*INPUTS, "cost"]]
     shop.apply(
@@ -158,6 +160,25 @@ def test_a_pipeline_can_skip_faults(shop: covey.Client, skip_faults: bool, day: 
     assert alerted(serve(shop, name, "tr_trained", incidents(), pipeline=name)) == [1, 2, 3, 5]
     first = min(shop.pipeline_runs(name), key=lambda run: run["number"])
     assert first["as_of"] == pd.Timestamp(SERVED, tz="UTC") + pd.Timedelta(days=day + 1)
+
+    (tmp_path / "rule.yaml").write_text(f"{{kind: AlertRule, name: {name}, watch: drift, of: {name}}}")
+    shop.apply(tmp_path / "rule.yaml")
+    # A unit change, then a shift.
+    for start, factor, is_skipped in [("2025-05-15", 100, skip_faults), ("2025-05-16", 1.7, False)]:
+        rows = traffic(start, 1, seed=8)
+        serve(shop, name, "tr_trained", rows.assign(amount=rows["amount"] * factor), pipeline=name)
+        alert = notification(shop, name, start)
+        assert alert["details"].get("skipped_pipeline") == (name if is_skipped else None)
+        assert (f"pipeline `{name}` does not retrain" in alert["what"]) == is_skipped
+
+
+def notification(client: covey.Client, rule: str, day: str) -> Any:
+    """Waits until a rule's alert is about this day's window."""
+    return wait_for(
+        lambda: [it for it in cli(client, "alert", "list") if it["rule"] == rule and day in it["what"]],
+        bool,
+        poll=0.2,
+    )[0]
 
 
 def test_a_small_reference_warns_and_is_replaced_by_the_first_windows(client: covey.Client) -> None:
@@ -262,3 +283,48 @@ def test_a_canary_is_a_sample_of_entities_and_deleted_versions_are_not_replayed(
     events.delete()
     shop.apply(covey.Deployment(name="tr_canary", model="tr_trained", alias="live"))
     assert len(shop.replay_drift(covey.Monitor("trial", "tr_canary", "1d"))) == 0
+
+
+@pytest.fixture(scope="module")
+def depots(client: covey.Client) -> pd.DataFrame:
+    """One day's requests from 12 depots, for two versions of a model whose input is the depot's area."""
+    name = "tr_depot"
+    areas = pd.DataFrame({name: range(12), "area": 100.0 + np.arange(12)})
+    entity = covey.Entity(name=name, join_keys={name: "int64"})
+    service = covey.FeatureService(name=name, views=[covey.Selection(name, ["area"])])
+    client.apply(entity, covey.infer_view(areas, name=name, entity=entity), service)
+    client.push(name, areas, event_time="2025-01-01")
+    rows = pd.DataFrame({name: np.arange(12).repeat(200), "event_time": pd.Timestamp(SERVED, tz="UTC")})
+    client.build_dataset(name, rows.assign(y=rows[name] / 2), service=name, label="y")
+    for seed in (1, 2):
+        client.train(name, algorithm="linear_regression", model=name, seed=seed)
+    return rows
+
+
+def test_a_canary_with_few_entities_raises_no_alert(client: covey.Client, depots: pd.DataFrame) -> None:
+    name, rollout = "tr_few", covey.Rollout([(0.5, "1h")])
+    for version in (1, 2):
+        client.apply(covey.Deployment(name=name, model="tr_depot", version=version, rollout=rollout))
+    client.apply(covey.Monitor(name, name, "1d"))
+    client.predict(name, depots, as_of="event_time")
+    scores = by_day(client.drift(name, flush=True))
+    assert (set(scores["version"]), set(scores["status"])) == ({1, 2}, {"stable"})
+    assert list(scores["effective_rows"]) == list(scores["rows"] // 200)
+
+
+def test_a_replay_reports_a_result_that_late_rows_of_another_version_change(
+    client: covey.Client, depots: pd.DataFrame
+) -> None:
+    name, is_early = "tr_late", depots["tr_depot"] % 4 == 0
+    client.apply(covey.Deployment(name=name, model="tr_depot", version=1), covey.Monitor(name, name, "1d"))
+    client.predict(name, depots[is_early], as_of="event_time")
+    assert alerted(by_day(client.drift(name, flush=True))) == [0]
+    assert [it["differs"] for it in cli(client, "drift", "replay", name)] == [False]
+    client.apply(covey.Deployment(name=name, model="tr_depot", version=2))
+    wait_for(lambda: client.predict(name, depots[["tr_depot"]][:1]).version, lambda version: version == 2)
+    client.predict(name, depots[~is_early], as_of="event_time")
+    client.drift(name, flush=True)
+    with pytest.warns(UserWarning, match="differs for 1 of 2 windows"):
+        assert alerted(by_day(client.replay_drift(name, until="2025-05-02"))) == []
+    listed = cli(client, "drift", "replay", name, "--until", "2025-05-02")
+    assert [(it["version"], it["differs"]) for it in listed] == [(1, True), (2, False)]

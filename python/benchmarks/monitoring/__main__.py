@@ -69,15 +69,15 @@ def measure(traffic: pd.DataFrame, split: Split, driver: Path, peers: Path, cach
             found[library], found[library]["share"] >= 0.5
         )
     missed = days[days["fault"].isin(FAULTS) & ~days["alert"]]
+    scored = scenarios.candidates(traffic, split)
     return {
         "drift": drift,
         "unchanged_days": days["status"][days["fault"] == "none"].value_counts().to_dict(),
         "false_alarm_days": sorted(days["day"][(days["fault"] == "none") & days["alert"]]),
         "missed_faults": (missed["broken"] + " " + missed["fault"]).value_counts().to_dict(),
-        "rollouts": labeled.rollout_rates(
-            driver, scenarios.candidates(traffic, split), scenarios.rollouts(split)
-        ),
+        "rollouts": labeled.rollout_rates(driver, scored, scenarios.rollouts(split)),
         "estimates": labeled.estimate_errors(found["auc"], found["cbpe"]),
+        "next_week_estimates": labeled.next_week_coverage(driver, scored),
     }
 
 

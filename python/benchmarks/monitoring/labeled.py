@@ -19,6 +19,7 @@ from .scenarios import AUC_LOSS_LIMIT, ROLLOUT_DAYS_MAX, ROLLOUT_DAYS_MIN, Fold
 LOOKS = np.geomspace(0.5, ROLLOUT_DAYS_MAX, 43)
 # The default of a rollout's `labels_min`.
 LABELS_MIN = 200
+CALIBRATION_DAYS = 14
 
 
 def rollout_rates(driver: Path, rows: pd.DataFrame, trials: pd.DataFrame) -> dict[str, Any]:
@@ -54,6 +55,26 @@ def estimates(driver: Path, fold: Fold) -> pd.DataFrame:
         measured=[roc_auc_score(it["label"], it["score"]) for it in days.values()],
         reference=roc_auc_score(fold.reference["label"], fold.reference["held_out_score"]),
     )
+
+
+def next_week_coverage(driver: Path, rows: pd.DataFrame) -> dict[str, Any]:
+    """Intervals for each week and its days, calibrated on all or a tenth of the two weeks before it."""
+    parts = []
+    for start in range(rows["day"].min() + CALIBRATION_DAYS, rows["day"].max() - 5, 7):
+        earlier = rows[rows["day"].between(start - CALIBRATION_DAYS, start - 1)]
+        week = rows[rows["day"].between(start, start + 6)]
+        windows = [week, *(it for _, it in week.groupby("day") if it["label"].nunique() > 1)]
+        measured = pd.Series([roc_auc_score(it["label"], it["champion"]) for it in windows])
+        for name, sample in {"all": earlier, "tenth": earlier.sample(frac=0.1, random_state=start)}.items():
+            labeled = _rows(sample.rename(columns={"champion": "held_out_score"}), ["held_out_score"])
+            request = {"rows": labeled, "windows": [it["champion"].tolist() for it in windows]}
+            found = _run(driver, {"estimates": request})
+            found["key"] = [f"week_{name}"] + [f"day_{name}"] * (len(windows) - 1)
+            parts.append(found.assign(start=start, covered=measured.between(found["lower"], found["upper"])))
+    return {
+        str(key): {"coverage": rate(it["covered"], 1), "interval_width": (it["upper"] - it["lower"]).mean()}
+        for key, it in pd.concat(parts).set_index("start").groupby("key")
+    }
 
 
 def estimate_errors(covey: pd.DataFrame, nannyml: pd.DataFrame) -> dict[str, Any]:
