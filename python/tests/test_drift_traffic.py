@@ -11,6 +11,7 @@ import pytest
 from launcher import cli, wait_for
 from lightgbm import LGBMRegressor
 from manual import Shell
+from test_project_scope import Caller
 
 import covey
 from covey.frame import Frame
@@ -172,13 +173,17 @@ def test_a_pipeline_can_skip_faults(shop: covey.Client, tmp_path: Path, skip_fau
         assert (f"pipeline `{name}` does not retrain" in alert["what"]) == is_skipped
 
 
-def notification(client: covey.Client, rule: str, day: str) -> Any:
-    """Waits until a rule's alert is about this day's window."""
-    return wait_for(
-        lambda: [it for it in cli(client, "alert", "list") if it["rule"] == rule and day in it["what"]],
-        bool,
-        poll=0.2,
-    )[0]
+def notification(client: covey.Client, deployment: str, day: str) -> Any:
+    """Waits until a deployment's alert is about this day's window."""
+    assert client.node
+    caller = Caller(client.node.endpoint, token="")
+
+    def raised() -> list[Any]:
+        rules = caller.call("Alerting/ListAlertRules")["rules"]
+        alerts = [it for rule in rules for it in rule.get("raised", []) if day in it["what"]]
+        return [it for it in alerts if it["details"]["deployment"] == deployment]
+
+    return wait_for(raised, bool, poll=0.2)[0]
 
 
 def test_a_small_reference_warns_and_is_replaced_by_the_first_windows(client: covey.Client) -> None:
@@ -303,11 +308,15 @@ def depots(client: covey.Client) -> pd.DataFrame:
 
 def test_a_canary_with_few_entities_raises_no_alert(client: covey.Client, depots: pd.DataFrame) -> None:
     name, rollout = "tr_few", covey.Rollout([(0.5, "1h")])
-    for version in (1, 2):
-        client.apply(covey.Deployment(name=name, model="tr_depot", version=version, rollout=rollout))
+    client.set_alias("tr_depot", "live", 1)
+    client.apply(covey.Deployment(name=name, model="tr_depot", alias="live", rollout=rollout))
+    keys = depots[["tr_depot"]].drop_duplicates()
+    client.predict(name, keys)
+    client.set_alias("tr_depot", "live", 2)
+    wait_for(lambda: {client.predict(name, keys[it : it + 1]).version for it in range(12)}, {1, 2}.issubset)
     client.apply(covey.Monitor(name, name, "1d"))
     client.predict(name, depots, as_of="event_time")
-    scores = by_day(client.drift(name, flush=True))
+    scores = by_day(client.drift(name, flush=True, until="2025-05-02"))
     assert (set(scores["version"]), set(scores["status"])) == ({1, 2}, {"stable"})
     assert list(scores["effective_rows"]) == list(scores["rows"] // 200)
 
