@@ -318,7 +318,8 @@ def test_a_canary_with_few_entities_raises_no_alert(client: covey.Client, depots
     client.predict(name, depots, as_of="event_time")
     scores = by_day(client.drift(name, flush=True, until="2025-05-02"))
     assert (set(scores["version"]), set(scores["status"])) == ({1, 2}, {"stable"})
-    assert list(scores["effective_rows"]) == list(scores["rows"] // 200)
+    # One row per depot, but two depots can share a hash bucket.
+    assert list(scores["effective_rows"]) == pytest.approx(list(scores["rows"] / 200), abs=1)
 
 
 def test_a_replay_reports_a_result_that_late_rows_of_another_version_change(
