@@ -18,4 +18,5 @@ mod partial_push;
 pub mod read;
 pub mod source;
 pub mod suppression;
+pub mod tie_rank;
 pub mod tile;

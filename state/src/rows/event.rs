@@ -12,6 +12,7 @@ use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::rows::derivation::LogTime;
 use crate::rows::read::RowVisibility;
+use crate::rows::tie_rank::entry_index;
 
 /// Maximum retained versions per event; older ones are dropped.
 pub const VERSIONS_MAX: usize = 100;
@@ -50,7 +51,7 @@ impl EventVersion {
     const fn rank(&self) -> (Timestamp, u64, u32, bool) {
         (
             self.row.created_time,
-            self.row.log_index,
+            entry_index(self.row.log_index),
             self.row.ordinal,
             !self.deleted,
         )

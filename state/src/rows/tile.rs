@@ -21,6 +21,7 @@ use crate::exact_sum::ExactSum;
 use crate::id::Timestamp;
 use crate::row::{Row, RowVersion};
 use crate::rows::event::Replacement;
+use crate::rows::tie_rank::entry_index;
 use crate::value::Value;
 
 pub use self::distinct::{DISTINCT_EXACT_MAX, Distinct};
@@ -199,7 +200,7 @@ impl Tile {
 
     /// Adds `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
-        self.count_rows(row.log_index, Some(row.created_time), 1);
+        self.count_rows(entry_index(row.log_index), Some(row.created_time), 1);
         observe_parts(&mut self.columns, &layout.columns, row, |column, value| {
             // Only a count accepts other values than numbers.
             column.observe(row.version(), value.as_number().unwrap_or(0.0));

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use covey_state::row::{Columns, RowVersion};
 use covey_state::rows::history::HistoryEntry;
+use covey_state::rows::tie_rank::entry_index;
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +48,7 @@ pub(super) fn count(group: &dyn StateReader, query: &NewRowsQuery) -> Result<New
         };
         outcome = visit_writes(record, &mut |row| {
             scanned += 1;
-            if row.log_index > query.index && row.event_time < *until {
+            if entry_index(row.log_index) > query.index && row.event_time < *until {
                 *page.counts.entry(*view).or_default() += 1;
             }
         });

@@ -73,12 +73,16 @@ impl ViewWrite {
         input: ViewRows<'_>,
         trace: Option<Trace<'_>>,
     ) -> Result<Self, Failure> {
-        if !push.partial {
-            return Self::new(ctx, view, input, trace);
-        }
-        let omitted = partial::omitted(&view, input.rows);
-        let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
-        (write.metadata.omitted, write.metadata.partial) = (omitted, true);
+        let mut write = if push.partial {
+            let omitted = partial::omitted(&view, input.rows);
+            let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
+            (write.metadata.omitted, write.metadata.partial) = (omitted, true);
+            write
+        } else {
+            Self::new(ctx, view, input, trace)?
+        };
+        // A restore must keep the order of rows with equal times.
+        write.is_ordered |= push.upload.as_ref().is_some_and(|it| it.is_restore);
         Ok(write)
     }
 

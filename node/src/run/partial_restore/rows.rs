@@ -40,6 +40,8 @@ pub(super) async fn copy(
         view,
         name,
         pending: BTreeMap::new(),
+        entity: EntityKey(Vec::new()),
+        versions: Vec::new(),
         round: 0,
         size: (0, 0),
         last: None,
@@ -62,16 +64,22 @@ pub(super) async fn copy(
                         .await?
                 }
                 Key::Event(entity, id, event) if id == view.id => {
-                    pusher
-                        .add_event(group, &entity, &event, &record.try_into()?, oldest)
-                        .await?;
+                    if entity != pusher.entity {
+                        pusher.add_versions().await?;
+                        pusher.entity.clone_from(&entity);
+                    }
+                    pusher.read_event(group, &entity, &event, &record.try_into()?, oldest)?;
                 }
                 _ => {}
             }
         }
         match (next, &from) {
             (Some((key, _)), _) => from = key,
-            (None, Key::Event(..)) => break pusher.add_expired_events(group, oldest).await?,
+            (None, Key::Event(..)) => {
+                pusher.add_versions().await?;
+                pusher.add_expired_events(group, oldest).await?;
+                break;
+            }
             (None, _) => break,
         }
     }
@@ -99,6 +107,10 @@ struct Pusher<'a> {
     name: &'a str,
     /// The table of each round and kind of row. A row follows one with equal times and another kind in the next round.
     pending: BTreeMap<(usize, Written), Vec<Vec<Value>>>,
+    /// The entity whose events are being read.
+    entity: EntityKey,
+    /// Their versions, and whether each is a deletion.
+    versions: Vec<(Row, bool)>,
     /// The round of the last row.
     round: usize,
     /// Their rows and bytes.
@@ -160,8 +172,19 @@ impl Pusher<'_> {
         Ok(())
     }
 
-    /// Adds the versions of an event, oldest first.
-    async fn add_event(
+    /// Adds the versions of an entity's events. Those of one event differ in their created times, so they stay in order.
+    async fn add_versions(&mut self) -> anyhow::Result<()> {
+        (self.last, self.round) = (None, 0);
+        let (entity, mut versions) = (self.entity.clone(), std::mem::take(&mut self.versions));
+        versions.sort_by_key(|(row, _)| (row.created_time, row.version()));
+        for (row, is_deletion) in versions {
+            self.add(&entity, &row, is_deletion).await?;
+        }
+        Ok(())
+    }
+
+    /// Collects the versions of an event.
+    fn read_event(
         &mut self,
         group: &GroupView,
         entity: &EntityKey,
@@ -169,7 +192,6 @@ impl Pusher<'_> {
         event: &Event,
         oldest: Timestamp,
     ) -> anyhow::Result<()> {
-        (self.last, self.round) = (None, 0);
         let (id, versions, mut was_deleted) = (self.view.id, event.versions(), false);
         if !event.is_retained(oldest) {
             return Ok(());
@@ -192,10 +214,11 @@ impl Pusher<'_> {
             };
             let is_expired = version.row.event_time < oldest;
             match row {
-                Some(row) => self.add(entity, &row, version.deleted).await?,
+                Some(row) => self.versions.push((row, version.deleted)),
                 // The event has moved to a time that is no longer stored.
                 None if is_expired && !was_deleted => {
-                    self.add(entity, &self.deletion(key, version.row), true).await?
+                    let deletion = self.deletion(key, version.row);
+                    self.versions.push((deletion, true));
                 }
                 None => ensure!(is_expired, "the backup lacks a version of an event"),
             }

@@ -18,6 +18,7 @@ use crate::partial::{ColumnSet, Writer};
 use crate::row::{Columns, Row, RowVersion};
 use crate::rows::read::history::{History, typed};
 use crate::rows::read::{AsOf, ReadTime};
+use crate::rows::tie_rank::entry_index;
 use crate::value::Value;
 
 /// Finds the kept values of a view's rows. It is cheapest if the rows of one entity are adjacent.
@@ -220,6 +221,9 @@ impl AsOf {
     }
 
     fn knows(self, row: RowVersion) -> bool {
-        self.read_time.knows(row.created_time) && self.through.is_none_or(|through| row.log_index <= through)
+        self.read_time.knows(row.created_time)
+            && self
+                .through
+                .is_none_or(|through| entry_index(row.log_index) <= through)
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::row::Row;
+use crate::rows::tie_rank::entry_index;
 
 /// Whether a read sees events at exactly the read time, and rows that became known after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize, Encode, Decode)]
@@ -128,6 +129,7 @@ impl AsOf {
 
     /// Whether the log contained the row at that index.
     pub(super) fn includes(self, row: &Row) -> bool {
-        self.through.is_none_or(|through| row.log_index <= through)
+        self.through
+            .is_none_or(|through| entry_index(row.log_index) <= through)
     }
 }

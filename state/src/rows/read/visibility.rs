@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use crate::id::Timestamp;
 use crate::rows::read::AsOf;
+use crate::rows::tie_rank::entry_index;
 
 /// Decides which records a read sees, and tracks whether it skipped one that a later read will see.
 pub(crate) struct RowVisibility {
@@ -23,7 +24,11 @@ impl RowVisibility {
     /// Whether the read sees a record that was created at `created` and stored by the log entry at `log_index`.
     #[inline]
     pub(crate) fn is_visible(&self, created: Timestamp, log_index: u64) -> bool {
-        if self.as_of.through.is_some_and(|through| log_index > through) {
+        if self
+            .as_of
+            .through
+            .is_some_and(|through| entry_index(log_index) > through)
+        {
             return false;
         }
         let is_known = self.as_of.read_time.knows(created);

@@ -10,6 +10,7 @@ use covey_state::id::Timestamp;
 use covey_state::row::Row;
 use covey_state::rows::derivation::LogTime;
 use covey_state::rows::event::EventVersion;
+use covey_state::rows::tie_rank::ranked;
 
 use super::{EventChanges, EventId, EventUpdate, event_id, load_events, write_events};
 use crate::draft::{Draft, PlanError};
@@ -34,6 +35,9 @@ pub(in crate::rows) fn resolve(
     let mut ordinal = u32::try_from(target.states.len()).unwrap_or(u32::MAX);
     let rows = std::mem::take(&mut batch.rows).into_iter();
     let mut rows: Vec<(EventId, Row)> = rows.map(|it| (event_id(&it, &positions), it.row)).collect();
+    for ((_, event), row) in &mut rows {
+        row.log_index = ranked(row.log_index, event);
+    }
     // The rows arrive by entity, so sorting them is cheaper than a map.
     rows.sort_by(|(one, _), (other, _)| one.cmp(other));
     let events = rows.chunk_by(|(one, _), (other, _)| one == other);

@@ -11,6 +11,7 @@ use crate::row::{Columns, Row};
 use crate::rows::block::BlockReader;
 use crate::rows::history::HistoryEntry;
 use crate::rows::read::{AsOf, ReadTime};
+use crate::rows::tie_rank::entry_index;
 
 /// Memory budget for the entries and their arrays.
 const BYTES_MAX: usize = 12 << 20;
@@ -82,7 +83,7 @@ impl Series {
     ) -> Result<(), Fault> {
         let through = as_of.through.unwrap_or(u64::MAX);
         let known = |created: i64, log_index: u64| match as_of.read_time {
-            _ if log_index > through => i64::MAX,
+            _ if entry_index(log_index) > through => i64::MAX,
             ReadTime::Before(_) | ReadTime::Late(..) => created,
             ReadTime::Now(_) | ReadTime::AsOf(_) => i64::MIN,
         };
