@@ -346,3 +346,48 @@ def test_reclaim_frees_a_dropped_column_that_no_revision_reads(shell: Shell, cli
     assert (status["dropped_features"], status["reclaimable_bytes"]) == (0, 0)
     client.apply(PAYMENTS)
     assert read(client, "payments", 7, 2) == [(1, None, 20)]
+
+
+def latest(client: covey.Client, view: str) -> list[list[int]]:
+    """The amounts of card 1 on days 2 and 4, newest first."""
+    client.apply(covey.FeatureService(name=view, views=[covey.Selection(view, ["amount", "latest"])]))
+    keys = [{"card_id": 1, "at": day(each)} for each in (2, 4)]
+    rows = list(client.features(view, keys, as_of="at", consistency="linearizable"))
+    assert all(each[f"{view}__amount"] == each[f"{view}__latest"][0] for each in rows)
+    return [list(each[f"{view}__latest"]) for each in rows]
+
+
+@pytest.mark.parametrize(("id_type", "to_id"), [("int64", int), ("string", str)])
+def test_simultaneous_events_keep_their_order_in_backfills_and_restores(
+    shell: Shell, client: covey.Client, id_type: str, to_id: type
+) -> None:
+    plain = replace(
+        PAYMENTS,
+        columns=[AMOUNT, covey.Column("id", id_type)],
+        event_key=["id"],
+        aggregates=[covey.Aggregate("amount", "last_n", "30d", count=50, name="latest")],
+    )
+    columns = [AMOUNT, covey.Column("card_id", "int64")]
+    stream = covey.FeatureView(
+        name="events", entity="event", columns=columns, event_key="id", stream="events"
+    )
+    early = replace(plain, name="early", stream="events")
+    client.apply(CARD, covey.Entity(name="event", join_keys={"id": id_type}), plain, stream, early)
+    # Enough for a tile and a block.
+    amounts, corrected = [each * 37 % 50 for each in range(50)], [7, 30, 2]
+    events = [row(1, 1, id=to_id(each), amount=each) for each in amounts]
+    corrections = [row(1, 1, id=to_id(each), amount=-each, created_time=day(3)) for each in corrected]
+    for rows in (events[:44], *([each] for each in events[44:] + corrections)):
+        client.push("payments", rows)
+        client.push("events", rows)
+    client.apply(replace(early, name="late"))
+
+    pushed = [amounts[::-1], [-2, -30, -7, *(each for each in amounts[::-1] if each not in corrected)]]
+    derived = latest(client, "early")
+    assert [sorted(each) for each in derived] == [sorted(each) for each in pushed]
+    assert sorted(derived[1][:3]) == [-30, -7, -2]
+    assert latest(client, "late") == derived
+    shell.run("covey backup create backups")
+    for view, expected in (("payments", pushed), ("early", derived)):
+        shell.run(f"covey restore backups --only view/{view} --as {view}_copy")
+        assert latest(client, view) == latest(client, f"{view}_copy") == expected

@@ -16,7 +16,7 @@ _DELAYS = (0, 0, 1, 30, 3 * HOUR)
 
 
 class Payments:
-    """No two payments share an event time, because the order of such rows in a derived view is undefined."""
+    """No two payments share an event time, because the order of such rows in a derived view is arbitrary."""
 
     def __init__(self, project: Project, choice: int) -> None:
         self.random = random.Random(choice)  # noqa: S311 (test data)
