@@ -333,6 +333,8 @@ def test_cli_uses_an_aws_profile(lake: Lake, view: View, profile: str, tmp_path:
     assert "`typo` is not defined" in shell.run(
         f"{unset} AWS_ALLOW_HTTP=true AWS_PROFILE=typo {push}", code=1
     )
+    # Without the profile, it asked the stand-in for the machine's identity.
+    assert lake.ambient.served.pop() == ("/latest/api/token", "", 0)
     shell.run(f"{unset} AWS_PROFILE={profile} {push}")
     assert_rows(view, payments(range(5)))
     assert shell.run("cat calls") == calls
