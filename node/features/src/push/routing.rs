@@ -215,12 +215,13 @@ fn with_rows(mut parts: Vec<Part>, mut rows: Vec<IncomingRow>) -> Vec<Part> {
     parts
 }
 
-/// Groups parts into sequences that may be written concurrently. If `is_ordered`, the parts of one group form one sequence.
-pub(super) fn sequences(parts: Vec<Part>, is_ordered: bool) -> Vec<Vec<Part>> {
+/// Groups parts into sequences that may be written concurrently. The parts of one group form one sequence, because their order
+/// decides between rows with equal times, versions of an event, and copies of a row.
+pub(super) fn sequences(parts: Vec<Part>) -> Vec<Vec<Part>> {
     let mut sequences: Vec<Vec<Part>> = Vec::new();
     for part in parts {
         match sequences.last_mut() {
-            Some(sequence) if is_ordered && sequence[0].group == part.group => sequence.push(part),
+            Some(sequence) if sequence[0].group == part.group => sequence.push(part),
             _ => sequences.push(vec![part]),
         }
     }
@@ -310,15 +311,12 @@ mod tests {
     }
 
     #[test]
-    fn ordered_parts_of_a_group_form_one_sequence() {
-        let numbers = |is_ordered| -> Vec<Vec<u32>> {
-            let sizes = [COMMAND_BYTES_MAX; 3];
-            let parts = split((0..3).map(row).collect(), &sizes, by_parity, GroupId::new(9));
-            let numbers = |sequence: Vec<Part>| sequence.iter().map(|part| part.number).collect();
-            sequences(parts, is_ordered).into_iter().map(numbers).collect()
-        };
-        assert_eq!(numbers(true), [vec![0, 1], vec![2]]);
-        assert_eq!(numbers(false), [vec![0], vec![1], vec![2]]);
+    fn parts_of_a_group_form_one_sequence() {
+        let sizes = [COMMAND_BYTES_MAX; 3];
+        let parts = split((0..3).map(row).collect(), &sizes, by_parity, GroupId::new(9));
+        let numbers = |sequence: Vec<Part>| sequence.iter().map(|part| part.number).collect();
+        let found: Vec<Vec<u32>> = sequences(parts).into_iter().map(numbers).collect();
+        assert_eq!(found, [vec![0, 1], vec![2]]);
     }
 
     #[test]

@@ -31,8 +31,6 @@ pub struct ViewWrite {
     pub(super) metadata: RowMetadata,
     /// For a view of a stream with an event key, whether each row lacks its join key. `None` if it takes nothing from a partial push.
     pub(super) lacks_key: Option<Vec<bool>>,
-    /// Whether the parts of a group must be written one at a time.
-    is_ordered: bool,
     /// Whether the cluster has a suppression list.
     may_be_suppressed: bool,
     warnings: PendingWarnings,
@@ -73,16 +71,12 @@ impl ViewWrite {
         input: ViewRows<'_>,
         trace: Option<Trace<'_>>,
     ) -> Result<Self, Failure> {
-        let mut write = if push.partial {
-            let omitted = partial::omitted(&view, input.rows);
-            let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
-            (write.metadata.omitted, write.metadata.partial) = (omitted, true);
-            write
-        } else {
-            Self::new(ctx, view, input, trace)?
-        };
-        // A restore must keep the order of rows with equal times.
-        write.is_ordered |= push.upload.as_ref().is_some_and(|it| it.is_restore);
+        if !push.partial {
+            return Self::new(ctx, view, input, trace);
+        }
+        let omitted = partial::omitted(&view, input.rows);
+        let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
+        (write.metadata.omitted, write.metadata.partial) = (omitted, true);
         Ok(write)
     }
 
@@ -103,11 +97,6 @@ impl ViewWrite {
         if view.definition.stores_stream() {
             metadata.entity_keys = view.entity_keys(catalog.entities.values(), catalog.views.values());
         }
-        // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
-        // Of two versions of an event, the later one wins. An entity's rows are cheapest to write in order.
-        let is_ordered = input.bulk
-            || metadata.copies.iter().any(|copy| *copy > 1)
-            || !view.definition.event_key.is_empty();
         let events = view
             .definition
             .stores_stream()
@@ -127,7 +116,6 @@ impl ViewWrite {
             view,
             parts,
             metadata,
-            is_ordered,
             may_be_suppressed: catalog.has_suppressions,
         })
     }
@@ -164,7 +152,6 @@ impl ViewWrite {
             parts: Vec::new(),
             metadata: RowMetadata::new(ctx.control.current().version()),
             lacks_key: is_concerned.then(|| vec![true; rows]),
-            is_ordered: false,
             may_be_suppressed: false,
             reasons: BTreeMap::new(),
             warnings: PendingWarnings::default(),
@@ -236,7 +223,7 @@ impl ViewWrite {
         let name = &view.definition.name;
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
         let mut results = pin!(
-            stream::iter(routing::sequences(self.parts, self.is_ordered))
+            stream::iter(routing::sequences(self.parts))
                 .map(|parts| propose_in_order(ctx, caller, (view, metadata), id, parts))
                 .buffer_unordered(PARTS_IN_FLIGHT_MAX)
         );
