@@ -7,9 +7,10 @@ use std::time::Duration;
 use arrow_array::RecordBatch;
 use covey_files::{Batch, FileReadError};
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
-use covey_sources::database::{self, DatabaseError, Mode, Session, SessionConfig};
+use covey_sources::database::{self, DatabaseError, ErrorKind, Mode, Session, SessionConfig};
 use covey_state::rows::source::LagUnit;
 use covey_state::{Timestamp, Value};
+use futures::TryFutureExt as _;
 
 use super::Settings;
 use super::decoder::{Decoder, own_values};
@@ -25,6 +26,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_VALUES: usize = 100_000;
 const BATCH_ROWS_MAX: usize = 10_000;
+/// What precedes a value in a database's error message.
+const VALUE_STARTS: [&str; 4] = ["\"", "'", "DETAIL:", "CONTEXT:"];
 const READING: Purpose = Purpose {
     what: "reading from this database",
     hint: "run fewer sources, or give the nodes more memory",
@@ -93,7 +96,7 @@ impl<'a> QueryResult<'a> {
         let (sql, parameters) = self.statement.select(start);
         self.seen.start = start.cloned();
         let connection = self.connection.as_mut().expect("a result starts before it ends");
-        wait(
+        wait_for_rows(
             self.session,
             self.seen.started,
             connection.query(&sql, parameters),
@@ -136,7 +139,8 @@ impl<'a> QueryResult<'a> {
         let Some(mut connection) = self.connection.take() else {
             return Ok(());
         };
-        let Some(records) = wait(self.session, self.seen.started, connection.next_batch()).await? else {
+        let Some(records) = wait_for_rows(self.session, self.seen.started, connection.next_batch()).await?
+        else {
             return self.finish(connection).await;
         };
         self.connection = Some(connection);
@@ -164,9 +168,9 @@ impl<'a> QueryResult<'a> {
             && self.seen.largest.is_none()
             && let Some(sql) = self.statement.select_largest()
         {
-            wait(session, started, connection.query(&sql, Vec::new())).await?;
+            wait_for_rows(session, started, connection.query(&sql, Vec::new())).await?;
             let mut values = Vec::new();
-            while let Some(records) = wait(session, started, connection.next_batch()).await? {
+            while let Some(records) = wait_for_rows(session, started, connection.next_batch()).await? {
                 values.extend(own_values(records.column(0).as_ref())?);
             }
             self.seen.has_regressed =
@@ -205,6 +209,28 @@ async fn wait<T>(
         }
         report_lag(session, started).await?;
     }
+}
+
+/// Like [`wait`], for a call whose error can quote a row. Users without access to PII can read a source's status.
+async fn wait_for_rows<T>(
+    session: &IngestSession,
+    started: Timestamp,
+    call: impl Future<Output = Result<T, DatabaseError>>,
+) -> Result<T, IngestError> {
+    let hide_values = |mut error: DatabaseError| {
+        let starts = VALUE_STARTS.into_iter().filter_map(|it| error.message.find(it));
+        if let Some(start) = starts.min()
+            && error.kind == ErrorKind::Statement
+            && session.context.control.current().has_pii()
+        {
+            error.message.truncate(start);
+            error
+                .message
+                .push_str("(hidden, because it may contain PII; run the query in the database to see it)");
+        }
+        error
+    };
+    wait(session, started, call.map_err(hide_values)).await
 }
 
 async fn report_lag(session: &IngestSession, started: Timestamp) -> Result<(), IngestError> {
