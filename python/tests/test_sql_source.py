@@ -386,3 +386,11 @@ def test_sqlite_values_keep_their_own_types(table: Payments) -> None:
 def test_invalid_options_are_rejected(table: Payments, options: dict[str, Any], message: str) -> None:
     with pytest.raises(covey.InvalidError, match=message):
         table.apply(**options)
+
+
+def test_a_failed_cast_does_not_reveal_pii(table: Payments) -> None:
+    table.view = replace(table.view, columns=[*COLUMNS, covey.Column("account", "int64", pii=True)])
+    table.write((1, "confidential", 0, 1))
+    table.apply(mode="follow", query="SELECT *, card_id::bigint AS account FROM @")
+    wait_for_trouble(table, "invalid input syntax for type bigint")
+    assert "confidential" not in str(table.status())
