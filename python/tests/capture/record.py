@@ -19,10 +19,10 @@ def _message(event: Event) -> dict[str, object]:
 
 
 def main() -> None:
-    with postgres() as port:
-        orders = Orders(port, seed=1, large_share=0.04)
+    with postgres() as server:
+        orders = Orders(server.port, seed=1, large_share=0.04)
         orders.change(3)
-        debezium = Debezium(port)
+        debezium = Debezium(server.port)
         events = debezium.snapshot(MARKER)
         for name in ("partial", "keyed"):
             orders.leave_large_values_unchanged(name)
