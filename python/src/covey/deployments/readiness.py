@@ -16,7 +16,7 @@ from ..wire import training_pb2 as training
 from .rollouts import find_deployment, pause
 
 _POLL_SECONDS = 0.2
-# A deployment may have no replicas for good, so the wait for its first one is short.
+# A deployment may never get a replica, so the wait for its first one is short.
 _PLACEMENT_SECONDS = 1.0
 
 
