@@ -237,7 +237,6 @@ impl NodePeer for NodePeerApi {
         let caller = Caller::of(&request);
         let look_up = || covey_serving::replica_table(&self.context);
         let replica_table = self.replica_table.get_or_try_init(look_up).await?;
-        let request = request.into_inner();
         Ok(covey_serving::predict_local(&self.context, replica_table, &caller, request).await?)
     }
 

@@ -134,6 +134,7 @@ mod tests {
             last_switch: None,
             service_revision: None,
             earlier_log_sample: None,
+            incarnation: None,
             owner: None,
             approval: None,
         }
@@ -158,6 +159,7 @@ mod tests {
             classes: true,
             tried: None,
             load: None,
+            incarnation: None,
         };
         (NodeId::new(node), Some(vec![replicas]))
     }

@@ -339,6 +339,7 @@ pub(super) mod tests {
                 last_switch: None,
                 service_revision: None,
                 earlier_log_sample: None,
+                incarnation: None,
                 owner: None,
                 approval: None,
             },

@@ -7,30 +7,29 @@
 //!
 //! A follower whose target is serving has no timer. In every other state, it polls.
 
+mod switch;
+mod target;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_cluster::Consistency;
 use covey_proto::retry::RetryPolicy;
-use covey_registry::{readers, registry};
+use covey_registry::readers;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::record_watch::{RecordChange, RecordWatch};
-use covey_state::registry::{AliasMove, ModelVersion, VersionId};
+use covey_state::registry::{AliasMove, VersionId};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
-use covey_state::serving::ensemble::Member;
-use covey_state::serving::rollout::RolloutChange;
-use covey_state::{ClusterFeature, Key, Record, Timestamp};
+use covey_state::{Key, Record};
 use futures::future::{Either, OptionFuture};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::loaded;
-use super::outputs;
+use self::target::{AliasTracker, resolving_caller};
+use super::ensemble;
 use super::replica_table::{ReplicaTable, ServedDeployment};
-use super::{default_service, ensemble, health, rollback, takeover};
 
 /// The minimum time between two checks of the target, which bounds their cost while the model's group is busy.
 pub(super) const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -38,8 +37,6 @@ pub(super) const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The delays after a version fails to load.
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(60));
-/// Time limit for resolving the target.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Follower;
 
@@ -80,10 +77,6 @@ struct Idle {
     /// Also ends that state; `None` if the target is a version.
     alias_move: Option<RecordChange>,
 }
-
-/// The alias that a deployment follows, with the time of its latest known move.
-#[derive(Debug, Default)]
-struct AliasTracker(Option<(Member, Timestamp)>);
 
 /// A faulty version, whose failure is unlikely to be transient.
 struct FailedVersion {
@@ -137,18 +130,6 @@ impl Actor for Follower {
             drop(myself.cast(CheckTarget));
         });
         Ok(())
-    }
-}
-
-impl AliasTracker {
-    /// Whether this is the latest known move of the alias. A lagging replica reports earlier ones.
-    fn is_latest(&mut self, alias: Member, moved_at: Timestamp) -> bool {
-        let is_stale = |(tracked, at): &(Member, Timestamp)| *tracked == alias && moved_at < *at;
-        if self.0.as_ref().is_some_and(is_stale) {
-            return false;
-        }
-        self.0 = Some((alias, moved_at));
-        true
     }
 }
 
@@ -260,7 +241,7 @@ impl FollowerState {
 
     async fn follow(&mut self, spec: &Deployment) -> Result<(), Failure> {
         let caller = resolving_caller();
-        let Some(target) = self.resolve_target(&caller, spec).await? else {
+        let Some(target) = self.alias.resolve(&self.args.context, &caller, spec).await? else {
             return Ok(());
         };
         let local = Arc::clone(&self.args.local);
@@ -333,235 +314,5 @@ impl FollowerState {
         let deployment = ensemble::deployment_of(&spec.name);
         readers::check_stand_in(&self.args.context, caller, deployment, spec.primary(), number).await?;
         self.load(caller, spec, number).await
-    }
-
-    /// The version that a deployment should serve; `None` if the alias read was stale.
-    async fn resolve_target(
-        &mut self,
-        caller: &Caller,
-        spec: &Deployment,
-    ) -> Result<Option<TargetVersion>, Failure> {
-        let alias = match &spec.target {
-            Target::Alias(alias) => alias,
-            Target::Version(number) => {
-                return Ok(Some(TargetVersion {
-                    number: *number,
-                    previous: None,
-                    note: String::new(),
-                    alias: None,
-                }));
-            }
-        };
-        let (target, moved_at) = resolve_alias(&self.args.context, caller, &spec.model, alias).await?;
-        Ok(self.alias.is_latest(spec.primary(), moved_at).then_some(target))
-    }
-
-    /// Whether the target reverted to the serving version while another one was loading.
-    async fn has_reverted(&mut self, loading: &VersionId) -> bool {
-        let (spec, serving) = (self.args.local.spec(), self.args.local.loaded());
-        let caller = resolving_caller();
-        let target = self.resolve_target(&caller, &spec).await.ok().flatten();
-        serving.zip(target).is_some_and(|(serving, target)| {
-            let VersionId { model, number } = &serving.id;
-            serving.id != *loading && *model == spec.model && *number == target.number
-        })
-    }
-
-    /// Checks a version before it replaces the serving one. If a moved alias or a rollout names one that cannot serve the current
-    /// requests, or whose outputs have a `mismatch`, the deployment is rolled back, so that all nodes keep the same version. Stale
-    /// state never decides a rollback.
-    async fn may_take_over(
-        &self,
-        caller: &Caller,
-        spec: &Deployment,
-        (next, mismatch): (&ModelVersion, Option<&String>),
-    ) -> Result<bool, Failure> {
-        let context = &self.args.context;
-        let (catalog, name) = (context.control.current(), ensemble::deployment_of(&spec.name));
-        let progress = catalog.deployments.get(name).and_then(|it| it.progress.as_ref());
-        // A rollout candidate has its own entry, and is checked against the requests of the deployment itself.
-        let primary = self.args.replica_table.local(name).filter(|primary| {
-            let versions = progress.zip(primary.loaded());
-            name != spec.name
-                && versions.is_some_and(|(progress, loaded)| {
-                    takeover::is_first_attempt(progress, loaded.id.number, next.number)
-                })
-        });
-        let local = primary.as_ref().unwrap_or(&self.args.local);
-        let Some(serving) = local
-            .loaded()
-            .filter(|_| catalog.version().supports(ClusterFeature::Revisions))
-        else {
-            return Ok(true);
-        };
-        let record = catalog.deployments.get(&spec.name);
-        if record.is_some_and(|it| it.effective_spec().target != spec.target) {
-            // The reconciler has yet to pass on a rollback or promotion, which a second rollback would undo.
-            return Ok(false);
-        }
-        let follows_alias = record.is_some() && matches!(spec.target, Target::Alias(_));
-        let may_revert = (follows_alias || primary.is_some())
-            && serving.id.model == next.model
-            && serving.id.number != next.number;
-        let checked = async {
-            if may_revert && next.number > serving.id.number {
-                default_service::check_current(&catalog, self.service.as_ref(), next)?;
-            }
-            let next = default_service::bind(&catalog, self.service.as_ref(), next.clone())?;
-            health::check_features(context, caller, &next).await?;
-            crate::recommend::check_takeover(&catalog, &spec.name, &next)?;
-            Ok::<_, Failure>(next)
-        };
-        let obstacle = match checked.await {
-            Err(Failure::Rejected(rejection)) if may_revert => Some(rejection.to_string()),
-            Err(failure) => return Err(failure),
-            // A rollback to an earlier version must work on any later day.
-            Ok(next) if may_revert && mismatch.is_some() => {
-                mismatch.filter(|_| next.number > serving.id.number).cloned()
-            }
-            Ok(next) if may_revert => {
-                local
-                    .recent
-                    .obstacle(context, caller, &serving.version, &next)
-                    .await?
-            }
-            Ok(_) => None,
-        };
-        let Some(reason) = obstacle else { return Ok(true) };
-        if caller.has_fallen_back() {
-            return Err(Failure::unavailable("the model registry"));
-        }
-        let version = next.number;
-        tracing::warn!(deployment = name, version, reason, "version does not take over");
-        let change = RolloutChange::Revert {
-            model: next.model.clone(),
-            from: version,
-            to: serving.id.number,
-            reason,
-        };
-        rollback::revert(context, caller, name, change)
-            .await
-            .map(|()| false)
-    }
-
-    /// Binds the default service. A rollout candidate is checked here, because it replaces no version of its entry.
-    fn bind(&self, spec: &Deployment, version: ModelVersion) -> Result<ModelVersion, Failure> {
-        let (catalog, service) = (self.args.context.control.current(), self.service.as_ref());
-        let record = catalog.deployments.get(ensemble::deployment_of(&spec.name));
-        if record.and_then(|it| it.candidate()) == Some(spec.primary()) {
-            default_service::check_current(&catalog, service, &version)?;
-        }
-        default_service::bind(&catalog, service, version)
-    }
-
-    async fn load(&mut self, caller: &Caller, spec: &Deployment, number: u64) -> Result<(), Failure> {
-        let version = registry::version(&self.args.context, caller, &spec.model, number).await?;
-        if !self.may_take_over(caller, spec, (&version, None)).await? {
-            return Ok(());
-        }
-        let version = self.bind(spec, version)?;
-        let loaded = loaded::load(&self.args.context, version).await?;
-        outputs::check_version(&self.args.context.control.current(), &spec.name, &loaded)?;
-        // Loading can be slow, and a version that was rolled back meanwhile must not be served.
-        if self.has_reverted(&loaded.id).await {
-            return Ok(());
-        }
-        let changed = (&loaded.version, loaded.mismatch.as_ref());
-        if changed.1.is_some() && !self.may_take_over(&resolving_caller(), spec, changed).await? {
-            return Ok(());
-        }
-        let context = &self.args.context;
-        tracing::info!(
-            deployment = spec.name,
-            model = spec.model,
-            version = number,
-            "version is ready"
-        );
-        let meter = context.metrics.inference.meter(&spec.name, number);
-        self.args.local.switch(loaded, meter);
-        self.loaded_service.clone_from(&self.service);
-        Ok(())
-    }
-}
-
-/// The caller for reading the registry. Without a quorum it reads local state, so that a restarted node serves.
-fn resolving_caller() -> Caller {
-    let caller = Caller::internal("serving").allowing_stale();
-    caller.with_deadline(Instant::now() + RESOLVE_TIMEOUT)
-}
-
-/// The version to which an alias points.
-struct TargetVersion {
-    /// The number of the version to serve.
-    number: u64,
-    /// The previous version of the alias.
-    previous: Option<u64>,
-    /// A note shown in the replica status.
-    note: String,
-    /// The alias record, if it alone determines the other fields.
-    alias: Option<AliasMove>,
-}
-
-/// The version to which an alias points according to the nearest replica of its group, and the time of that move. For a deleted
-/// alias, it is the last version.
-async fn resolve_alias(
-    context: &Context,
-    caller: &Caller,
-    model: &str,
-    alias: &str,
-) -> Result<(TargetVersion, Timestamp), Failure> {
-    let group = context.groups.group_of_name(model);
-    let key = Key::Alias(model.to_owned(), alias.to_owned());
-    if let Some(Record::AliasMove(last)) = context.groups.get(caller, group, key, Consistency::Local).await?
-        && let Some(number) = last.version
-    {
-        let moved_at = last.at;
-        let target = TargetVersion {
-            number,
-            previous: last.previous,
-            note: String::new(),
-            alias: Some(last),
-        };
-        return Ok((target, moved_at));
-    }
-    let last = registry::alias_history(context, caller, model, alias)
-        .await?
-        .pop();
-    let missing = || Failure::not_found("alias", format!("{model}@{alias}"));
-    let last = last.ok_or_else(missing)?;
-    let number = last.version.or(last.previous).ok_or_else(missing)?;
-    let note = match last.version {
-        // The replica that was read first is behind; the alias still exists.
-        Some(_) => String::new(),
-        None => format!("alias `{model}@{alias}` was deleted; still serving its last version, {number}"),
-    };
-    let target = TargetVersion {
-        number,
-        previous: None,
-        note,
-        alias: None,
-    };
-    Ok((target, last.at))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stale_alias_move_is_never_followed() {
-        let alias = |name: &str| Member {
-            model: "delay".to_owned(),
-            target: Target::Alias(name.to_owned()),
-        };
-        let at = Timestamp::from_micros;
-        let mut tracker = AliasTracker::default();
-        assert!(tracker.is_latest(alias("champion"), at(5)));
-        assert!(!tracker.is_latest(alias("champion"), at(4)));
-        assert!(tracker.is_latest(alias("champion"), at(5)));
-        assert!(
-            tracker.is_latest(alias("challenger"), at(1)),
-            "a different alias is tracked separately"
-        );
     }
 }

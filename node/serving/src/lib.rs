@@ -23,6 +23,7 @@ mod explanations;
 mod failed_rows;
 mod follower;
 mod health;
+mod incarnation;
 mod loaded;
 mod log_entry;
 mod logged_inputs;
@@ -261,9 +262,14 @@ pub async fn predict_local(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
-    request: v1::PredictRequest,
+    request: tonic::Request<v1::PredictRequest>,
 ) -> Result<tonic::Response<v1::PredictReply>, Failure> {
-    let query = PredictQuery::from_wire(request, context.groups.cluster_tag())?;
+    incarnation::check(
+        &context.control.current(),
+        &request.get_ref().deployment,
+        &request,
+    )?;
+    let query = PredictQuery::from_wire(request.into_inner(), context.groups.cluster_tag())?;
     let prediction = route::predict_local(context, replica_table, caller, &query).await?;
     let mut reply = tonic::Response::new(prediction.into_wire());
     let waiting = replica_table
@@ -311,7 +317,9 @@ async fn fetch_reports(context: &Context, caller: &Caller, records: &[Deployment
         with_busy: false,
     };
     let fetch = |node| async move { (node, fetch_report(context, caller, node, filter).await) };
-    join_all(nodes.into_iter().map(fetch)).await.into_iter().collect()
+    let mut reports: Reports = join_all(nodes.into_iter().map(fetch)).await.into_iter().collect();
+    incarnation::retain_current(&mut reports, records);
+    reports
 }
 
 async fn fetch_report(

@@ -167,10 +167,13 @@ impl ReconcilerState {
             self.context.metrics.serving.init_deployment(name);
         }
         let desired = declared.map_or(0, |record| self.desired_replicas(record));
-        let Some(record) = declared.filter(|_| desired > 0) else {
-            for (entry, _) in self.replica_table.entries_of(name) {
+        let placed = declared.filter(|_| desired > 0);
+        for (entry, local) in self.replica_table.entries_of(name) {
+            if placed.is_none_or(|record| record.incarnation != local.incarnation) {
                 self.close(&entry);
             }
+        }
+        let Some(record) = placed else {
             return true;
         };
         let others = ensemble::records(record, &self.replica_table);
@@ -207,10 +210,10 @@ impl ReconcilerState {
         desired: usize,
     ) -> bool {
         let name = &record.spec.name;
-        let local = self
-            .replica_table
-            .local(name)
-            .unwrap_or_else(|| self.replica_table.open(record.effective_spec()));
+        let local = self.replica_table.local(name).unwrap_or_else(|| {
+            self.replica_table
+                .open(record.effective_spec(), record.incarnation)
+        });
         // Update routing before the follower sees the new spec, so that the serving version is pinned before the next one loads.
         ensemble::update_routing(
             &self.context.control.current(),

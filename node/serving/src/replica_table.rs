@@ -12,6 +12,7 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_registry::external::{ExternalModel, Health};
 use covey_registry::scorer::Scorer;
+use covey_runtime::control::ControlState;
 use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
 use covey_state::registry::ModelVersion;
@@ -20,6 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ensemble::{ModelRouting, deployment_of, member_reports};
+use super::incarnation::is_current;
 use super::loaded::LoadedVersion;
 use super::outputs::OutputCache;
 use super::queue_slot::SlotReservation;
@@ -61,6 +63,8 @@ type Marked = Arc<Mutex<BTreeSet<String>>>;
 
 /// A deployment on this node.
 pub(super) struct ServedDeployment {
+    /// The incarnation of the deployment for which the entry was opened.
+    pub(super) incarnation: Option<u64>,
     /// The rows that were served but not flushed yet.
     pub(super) tally: Arc<Tally>,
     /// Which models serve requests.
@@ -131,7 +135,13 @@ impl ReplicaTable {
         lock(&self.inner.missed).insert(deployment.to_owned(), Instant::now());
     }
 
-    /// The deployment with this name, if it has replicas on this node.
+    /// The entry that may serve requests for this name.
+    pub(super) fn current(&self, catalog: &ControlState, name: &str) -> Option<Arc<ServedDeployment>> {
+        self.local(name)
+            .filter(|local| is_current(catalog, name, local.incarnation))
+    }
+
+    /// The entry with this name, whose deployment may have been deleted. Requests use [`Self::current`].
     pub(super) fn local(&self, name: &str) -> Option<Arc<ServedDeployment>> {
         lock(&self.inner.deployments).get(name).cloned()
     }
@@ -189,10 +199,10 @@ impl ReplicaTable {
     }
 
     /// Adds a deployment.
-    pub(super) fn open(&self, spec: Deployment) -> Arc<ServedDeployment> {
+    pub(super) fn open(&self, spec: Deployment, incarnation: Option<u64>) -> Arc<ServedDeployment> {
         let name = spec.name.clone();
         let tally = self.inner.tallies.open(deployment_of(&name));
-        let local = Arc::new(ServedDeployment::new(spec, tally, &self.inner));
+        let local = Arc::new(ServedDeployment::new(spec, incarnation, tally, &self.inner));
         lock(&self.inner.deployments).insert(name, Arc::clone(&local));
         local
     }
@@ -230,6 +240,7 @@ impl ReplicaTable {
                 classes: model.is_some_and(Scorer::has_class_outputs),
                 tried: local.routing.split().map(|split| split.report(&local)),
                 load: Some(scaling::local_load(&local)),
+                incarnation: local.incarnation,
             }
         };
         let mut missed = lock(&self.inner.missed);
@@ -251,7 +262,7 @@ impl ReplicaTable {
 }
 
 impl ServedDeployment {
-    fn new(spec: Deployment, tally: Arc<Tally>, table: &Inner) -> Self {
+    fn new(spec: Deployment, incarnation: Option<u64>, tally: Arc<Tally>, table: &Inner) -> Self {
         let routing = ModelRouting::new(&spec);
         let state = DeploymentState {
             spec,
@@ -263,6 +274,7 @@ impl ServedDeployment {
             is_marked: false,
         };
         Self {
+            incarnation,
             tally,
             routing,
             counters: Counters::default(),

@@ -32,7 +32,10 @@ impl RequestSchema {
         let record = catalog.deployments.get(name);
         let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
         let caller = &caller.clone().allowing_stale();
-        let version = match replica_table.local(name).and_then(|local| local.loaded()) {
+        let version = match replica_table
+            .current(&catalog, name)
+            .and_then(|local| local.loaded())
+        {
             Some(loaded) => loaded.version.clone(),
             None => {
                 let id = pinned::resolve(context, caller, &record.effective_spec().primary()).await?;

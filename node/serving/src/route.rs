@@ -26,7 +26,7 @@ use super::queue_slot::{QueueSlot, replica_of};
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::scoring::{ScoreInput, ServingMetadata};
 use super::traffic::{QUEUE_DEPTH_KEY, SelectedNode};
-use super::{explanations, logged_inputs, rollout, staleness, validation};
+use super::{explanations, incarnation, logged_inputs, rollout, staleness, validation};
 
 /// The pause after every node has been tried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -113,7 +113,7 @@ pub(super) async fn predict_local(
     query: &PredictQuery,
 ) -> Result<Prediction, Failure> {
     let local = replica_table
-        .local(&query.deployment)
+        .current(&context.control.current(), &query.deployment)
         .ok_or_else(|| Failure::unavailable(replica_of(&query.deployment)))?;
     if !query.ids.is_empty() && local.logs_predictions() {
         let deployment = ensemble::deployment_of(&query.deployment);
@@ -262,7 +262,9 @@ async fn predict_remote(
     let _in_flight = replica_table.traffic().begin(node);
     let call = async {
         let mut peer = context.peers.node_peer(node)?;
-        let reply = peer.predict(attempt.request(query.to_wire())).await;
+        let mut request = attempt.request(query.to_wire());
+        incarnation::attach(&context.control.current(), &query.deployment, &mut request);
+        let reply = peer.predict(request).await;
         let reply = reply.map_err(|status| peer_error(node, status))?;
         let waiting = reply.metadata().get(QUEUE_DEPTH_KEY);
         if let Some(waiting) = waiting.and_then(|waiting| waiting.to_str().ok()?.parse().ok()) {

@@ -261,6 +261,10 @@ pub struct DeploymentRecord {
     #[n(12)]
     #[serde(skip)]
     pub owner: Option<crate::access::WorkOwner>,
+    /// The log index of its creation, which distinguishes it from deleted deployments of its name. Since cluster version 4.
+    #[n(13)]
+    #[serde(skip)]
+    pub incarnation: Option<u64>,
 }
 
 impl DeploymentRecord {

@@ -50,6 +50,7 @@ pub(crate) async fn check_declaration(
         last_switch: None,
         service_revision,
         earlier_log_sample: None,
+        incarnation: None,
         owner: None,
         approval: None,
     };

@@ -31,7 +31,7 @@ pub(crate) fn live() -> Deployment {
 #[test]
 fn version_is_freed_after_its_last_request() {
     let table = ReplicaTable::new(Tallies::default());
-    let local = table.open(live());
+    let local = table.open(live(), None);
     let metrics = Metrics::new().unwrap().inference;
     let (first, second) = (Arc::new(load_model(REGRESSION)), Arc::new(load_model(REGRESSION)));
     let weak = [Arc::downgrade(&first), Arc::downgrade(&second)];
@@ -51,10 +51,11 @@ fn version_is_freed_after_its_last_request() {
 }
 
 fn open(table: &ReplicaTable, name: &str) -> Arc<ServedDeployment> {
-    table.open(Deployment {
+    let spec = Deployment {
         name: name.to_owned(),
         ..live()
-    })
+    };
+    table.open(spec, None)
 }
 
 #[test]

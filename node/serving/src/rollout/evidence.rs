@@ -157,6 +157,7 @@ mod tests {
             last_switch: None,
             service_revision: None,
             earlier_log_sample: None,
+            incarnation: None,
             owner: None,
             approval: None,
         }

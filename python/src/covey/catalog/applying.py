@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import grpc
 
 from ..definitions import FeatureView
-from ..deployments.readiness import wait_for_model, warn_about_target
+from ..deployments.readiness import warn_about_target
 from ..errors import Error, PermissionDeniedError, UnsupportedError, from_status, warn
 from ..offline import datasets, training
 from ..presentation.progress import ProgressCallback, progress_callback
@@ -87,7 +87,6 @@ def apply(
     yield from invalidate_schemas()
     for spec in (each.deployment for each in request.definitions if each.HasField("deployment")):
         yield from warn_about_target(spec)
-        yield from wait_for_model(spec.name)
     return [
         Applied(*identify(request.definitions[it.position]), it.version) for it in request.applied
     ] + removed

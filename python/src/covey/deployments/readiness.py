@@ -6,18 +6,16 @@ import time
 from contextlib import suppress
 
 from ..catalog.declared import Inputs, deployment_inputs
-from ..errors import DeadlineError, Error, NotFoundError, UnavailableError, warn
+from ..errors import Error, NotFoundError, UnavailableError, warn
 from ..registry.versions import find_version
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..wire import registry_pb2 as registry
 from ..wire import serving_pb2 as serving
 from ..wire import training_pb2 as training
-from .rollouts import find_deployment, pause
+from .rollouts import find_deployment
 
 _POLL_SECONDS = 0.2
-# A deployment may never get a replica, so the wait for its first one is short.
-_PLACEMENT_SECONDS = 1.0
 
 
 def warn_about_target(spec: serving.DeploymentSpec) -> Plan[None]:
@@ -25,28 +23,6 @@ def warn_about_target(spec: serving.DeploymentSpec) -> Plan[None]:
     with suppress(Error):
         if missing := (yield from _missing_target(spec)):
             warn(str(missing))
-
-
-def wait_for_model(name: str) -> Plan[None]:
-    """Waits while a healthy replica serves another model than its deployment names."""
-    deadline = time.monotonic() + (yield from effects.timeout())
-    placed_by = time.monotonic() + _PLACEMENT_SECONDS
-    # The deployment is already applied, and the caller may not be allowed to read it.
-    with suppress(Error):
-        while True:
-            found = yield from find_deployment(name)
-            # Until then, the replica of a deleted deployment with this name is not listed.
-            if not found.replicas and time.monotonic() < placed_by:
-                yield from effects.sleep(_POLL_SECONDS)
-                continue
-            healthy = (it for it in found.replicas if not it.error and it.state != "unreachable")
-            if not (others := {it.model for it in healthy if it.version} - {"", found.spec.model}):
-                return
-            try:
-                yield from pause(deadline, f"deployment `{name}` still serves model `{min(others)}`")
-            except DeadlineError as error:
-                warn(str(error))
-                return
 
 
 def served_inputs(deployment: str) -> Plan[Inputs]:

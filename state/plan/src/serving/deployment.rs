@@ -39,6 +39,7 @@ pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     if let Some(existing) = existing.as_ref().filter(|existing| existing.spec == *spec) {
         return Ok(CommandOutput::Number(existing.revision));
     }
+    let has_incarnation = draft.version.supports(ClusterFeature::DeploymentIncarnations);
     let mut record = DeploymentRecord {
         spec: spec.clone(),
         revision: 1,
@@ -51,12 +52,14 @@ pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         earlier_log_sample: None,
         approval: None,
         owner: draft.owner.cloned(),
+        incarnation: has_incarnation.then_some(draft.position.index),
     };
     if let Some(mut existing) = existing {
         let change = DeploymentChange::Apply(Box::new(spec.clone()));
         approval::consume(draft, &mut existing, &change, record.service_revision)?;
         record.approval = existing.approval.take();
         record.owner.clone_from(&existing.owner);
+        record.incarnation = existing.incarnation;
         crate::catalog::lineage::keep_deployment(draft, &existing)?;
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);

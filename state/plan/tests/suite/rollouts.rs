@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use covey_state::catalog::Removable;
 use covey_state::serving::comparison::{Comparison, Outcome};
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::serving::rollout::{
@@ -363,4 +364,21 @@ fn a_retry_starts_the_rollout_under_its_user() {
     let last = progress(&world).history.pop().expect("it has begun");
     assert_eq!((last.number, last.version, last.to), (2, 2, Stage::Loading));
     assert_eq!((last.by.as_str(), last.reason.as_str()), ("ada", "as I say"));
+}
+
+#[test]
+fn only_recreating_a_deployment_changes_its_incarnation() {
+    let declare = |replicas| Command::PutDeployment(samples::deployment(replicas));
+    for (version, first, second) in [
+        (ClusterVersion::V3, None, None),
+        (ClusterVersion::V4, Some(2), Some(5)),
+    ] {
+        let mut world = TestGroup::at_version(version, [samples::init(), declare(1), declare(2)]);
+        assert_eq!(record(&world).incarnation, first);
+        world
+            .execute(Command::Remove(Removable::Deployment, "fraud-live".to_owned()))
+            .unwrap();
+        world.execute(declare(2)).unwrap();
+        assert_eq!(record(&world).incarnation, second);
+    }
 }

@@ -146,6 +146,8 @@ features! {
         ColumnGrants,
         /// Column names with any printable characters.
         ColumnNames,
+        /// Deployments that are distinguished from deleted ones of the same name.
+        DeploymentIncarnations,
         /// Entity counts, noise and input faults in drift windows, and pipelines that skip faults.
         DriftNoise,
         /// Explicit created times, reads with two cutoffs, recorded events that count once, and join keys in event keys.

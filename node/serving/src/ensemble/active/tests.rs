@@ -21,6 +21,7 @@ fn record(ensemble: Option<Ensemble>, revision: u64) -> DeploymentRecord {
         last_switch: None,
         service_revision: None,
         earlier_log_sample: None,
+        incarnation: None,
         owner: None,
         approval: None,
     }
@@ -33,7 +34,7 @@ fn previous_version_serves_until_all_new_models_are_ready() {
         Metrics::new().unwrap().inference,
     );
     let single = record(None, 1);
-    let local = table.open(single.spec.clone());
+    let local = table.open(single.spec.clone(), None);
     let update = |record: &DeploymentRecord| {
         update_routing(&ControlState::default(), &table, &local, record);
         (local.routing.mode(), local.routing.report().0)

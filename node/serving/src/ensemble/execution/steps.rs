@@ -35,7 +35,9 @@ pub(crate) async fn run_steps(
 ) -> Result<TableRows, Failure> {
     let replica_table = crate::replica_table(context).await?;
     let unavailable = || Failure::unavailable(replica_of(&query.deployment));
-    let local = replica_table.local(&query.deployment).ok_or_else(unavailable)?;
+    let local = replica_table
+        .current(&context.control.current(), &query.deployment)
+        .ok_or_else(unavailable)?;
     let models = local.routing.ensemble().ok_or_else(unavailable)?;
     let request = EnsembleRequest {
         context,
