@@ -336,8 +336,19 @@ impl Cluster {
             .bootstrap_group(GROUP, peers)
             .await
             .unwrap();
-        cluster.leader().await;
+        cluster.wait_for_first_entry(GROUP).await;
         cluster
+    }
+
+    /// Waits until a leader has replicated the group's first entry to all members. A node that restarts before then has no replica.
+    async fn wait_for_first_entry(&self, group: GroupId) {
+        eventually("the first entry on every member", || {
+            let mut replicas = self.nodes.iter().filter_map(|node| node.host().group(group));
+            replicas.find(|status| {
+                status.role == Role::Leader && status.replication.iter().all(|(_, matched)| matched.is_some())
+            })
+        })
+        .await;
     }
 
     /// Tells every running node the addresses of the others.
