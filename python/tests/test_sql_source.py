@@ -216,7 +216,7 @@ def test_a_result_that_is_cut_off_deletes_nothing(table: Payments) -> None:
     table.apply(query=f"SELECT * FROM @ WHERE {cut}")
     wait_for_trouble(table, "connection")
     table.execute("DELETE FROM @ WHERE id % 10000 = 1; UPDATE @ SET amount = 0 WHERE id % 10000 = 2")
-    table.apply(query="SELECT * FROM @ ORDER BY id;")
+    table.apply(query="SELECT * FROM @ ORDER BY id; -- that's all")
     status = wait_for(table.status, lambda it: it["deleted"])
     assert (status["rows"], status["deleted"], status["corrected"]) == (60_012, 6, 6)
     assert table.stored() == table.expected()
@@ -265,6 +265,29 @@ def test_a_source_resumes_after_an_outage_an_edit_and_a_restore(table: Payments,
     table.execute("UPDATE @ SET amount = 3 WHERE id = 1")
     table.cluster.back_up_and_restore()
     table.converge()
+
+
+def test_polls_share_a_connection_until_it_ends(table: Payments) -> None:
+    declare(table, backend="int64")
+    table.apply(mode="follow", query="SELECT *, pg_backend_pid() AS backend FROM @")
+
+    def backend() -> int:
+        table.wait_for_poll()
+        return int(table.history()[0]["backend"])
+
+    shared, _ = wait_for(lambda: (backend(), backend()), lambda it: it[0] == it[1])
+    table.execute(f"SELECT pg_terminate_backend({shared})")
+    assert backend() != shared
+
+
+def test_a_type_that_is_newer_than_the_connection_is_read(table: Payments) -> None:
+    declare(table, tags="list(string)")
+    table.execute("ALTER TABLE @ ADD tags text[] DEFAULT '{a,b}'")
+    table.apply(mode="follow")
+    table.wait_for_poll()
+    table.execute("CREATE TYPE tag AS ENUM ('c'); ALTER TABLE @ DROP tags, ADD tags tag[] DEFAULT '{c,c}'")
+    table.wait_for_poll()
+    assert (table.history()[0]["tags"], table.status()["refused"]) == (["c", "c"], 0)
 
 
 def test_a_missing_driver_is_reported(tmp_path: Path) -> None:

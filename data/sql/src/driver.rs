@@ -77,6 +77,10 @@ fn options(login: &DatabaseLogin, mode: Mode) -> Vec<(&str, String)> {
     let base = match &login.name {
         DatabaseName::Postgres { .. } => {
             parameters.extend(POSTGRES_DEFAULTS);
+            if mode == Mode::Read {
+                // Keepalives do not end a query that is sent after the host of an idle connection has vanished.
+                parameters.insert("tcp_user_timeout", "60000");
+            }
             parameters.extend(
                 settings(login).map(|(key, value)| (if key == "username" { "user" } else { key }, value)),
             );

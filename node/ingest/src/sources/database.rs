@@ -7,11 +7,13 @@
 //! read to its end.
 
 mod changes;
+mod connection;
 mod decoder;
 mod load;
 mod result;
 mod spool;
 mod statement;
+mod terminator;
 mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +29,7 @@ use covey_state::rows::source::{Counts, LagUnit, Source, SqlOptions};
 use covey_state::time_span::MINUTE;
 use serde::{Deserialize, Serialize};
 
+use self::connection::Connection;
 use self::result::QueryResult;
 use self::watermark::Watermark;
 use super::files::cursor::Cursor;
@@ -52,6 +55,7 @@ pub(super) struct Settings {
 pub(super) struct ReaderState {
     /// `None` unless the last poll succeeded.
     refused: Option<RefusedRows>,
+    idle: Option<Connection>,
 }
 
 /// The hashes of rows that were rejected or suppressed, up to [`REJECTED_LINES_MAX`]. They are not written again.
@@ -153,7 +157,7 @@ impl Poll<'_> {
     /// Returns `false` after a load that needs a comparison. A source loads only once.
     async fn run(mut self, settings: &Settings, state: &mut ReaderState) -> Result<bool, IngestError> {
         let (session, sql, started) = (self.session, &settings.sql, self.session.context.clock.now());
-        let mut result = QueryResult::describe(session, settings, started).await?;
+        let mut result = QueryResult::describe(session, settings, state.idle.take(), started).await?;
         self.check_flag(&result)?;
         // Another connection may have another search path, row policies or database.
         let connection = session
@@ -219,7 +223,7 @@ impl Poll<'_> {
         self.checkpoint.is_loaded |= counts.stored > 0;
         session.set_lag(0, LagUnit::Versions, None);
         self.store(counts).await?;
-        state.refused = Some(self.refused);
+        (state.refused, state.idle) = (Some(self.refused), result.idle);
         Ok(true)
     }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use arrow_array::RecordBatch;
 use covey_files::{Batch, FileReadError};
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
-use covey_sources::database::{self, DatabaseError, ErrorKind, Mode, Session, SessionConfig};
+use covey_sources::database::{DatabaseError, ErrorKind, Mode, SessionConfig};
 use covey_state::rows::source::LagUnit;
 use covey_state::{Timestamp, Value};
 use futures::TryFutureExt as _;
 
 use super::Settings;
+use super::connection::Connection;
 use super::decoder::{Decoder, own_values};
 use super::statement::Statement;
 use super::watermark::{CursorValues, Position};
@@ -36,7 +37,9 @@ const READING: Purpose = Purpose {
 pub(super) struct QueryResult<'a> {
     session: &'a IngestSession,
     /// `None` at the end of the result, so that no transaction stays open while its rows are compared.
-    connection: Option<Box<dyn Session>>,
+    connection: Option<Connection>,
+    /// The connection for the next poll, once the result has ended.
+    pub(super) idle: Option<Connection>,
     pub(super) statement: Statement,
     pub(super) shape: Arc<RowShape>,
     pub(super) seen: CursorValues,
@@ -52,6 +55,7 @@ impl<'a> QueryResult<'a> {
     pub(super) async fn describe(
         session: &'a IngestSession,
         settings: &Settings,
+        idle: Option<Connection>,
         started: Timestamp,
     ) -> Result<Self, IngestError> {
         let config = SessionConfig {
@@ -60,12 +64,14 @@ impl<'a> QueryResult<'a> {
             timeout: CALL_TIMEOUT,
             batch_bytes: BATCH_BYTES,
         };
-        let mut connection = wait(session, started, database::open(config)).await?;
-        let sql = format!("SELECT * FROM {} q WHERE 1 = 0", settings.relation);
-        let schema = wait(session, started, connection.query(&sql, Vec::new())).await?;
-        while wait(session, started, connection.next_batch()).await?.is_some() {}
+        let connection = wait(
+            session,
+            started,
+            Connection::open(idle, config, &settings.relation),
+        )
+        .await?;
         let selection = session.columns();
-        let statement = Statement::new(settings, &schema, &session.view, &selection)?;
+        let statement = Statement::new(settings, &connection.schema, &session.view, &selection)?;
         let decoder = Decoder::new(
             &statement,
             &selection.types,
@@ -74,6 +80,7 @@ impl<'a> QueryResult<'a> {
         Ok(Self {
             session,
             connection: Some(connection),
+            idle: None,
             statement,
             shape: Arc::new(RowShape::new(&session.view, started)),
             seen: CursorValues {
@@ -99,7 +106,7 @@ impl<'a> QueryResult<'a> {
         wait_for_rows(
             self.session,
             self.seen.started,
-            connection.query(&sql, parameters),
+            connection.session.query(&sql, parameters),
         )
         .await?;
         Ok(())
@@ -139,7 +146,8 @@ impl<'a> QueryResult<'a> {
         let Some(mut connection) = self.connection.take() else {
             return Ok(());
         };
-        let Some(records) = wait_for_rows(self.session, self.seen.started, connection.next_batch()).await?
+        let Some(records) =
+            wait_for_rows(self.session, self.seen.started, connection.session.next_batch()).await?
         else {
             return self.finish(connection).await;
         };
@@ -161,21 +169,24 @@ impl<'a> QueryResult<'a> {
     }
 
     /// Ends the result. If an integer cursor has no new values, checks that it has not gone back.
-    async fn finish(&mut self, mut connection: Box<dyn Session>) -> Result<(), IngestError> {
+    async fn finish(&mut self, mut connection: Connection) -> Result<(), IngestError> {
         let (session, started) = (self.session, self.seen.started);
         self.seen.finished = session.context.clock.now();
         if let Some(Position::Integer(start)) = self.seen.start
             && self.seen.largest.is_none()
             && let Some(sql) = self.statement.select_largest()
         {
-            wait_for_rows(session, started, connection.query(&sql, Vec::new())).await?;
+            wait_for_rows(session, started, connection.session.query(&sql, Vec::new())).await?;
             let mut values = Vec::new();
-            while let Some(records) = wait_for_rows(session, started, connection.next_batch()).await? {
+            while let Some(records) = wait_for_rows(session, started, connection.session.next_batch()).await?
+            {
                 values.extend(own_values(records.column(0).as_ref())?);
             }
             self.seen.has_regressed =
                 !matches!(values.as_slice(), [Value::Int64(largest)] if *largest >= start);
         }
+        let pause = Duration::from_micros(session.record.source.every_micros.unsigned_abs());
+        self.idle = connection.release(pause).await;
         Ok(())
     }
 }

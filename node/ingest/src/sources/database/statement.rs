@@ -10,8 +10,8 @@ use covey_state::catalog::InstalledView;
 use covey_state::rows::source::SqlOptions;
 use covey_state::{DataType, Digest};
 
-use super::Settings;
 use super::watermark::Position;
+use super::{Settings, terminator};
 
 /// Selects the view's columns, followed by the cursor.
 #[derive(Clone)]
@@ -28,7 +28,7 @@ pub(super) fn relation(dialect: Dialect, sql: &SqlOptions) -> Result<String, Str
     match (&sql.table, &sql.query) {
         (Some(table), None) => Ok(dialect.table(&table.parse::<TableName>()?)),
         // The query may end with a comment.
-        (None, Some(query)) => Ok(format!("(\n{}\n)", query.trim().trim_end_matches(';'))),
+        (None, Some(query)) => Ok(format!("(\n{}\n)", terminator::strip(dialect, query))),
         _ => Err("set either `table` or `query`".to_owned()),
     }
 }
