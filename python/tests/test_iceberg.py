@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
+import launcher
 import pytest
 from lakehouse.view import View, as_stored, converge
 from lakehouse.worker import Remote, Row, Worker
@@ -240,6 +241,7 @@ def test_source_follows_a_lagging_version_hint_with_a_warning(view: View, table:
     assert not view.source()["trouble"]
     hint.unlink()
     assert_follows(view, payments([1, 2, 3]))
+    launcher.wait_for(view.source, lambda it: "may be stale" not in str(it))
     view.remove_source()
 
 

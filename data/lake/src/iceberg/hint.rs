@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use covey_files::FileReadError;
 use covey_sources::lake::iceberg_names::{
-    METADATA, SUFFIXES, VERSION_HINT, file_name, metadata_stem, version,
+    METADATA, STALE_HINT, SUFFIXES, VERSION_HINT, file_name, metadata_stem, version,
 };
 use covey_sources::store::{Entry, Store};
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ impl VersionHint {
     pub(super) fn warning(&self) -> Option<String> {
         let hinted = file_name(&self.outdated.as_ref()?.path);
         Some(format!(
-            "`{VERSION_HINT}` may be stale: `{hinted}` is read, but a later metadata file exists; update or delete the hint"
+            "{STALE_HINT}: `{hinted}` is read, but a later metadata file exists; update or delete the hint"
         ))
     }
 

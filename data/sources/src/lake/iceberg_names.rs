@@ -6,6 +6,8 @@ pub const METADATA: &str = "metadata";
 pub const SUFFIXES: [&str; 3] = [".metadata.json", ".gz.metadata.json", ".metadata.json.gz"];
 /// The file in which some writers record the current version.
 pub const VERSION_HINT: &str = "metadata/version-hint.text";
+/// The start of the warning about that file, by which a source finds it in its status.
+pub const STALE_HINT: &str = "`metadata/version-hint.text` may be stale";
 
 /// A path without the ending of a metadata file, if it has one.
 pub fn metadata_stem(path: &str) -> Option<&str> {

@@ -19,6 +19,7 @@ use covey_files::connection::Credentials;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
+use covey_sources::lake::iceberg_names::STALE_HINT;
 use covey_sources::{Access, Address, Commit, CommitKind, DataFile, StorageLocation, Table, lake};
 use covey_state::rows::source::{IcebergCatalog, Source, TableMode};
 
@@ -70,6 +71,11 @@ pub(super) async fn read(
         && (is_first || warning == state.warning)
     {
         session.warnings.add(text);
+    }
+    for known in &session.record.status.warnings {
+        if outcome.is_ok() && known.starts_with(STALE_HINT) && warning.as_ref() != Some(known) {
+            session.warnings.resolve(known);
+        }
     }
     state.warning = warning;
     outcome

@@ -280,7 +280,7 @@ impl IngestSession {
             let health = self.health();
             health.error != error || self.has_details() && health.is_due(self.context.clock.now())
         };
-        if !is_due {
+        if !is_due && !self.warnings.has_resolved() {
             return Ok(());
         }
         self.send(BTreeMap::new(), Counts::default(), error).await
@@ -317,6 +317,7 @@ impl IngestSession {
                 } else {
                     Vec::new()
                 },
+                resolved: self.warnings.take_resolved(),
                 units: if self.version.supports(ClusterFeature::ValueConversion) {
                     self.units.get()
                 } else {

@@ -186,6 +186,11 @@ pub struct Advance {
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub units: BTreeMap<String, String>,
+    /// Removals from [`SourceStatus::warnings`], which are ignored before cluster version 4.
+    #[n(10)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub resolved: Vec<String>,
 }
 
 impl Counts {

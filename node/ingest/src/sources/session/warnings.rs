@@ -19,6 +19,7 @@ pub(in crate::sources) struct Warnings {
 struct State {
     seen: BTreeSet<String>,
     unreported: Vec<String>,
+    resolved: Vec<String>,
 }
 
 impl Warnings {
@@ -47,6 +48,19 @@ impl Warnings {
     /// Takes the warnings since the previous report.
     pub(super) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.state().unreported)
+    }
+
+    /// Removes a warning from the source's status with the next report.
+    pub(in crate::sources) fn resolve(&self, warning: &str) {
+        self.state().resolved.push(warning.to_owned());
+    }
+
+    pub(super) fn has_resolved(&self) -> bool {
+        !self.state().resolved.is_empty()
+    }
+
+    pub(super) fn take_resolved(&self) -> Vec<String> {
+        std::mem::take(&mut self.state().resolved)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

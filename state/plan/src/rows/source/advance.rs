@@ -50,6 +50,10 @@ pub(super) fn advance(draft: &mut Draft<'_>, name: &str, progress: &Advance) -> 
     }
     record.status.counts.merge(counts);
     if draft.version.supports(ClusterFeature::ValueConversion) {
+        record
+            .status
+            .warnings
+            .retain(|it| !progress.resolved.contains(it));
         for warning in &progress.warnings {
             check_text("warnings", warning)?;
             record.status.warn(warning);
