@@ -331,10 +331,13 @@ def test_cli_uses_an_aws_profile(lake: Lake, view: View, profile: str, tmp_path:
     push = f"{settings} covey feature push {view.name} --file {address}"
     unset = "unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_REGION AWS_ALLOW_HTTP;"
     assert "`typo` is not defined" in shell.run(
-        f"{unset} AWS_ALLOW_HTTP=true AWS_PROFILE=typo {push}", code=1
+        f"{unset} AWS_ALLOW_HTTP=true COVEY_AWS_PROFILE=typo {push}", code=1
+    )
+    assert "set COVEY_AWS_PROFILE" in shell.run(
+        f"{unset} AWS_ALLOW_HTTP=true AWS_PROFILE={profile} {push}", code=1
     )
     # Without the profile, it asked the stand-in for the machine's identity.
     assert lake.ambient.served.pop() == ("/latest/api/token", "", 0)
-    shell.run(f"{unset} AWS_PROFILE={profile} {push}")
+    shell.run(f"{unset} COVEY_AWS_PROFILE={profile} {push}")
     assert_rows(view, payments(range(5)))
     assert shell.run("cat calls") == calls

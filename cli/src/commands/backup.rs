@@ -28,7 +28,7 @@ pub enum BackupCommand {
         A backup includes every write acknowledged before it started. Backups are incremental: data\n\
         already stored at the destination is reused. Without --backup-key-file, anyone with access to the\n\
         backup can read it, including any personal data.\n\n\
-        Configure S3 with AWS_PROFILE, or with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.\n\
+        Configure S3 with COVEY_AWS_PROFILE, or with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.\n\
         An http:// endpoint also needs AWS_ALLOW_HTTP=true. gs:// and abfss:// use the GOOGLE_* and AZURE_* variables.")]
     Create {
         /// Destination directory or {s3,gs,abfss}://BUCKET/PREFIX, which can hold multiple backups

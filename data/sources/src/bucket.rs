@@ -14,7 +14,7 @@ use object_store::path::Path as ObjectPath;
 use object_store::{MultipartUpload, ObjectStoreExt as _};
 use tokio::runtime::Handle;
 
-use crate::client::{Client, Role};
+use crate::client::Client;
 
 /// Part size for large objects. Each part gets its own request timeout. S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -34,8 +34,8 @@ impl Bucket {
         connections: Option<&BucketConnections>,
     ) -> Result<Self, FileReadError> {
         let client = match connections {
-            Some(connections) => Client::new(name, connections.find(name, prefix)?, Role::Node)?,
-            None => Client::new(name, None, Role::User)?,
+            Some(connections) => Client::new(name, connections.find(name, prefix)?)?,
+            None => Client::new(name, None)?,
         };
         Ok(Self {
             client: Arc::new(client),

@@ -32,35 +32,24 @@ pub(crate) struct Client {
     pub(crate) hint: String,
 }
 
-/// Who accesses a bucket. Only a user's command follows `AWS_PROFILE` without a connection entry.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    User,
-    Node,
-}
-
 /// The two interfaces of a store.
 type Interfaces = (Arc<dyn ObjectStore>, Arc<dyn PaginatedListStore>);
 
 impl Client {
     /// Sends no request.
-    pub(crate) fn new(
-        bucket: &BucketName,
-        entry: Option<&BucketEntry>,
-        role: Role,
-    ) -> Result<Self, FileReadError> {
+    pub(crate) fn new(bucket: &BucketName, entry: Option<&BucketEntry>) -> Result<Self, FileReadError> {
         covey_tls::external::install_crypto_provider();
         let variables = std::env::vars_os();
         let variables =
             variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let settings = Settings::resolve(bucket, entry, &variables.collect(), role)?;
-        let hint = match &settings.ignored_profile {
-            Some(reason) => format!(
-                "AWS_PROFILE is ignored, because {reason}; {}",
-                hint(bucket, entry)
-            ),
-            None => hint(bucket, entry),
-        };
+        let settings = Settings::resolve(bucket, entry, &variables.collect())?;
+        let mut hint = hint(bucket, entry);
+        if settings.ignores_profile() {
+            hint.insert_str(
+                0,
+                "AWS_PROFILE is ignored, so set COVEY_AWS_PROFILE to use that profile; ",
+            );
+        }
         let failed = |reason: String| FileReadError::new(format!("`{bucket}`: {reason}"), hint.as_str());
         let mut options = ClientOptions::new();
         if let Some(path) = entry.and_then(|entry| entry.ca.as_ref()) {
@@ -145,7 +134,7 @@ fn hint(bucket: &BucketName, entry: Option<&BucketEntry>) -> String {
         );
     }
     let variables = match bucket {
-        BucketName::S3(_) => "AWS_ENDPOINT_URL, AWS_REGION and the keys or AWS_PROFILE",
+        BucketName::S3(_) => "AWS_ENDPOINT_URL, AWS_REGION and the keys or COVEY_AWS_PROFILE",
         BucketName::Gcs(_) => "GOOGLE_APPLICATION_CREDENTIALS",
         BucketName::Azure { .. } => "AZURE_STORAGE_ACCOUNT_KEY or the other Azure credentials",
     };

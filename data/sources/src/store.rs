@@ -20,7 +20,7 @@ use covey_files::address::{Address, StorageLocation, is_safe_relative_path};
 use covey_files::bucket::{BucketConnections, BucketEntry, BucketName, Identity};
 
 pub(crate) use self::download::NeededColumns;
-use crate::client::{Client, Role};
+use crate::client::Client;
 
 /// Maximum number of files in a directory, log or table.
 pub const FILES_MAX: usize = 1_000_000;
@@ -283,15 +283,11 @@ impl Store {
             }
             (entry, _) => entry,
         };
-        let role = match self.access {
-            Access::Listed(..) => Role::Node,
-            Access::Any => Role::User,
-        };
         let id = (name, entry.map(|it| it.prefix.clone()).unwrap_or_default());
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let client = match clients.get(&id) {
             Some(client) => Arc::clone(client),
-            None => Arc::new(Client::new(&id.0, entry, role)?),
+            None => Arc::new(Client::new(&id.0, entry)?),
         };
         clients.insert(id, Arc::clone(&client));
         Ok(Target::Object(client, key))

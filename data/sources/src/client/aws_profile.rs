@@ -1,10 +1,11 @@
-//! Reads the profile that `AWS_PROFILE` names from the AWS config and credentials files.
+//! Reads the profile that `COVEY_AWS_PROFILE` names from the AWS config and credentials files.
+//!
+//! `AWS_PROFILE` may be meant for other programs, on a machine where Covey uses the instance role.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::Role;
 use super::aws_process::CredentialProcess;
 use super::settings::{Environment, Settings};
 
@@ -22,18 +23,14 @@ const OVERRIDES: [&str; 4] = [
 /// The settings of a section. A nested one is named like `s3.endpoint_url`.
 type Section = BTreeMap<String, String>;
 
-/// Applies the named profile. An error changes nothing and is not fatal, because the variable may be meant for other programs.
-pub(super) fn configure(
-    settings: &mut Settings,
-    environment: &Environment,
-    role: Role,
-) -> Result<(), String> {
-    let Some(name) = environment.get("AWS_PROFILE").filter(|name| !name.is_empty()) else {
+/// Applies the named profile.
+pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> Result<(), String> {
+    let Some(name) = environment
+        .get("COVEY_AWS_PROFILE")
+        .filter(|name| !name.is_empty())
+    else {
         return Ok(());
     };
-    if role == Role::Node {
-        return Err("the bucket has no connection entry with `identity: node`".to_owned());
-    }
     let is_true =
         |value: &String| ["1", "true", "on", "yes", "y"].contains(&value.to_ascii_lowercase().as_str());
     if environment.get("AWS_SKIP_SIGNATURE").is_some_and(is_true) {

@@ -7,7 +7,7 @@ use covey_files::FileReadError;
 use covey_files::bucket::{BucketEntry, BucketName, Identity};
 
 use super::aws_process::CredentialProcess;
-use super::{Role, aws_profile};
+use super::aws_profile;
 
 /// Environment variables by name.
 pub(super) type Environment = BTreeMap<String, String>;
@@ -19,8 +19,6 @@ pub(super) struct Settings {
     pairs: Vec<(String, String)>,
     /// The command that prints the credentials of an AWS profile.
     pub(super) process: Option<CredentialProcess>,
-    /// Why `AWS_PROFILE` is ignored.
-    pub(super) ignored_profile: Option<String>,
 }
 
 impl Settings {
@@ -28,13 +26,11 @@ impl Settings {
         bucket: &BucketName,
         entry: Option<&BucketEntry>,
         environment: &Environment,
-        role: Role,
     ) -> Result<Self, FileReadError> {
         let mut settings = Self::default();
         match entry.map_or(Identity::Node, |entry| entry.identity) {
             Identity::Entry => {}
-            // An entry that asks for the environment gets all of it.
-            Identity::Node => settings.inherit(bucket, environment, entry.map_or(role, |_| Role::User))?,
+            Identity::Node => settings.inherit(bucket, environment)?,
             Identity::Anonymous => {
                 settings.set("skip_signature", "true");
                 // Google's client would still get a token from the machine's identity for an upload.
@@ -50,6 +46,11 @@ impl Settings {
             None => settings.check_tls(bucket, prefix, endpoints)?,
         }
         Ok(settings)
+    }
+
+    /// Whether the user may expect credentials from `AWS_PROFILE`.
+    pub(super) fn ignores_profile(&self) -> bool {
+        self.get("AWS_PROFILE").is_some() && self.get("AWS_ACCESS_KEY_ID").is_none() && self.process.is_none()
     }
 
     /// Configures a builder with the keys that it knows.
@@ -82,14 +83,14 @@ impl Settings {
         found.map(|(_, value)| value.as_str())
     }
 
-    fn inherit(
-        &mut self,
-        bucket: &BucketName,
-        environment: &Environment,
-        role: Role,
-    ) -> Result<(), FileReadError> {
+    fn inherit(&mut self, bucket: &BucketName, environment: &Environment) -> Result<(), FileReadError> {
         match bucket {
-            BucketName::S3(_) => self.ignored_profile = aws_profile::configure(self, environment, role).err(),
+            BucketName::S3(_) => aws_profile::configure(self, environment).map_err(|reason| {
+                FileReadError::new(
+                    format!("`{bucket}`: COVEY_AWS_PROFILE cannot be used, because {reason}"),
+                    "correct that, or unset COVEY_AWS_PROFILE",
+                )
+            })?,
             BucketName::Gcs(_) => {}
             BucketName::Azure { account, .. } => {
                 // Its endpoint would lead to another account's container of the same name.
@@ -172,7 +173,7 @@ mod tests {
         let mut all = BucketConnections::default();
         all.add("c", bucket.clone(), String::new(), pairs(entry)).unwrap();
         let environment = pairs("AWS_SESSION_TOKEN=node");
-        Settings::resolve(&bucket, all.find(&bucket, "").unwrap(), &environment, Role::Node).unwrap()
+        Settings::resolve(&bucket, all.find(&bucket, "").unwrap(), &environment).unwrap()
     }
 
     fn knows_all<K: FromStr>(settings: &Settings) -> bool {
@@ -200,28 +201,35 @@ mod tests {
         )
         .unwrap();
         let bucket = BucketName::S3("lake".to_owned());
-        for (role, given, applies) in [
-            (Role::User, "AWS_PROFILE=a", true),
-            (Role::User, "AWS_PROFILE=a AWS_SKIP_SIGNATURE=false", true),
-            (Role::Node, "AWS_PROFILE=a", false),
-            (Role::User, "AWS_PROFILE=b", false),
-            (Role::User, "AWS_PROFILE=missing", false),
-            (Role::User, "AWS_PROFILE=a AWS_SHARED_CREDENTIALS_FILE=/", false),
-            (Role::User, "AWS_PROFILE=a AWS_ACCESS_KEY_ID", false),
-            (Role::User, "AWS_PROFILE=a AWS_WEB_IDENTITY_TOKEN_FILE", false),
-            (
-                Role::User,
-                "AWS_PROFILE=a AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-                false,
-            ),
-            (Role::User, "AWS_PROFILE=a AWS_SKIP_SIGNATURE=True", false),
-        ] {
+        let configured = |given: &str| {
             let mut environment = pairs(given);
             environment.insert("AWS_CONFIG_FILE".to_owned(), path.display().to_string());
-            let settings = Settings::resolve(&bucket, None, &environment, role).unwrap();
+            Settings::resolve(&bucket, None, &environment)
+        };
+        for (given, applies) in [
+            ("AWS_PROFILE=a", false),
+            ("AWS_PROFILE=missing", false),
+            ("COVEY_AWS_PROFILE=a AWS_PROFILE=b", true),
+            ("COVEY_AWS_PROFILE=a AWS_SKIP_SIGNATURE=false", true),
+        ] {
+            let settings = configured(given).unwrap();
             assert_eq!(settings.get("region").is_some(), applies, "{given}");
             assert_eq!(settings.process.is_some(), applies, "{given}");
-            assert_eq!(settings.ignored_profile.is_none(), applies, "{given}");
+            assert_ne!(settings.ignores_profile(), applies, "{given}");
+        }
+        for given in [
+            "b",
+            "missing",
+            "a AWS_SHARED_CREDENTIALS_FILE=/",
+            "a AWS_ACCESS_KEY_ID",
+            "a AWS_WEB_IDENTITY_TOKEN_FILE",
+            "a AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+            "a AWS_SKIP_SIGNATURE=True",
+        ] {
+            assert!(
+                configured(&format!("COVEY_AWS_PROFILE={given}")).is_err(),
+                "{given}"
+            );
         }
     }
 

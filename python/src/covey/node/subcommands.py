@@ -46,6 +46,7 @@ def _run(access: Access, arguments: Sequence[str]) -> subprocess.CompletedProces
             "CA": access.ca,
             "CERT": certificate,
             "KEY": key,
+            "AWS_PROFILE": os.environ.get("COVEY_AWS_PROFILE"),
             "USER": access.user,
             "PROJECT": access.project,
             "TIMEOUT": f"{max(round(access.timeout * 1_000), 1)}ms",
