@@ -12,6 +12,7 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_registry::external::{ExternalModel, Health};
 use covey_registry::scorer::Scorer;
+use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
@@ -304,9 +305,11 @@ impl ServedDeployment {
         lock(&self.state).spec.clone()
     }
 
-    /// Whether predictions with an id are logged.
-    pub(super) fn logs_predictions(&self) -> bool {
-        lock(&self.state).spec.log_predictions
+    /// Whether predictions with an id are logged. The catalog decides, because the entry receives a change only after it is acknowledged.
+    pub(super) fn logs_predictions(&self, context: &Context) -> bool {
+        let (catalog, state) = (context.control.current(), lock(&self.state));
+        let declared = catalog.deployments.get(deployment_of(&state.spec.name));
+        declared.is_some_and(|record| record.spec.log_predictions)
     }
 
     pub(super) fn spec_and_service(&self) -> (Deployment, Option<DefaultService>) {

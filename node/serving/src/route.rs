@@ -115,7 +115,7 @@ pub(super) async fn predict_local(
     let local = replica_table
         .current(&context.control.current(), &query.deployment)
         .ok_or_else(|| Failure::unavailable(replica_of(&query.deployment)))?;
-    if !query.ids.is_empty() && local.logs_predictions() {
+    if !query.ids.is_empty() && local.logs_predictions(context) {
         let deployment = ensemble::deployment_of(&query.deployment);
         local.tally.wait_for_capacity(deployment, caller.deadline).await?;
     }
@@ -202,7 +202,7 @@ async fn score(
     } = read;
     let explanations = explanations::explain(context, &attempt, query, &loaded, &inputs).await?;
     let mut logged = None;
-    if !query.ids.is_empty() && local.logs_predictions() {
+    if !query.ids.is_empty() && local.logs_predictions(context) {
         let copies = memory::estimate_table(query.rows.len(), features.names().len());
         attempt.reserve(&context.memory.requests, PREDICTING, copies)?;
         logged = Some(logged_inputs::collect(

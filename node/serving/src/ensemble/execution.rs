@@ -143,7 +143,8 @@ impl EnsembleRequest<'_> {
             .caller
             .reserve(&context.memory.requests, PREDICTING, values * INPUT_BYTES)?;
         let read = request.fetch_features(&request.models.combined).await?;
-        if request.is_logged() {
+        let is_logged = request.is_logged();
+        if is_logged {
             let copies = memory::estimate_table(request.query.rows.len(), read.features.names().len());
             request
                 .caller
@@ -171,7 +172,7 @@ impl EnsembleRequest<'_> {
                 &mut prediction,
             )?;
         }
-        let features = if request.is_logged() || request.query.return_features {
+        let features = if is_logged || request.query.return_features {
             withhold(features, &withheld(context, request.models))
         } else {
             features
@@ -180,7 +181,9 @@ impl EnsembleRequest<'_> {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);
             slot.predictions.fetch_add(rows, Ordering::Relaxed);
             request.count(now, &steps, &finals, read.plan.as_deref(), &prediction.reasons);
-            request.log(now, &finals, read.plan.as_deref(), &features, &mut prediction);
+            if is_logged {
+                request.log(now, &finals, read.plan.as_deref(), &features, &mut prediction);
+            }
         }
         if request.query.return_features || prediction.output_values.is_some() {
             caller.adopt(&request.caller);

@@ -73,7 +73,7 @@ pub(super) fn record(
     let inputs = loaded.model.as_read(inputs);
     let sample = crate::log_entry::sample_of(context, crate::ensemble::deployment_of(&query.deployment));
     let is_sampled = sample.is_none_or(|sample| sample.keeps(request_id(query)));
-    let (ids, mut columns) = if local.logs_predictions() && is_sampled {
+    let (ids, mut columns) = if local.logs_predictions(context) && is_sampled {
         (
             ids(request_id(query), &ranked.items),
             logged_columns(request, ranked, &inputs)?,

@@ -131,7 +131,9 @@ impl ShadowComparison {
                     pairs.push((id, pair));
                 }
             }
-            if self.stores_pairs && version.supports(ClusterFeature::Comparisons) && local.logs_predictions()
+            if self.stores_pairs
+                && version.supports(ClusterFeature::Comparisons)
+                && local.logs_predictions(&context)
             {
                 // Only logged predictions get a label.
                 if let Some(sample) = covey_state::monitoring::prediction_log::LogSample::of(&local.spec()) {

@@ -81,9 +81,6 @@ impl EnsembleRequest<'_> {
         features: &TableRows,
         prediction: &mut Prediction,
     ) {
-        if !self.is_logged() {
-            return;
-        }
         let query = self.query;
         let is_average = matches!(self.ensemble().choice, EnsembleStrategy::Average { .. });
         for result in finals.iter().take(if is_average { 1 } else { finals.len() }) {
@@ -101,7 +98,7 @@ impl EnsembleRequest<'_> {
 
     /// Whether the deployment logs the predictions of this request.
     pub(super) fn is_logged(&self) -> bool {
-        !self.query.ids.is_empty() && self.local.logs_predictions()
+        !self.query.ids.is_empty() && self.local.logs_predictions(self.context)
     }
 
     /// Adds the step outputs to the features, as the later models read them.
