@@ -149,6 +149,18 @@ def test_objects_are_listed_described_and_deleted(client: covey.Client) -> None:
         assert name not in client.list(kind)["name"].to_pylist()
 
 
+def test_logging_starts_and_stops_immediately(client: covey.Client) -> None:
+    name = "nb_logging"
+    _train(client, name)
+    for number in range(6):
+        is_logged = number % 2 == 1
+        _deploy(client, name, log_predictions=is_logged)
+        client.predict(name, ONE, ids=[str(number)])
+        client.drift(name, flush=True)
+    assert [client.label(name, str(number), True).joined for number in range(6)] == [0, 1] * 3
+    client.delete("deployment", name)
+
+
 def test_predictions_follow_an_alias_immediately(client: covey.Client) -> None:
     name = "nb_alias"
     _train(client, name)

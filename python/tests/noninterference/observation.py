@@ -84,7 +84,8 @@ class Observer:
             return self._message(value)
         if hasattr(value, "items"):
             return {key: self._value(each) for key, each in sorted(value.items()) if key not in variable.KEYS}
-        return [self._value(each) for each in value]
+        # The machine's free space decides whether there is a finding about the disk, and its text.
+        return [self._value(each) for each in value if getattr(each, "topic", None) != "disk"]
 
     def _message(self, message: Any) -> Fields:
         fields: Fields = {}

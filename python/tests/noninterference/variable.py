@@ -40,6 +40,8 @@ TIMES = {
     "AuditRecord.times",
     "Replica.reads",
     "Placement.load",
+    # It increases whenever the planner records another load.
+    "Placement.revision",
     # The progress of background work.
     "FlushDriftReply.rows",
     "Evidence.fault",
