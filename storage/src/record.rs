@@ -124,6 +124,18 @@ const fn is_extensible(record: &Record) -> bool {
     )
 }
 
+/// Whether a string in the value stored under `key` may equal one of `names`. Both general formats store strings verbatim. It is true
+/// for a corrupt value, so that decoding reports it.
+pub(crate) fn may_mention(key: &[u8], value: &[u8], names: &[&str]) -> bool {
+    let Ok([FORMAT_POSITIONAL | FORMAT_NUMBERED, body @ ..]) = checksum::unseal(key, value) else {
+        return true;
+    };
+    names.iter().any(|name| {
+        let name = name.as_bytes();
+        name.is_empty() || body.windows(name.len()).any(|it| it[0] == name[0] && it == name)
+    })
+}
+
 /// Decodes the value stored under `key`.
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeError> {
     let payload = checksum::unseal(key, value)?;
@@ -167,6 +179,22 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn only_an_intact_value_without_the_name_is_skipped() {
+        let record = Record::Service(covey_state::catalog::FeatureService {
+            name: "trips".to_owned(),
+            ..Default::default()
+        });
+        for version in [ClusterVersion::V1, ClusterVersion::CURRENT] {
+            let mut value = encode(b"key", &record, version);
+            assert!(may_mention(b"key", &value, &["trips"]));
+            assert!(may_mention(b"key", &value, &[""]));
+            assert!(!may_mention(b"key", &value, &["cards"]));
+            value[1] ^= 1;
+            assert!(may_mention(b"key", &value, &["cards"]));
+        }
+    }
 
     fn variable_length_value() -> impl Strategy<Value = Value> {
         let element = Element::new(DataType::String).unwrap();

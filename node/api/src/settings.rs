@@ -229,8 +229,12 @@ impl Audit {
                 self.record(PIPELINE, name, found);
             }
         }
+        let has_deployments = self.covers_kind(DEPLOYMENT);
         for (name, record) in &catalog.deployments {
-            if self.covers(DEPLOYMENT, name) && self.may_describe(ObjectKind::Deployment, name) {
+            if has_deployments
+                && self.covers(DEPLOYMENT, name)
+                && self.may_describe(ObjectKind::Deployment, name)
+            {
                 let found = self.in_time(deployments::check(self, catalog, record)).await;
                 self.record(DEPLOYMENT, name, found);
             }

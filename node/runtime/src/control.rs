@@ -70,7 +70,7 @@ impl ControlWatch {
         self.caught_up.load(Ordering::Acquire)
     }
 
-    /// The latest copy. Holding it across two catalog changes makes the updater clone the whole catalog.
+    /// The latest copy. While all recent copies are held, each change makes the updater clone the whole catalog.
     pub fn current(&self) -> Arc<ControlState> {
         Arc::clone(&self.snapshots.borrow())
     }

@@ -4,6 +4,7 @@
 //! every later one; tiles stored under one version remain valid under every later one.
 
 pub(crate) mod backfill;
+mod dependents;
 mod evolution;
 mod feature_view;
 pub(crate) mod lineage;
@@ -15,7 +16,6 @@ mod transformations;
 mod vector_index;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use covey_state::access::project::local_name;
 use covey_state::catalog::{
@@ -155,9 +155,7 @@ pub(crate) fn declare_view(
             } else {
                 feature_view::check_compatible(&existing.definition, definition)?;
             }
-            check_services_keep_their_features(draft, definition)?;
-            transformations::check_view_change(draft, definition)?;
-            lookups::check_view_change(draft, definition)?;
+            check_services(draft, definition)?;
             (existing.id, existing.schema_version + 1, existing.first_id)
         }
         None => {
@@ -396,32 +394,23 @@ fn check_selection(
     Ok(())
 }
 
-/// Rejects a view that drops a feature which a service lists by name.
-fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
-    let available = next.feature_names();
-    let mut missing = None;
-    draft.scan(&Key::Service(String::new()), &mut |_, record| {
-        let Record::Service(service) = record else {
-            return ControlFlow::Break(());
-        };
+/// Rejects a new view version that would break a service.
+fn check_services(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
+    let (services, available) = (dependents::services(draft, &next.name)?, next.feature_names());
+    for service in &services {
         let selections = service
             .views
             .iter()
             .filter(|selection| selection.view == next.name);
-        let feature = selections
-            .flat_map(|selection| &selection.features)
-            .find(|feature| !available.contains(feature));
-        missing = feature.map(|feature| (service.name.clone(), feature.clone()));
-        if missing.is_some() {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
+        let mut listed = selections.flat_map(|selection| &selection.features);
+        if let Some(feature) = listed.find(|feature| !available.contains(feature)) {
+            let service = &service.name;
+            let reason = format!("feature `{feature}` is missing, which feature service `{service}` lists");
+            return Err(breaks_service(draft, reason).into());
         }
-    })?;
-    missing.map_or(Ok(()), |(service, feature)| {
-        let reason = format!("feature `{feature}` is missing, which feature service `{service}` lists");
-        Err(breaks_service(draft, reason).into())
-    })
+    }
+    transformations::check_view_change(draft, next, &services)?;
+    lookups::check_view_change(draft, next, &services)
 }
 
 /// The rejection of a view that no longer fits a service.

@@ -1,6 +1,7 @@
 //! Reading a group's replicated map, from memory or from disk.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::ops::{ControlFlow, Range};
 
 use crate::catalog::window::Hop;
@@ -54,6 +55,18 @@ pub trait StateReader {
         visit: &mut dyn FnMut(&Key, &Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         self.scan(from, &mut |key, record| visit(&key, &record))
+    }
+
+    /// Visits the records of `from`'s kind starting at `from`, in key order. It may skip those in which no string equals one of
+    /// `names`, so the visitor must ignore them.
+    fn scan_mentions(&self, from: &Key, _names: &[&str], visit: &mut dyn FnMut(Record)) -> Result<(), Fault> {
+        self.scan(from, &mut |key, record| {
+            if discriminant(&key) != discriminant(from) {
+                return ControlFlow::Break(());
+            }
+            visit(record);
+            ControlFlow::Continue(())
+        })
     }
 
     /// Visits each entity's newest row in a view. Unrequested columns may be null. Stops at the visitor's first error.

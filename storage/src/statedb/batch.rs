@@ -7,6 +7,7 @@
 mod cut;
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -294,6 +295,50 @@ impl GroupBatch {
         let written = self.shared.db.write(batch);
         written.map_err(|source| self.shared.write_failed(source))
     }
+
+    /// Like [`StateReader::scan`], but visits each key with its stored form and its encoded value.
+    fn scan_encoded(
+        &self,
+        from: &Key,
+        mut visit: impl FnMut(Key, &[u8], &[u8]) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Fault> {
+        let (group, table) = (self.group, from.table());
+        let mut emit = |stored_key: &[u8], value: Option<&[u8]>| {
+            let Some(value) = value else {
+                return Ok::<_, Error>(ControlFlow::Continue(()));
+            };
+            let key = layout::parse_key(group, table, stored_key)?;
+            visit(key, stored_key, value)
+        };
+        let mut staged = self.staged_from(self.table_key(from)).peekable();
+        let (mut flow, mut first) = (ControlFlow::Continue(()), None);
+        let start = layout::stored_key(group, self.scan_hints().seek_key(from));
+        self.base.scan_stored(table, &start, |key, value| {
+            if first.is_none() {
+                first = Some(layout::parse_key(group, table, key)?);
+            }
+            while let Some((before, change)) = staged.next_if(|(staged, _)| *staged < key) {
+                flow = emit(before, change.value.as_deref())?;
+                if flow.is_break() {
+                    return Ok(flow);
+                }
+            }
+            flow = match staged.next_if(|(staged, _)| *staged == key) {
+                Some((_, change)) => emit(key, change.value.as_deref())?,
+                None => emit(key, (!self.is_cleared(table, key)).then_some(value))?,
+            };
+            Ok(flow)
+        })?;
+        if let Some(first) = first {
+            self.scan_hints().record_scan(from, &first);
+        }
+        while flow.is_continue()
+            && let Some((key, change)) = staged.next()
+        {
+            flow = emit(key, change.value.as_deref())?;
+        }
+        Ok(())
+    }
 }
 
 impl StateReader for GroupBatch {
@@ -326,41 +371,21 @@ impl StateReader for GroupBatch {
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
-        let (group, table) = (self.group, from.table());
-        let mut emit = |stored_key: &[u8], value: Option<&[u8]>| {
-            let Some(value) = value else {
-                return Ok::<_, Error>(ControlFlow::Continue(()));
-            };
-            let key = layout::parse_key(group, table, stored_key)?;
+        let table = from.table();
+        self.scan_encoded(from, |key, stored_key, value| {
             Ok(visit(key, self.base.decode(table, stored_key, value)?))
-        };
-        let mut staged = self.staged_from(self.table_key(from)).peekable();
-        let (mut flow, mut first) = (ControlFlow::Continue(()), None);
-        let start = layout::stored_key(group, self.scan_hints().seek_key(from));
-        self.base.scan_stored(table, &start, |key, value| {
-            if first.is_none() {
-                first = Some(layout::parse_key(group, table, key)?);
+        })
+    }
+
+    fn scan_mentions(&self, from: &Key, names: &[&str], visit: &mut dyn FnMut(Record)) -> Result<(), Fault> {
+        self.scan_encoded(from, |key, stored_key, value| {
+            if discriminant(&key) != discriminant(from) {
+                return Ok(ControlFlow::Break(()));
             }
-            while let Some((before, change)) = staged.next_if(|(staged, _)| *staged < key) {
-                flow = emit(before, change.value.as_deref())?;
-                if flow.is_break() {
-                    return Ok(flow);
-                }
+            if record::may_mention(stored_key, value, names) {
+                visit(self.base.decode(from.table(), stored_key, value)?);
             }
-            flow = match staged.next_if(|(staged, _)| *staged == key) {
-                Some((_, change)) => emit(key, change.value.as_deref())?,
-                None => emit(key, (!self.is_cleared(table, key)).then_some(value))?,
-            };
-            Ok(flow)
-        })?;
-        if let Some(first) = first {
-            self.scan_hints().record_scan(from, &first);
-        }
-        while flow.is_continue()
-            && let Some((key, change)) = staged.next()
-        {
-            flow = emit(key, change.value.as_deref())?;
-        }
-        Ok(())
+            Ok(ControlFlow::Continue(()))
+        })
     }
 }

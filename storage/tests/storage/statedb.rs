@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use covey_state::catalog::{FeatureService, ViewSelection};
 use covey_state::entity::EntityKey;
 use covey_state::{Change, GroupId, Key, MemoryState, Record, StateReader, Timestamp, ViewId};
 use covey_storage::{Error, GroupView, StateDb, StateDbConfig, StateSnapshot};
@@ -38,6 +39,46 @@ fn changes_and_the_applied_marker_survive_closing_together() {
     assert_eq!(db.group(id).applied().unwrap().unwrap(), "second");
     assert_eq!(contents(&db.group(id).read()).unwrap(), before);
     assert_eq!(before.len(), 15);
+}
+
+#[test]
+fn scan_for_mentions_sees_stored_and_staged_records_of_one_kind() {
+    let key = |name: &str| Key::Service(name.to_owned());
+    let service = |name: &str, view: &str| {
+        Record::Service(FeatureService {
+            name: name.to_owned(),
+            views: vec![ViewSelection {
+                view: view.to_owned(),
+                ..ViewSelection::default()
+            }],
+            ..FeatureService::default()
+        })
+    };
+    let put = |name: &str, view: &str| Change::Put(key(name), service(name, view));
+    let directory = TempDir::new().unwrap();
+    let db = open(&directory);
+    let group = db.group(GroupId::new(1));
+    let other_kind = Change::Put(model(1), service("f", "trips"));
+    apply(
+        &group,
+        vec![
+            put("a", "trips"),
+            put("b", "trips"),
+            put("c", "trips"),
+            put("e", "users"),
+            other_kind,
+        ],
+        "1",
+    );
+    let mut batch = group.batch();
+    batch.stage(Change::Delete(key("b")));
+    batch.stage(put("c", "users"));
+    batch.stage(put("d", "cards"));
+    let mut found = Vec::new();
+    batch
+        .scan_mentions(&key(""), &["cards", "trips"], &mut |record| found.push(record))
+        .unwrap();
+    assert_eq!(found, [service("a", "trips"), service("d", "cards")]);
 }
 
 #[test]

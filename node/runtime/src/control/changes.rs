@@ -1,7 +1,7 @@
 //! Brings the copy up to date by reading only the records that have changed.
 //!
-//! Published copies are immutable, so two of them alternate: the one that was replaced last is updated next. It is cloned only if a
-//! request still uses it. Invariant: the result equals [`ControlState::read`] of the same view.
+//! Published copies are immutable, so a few of them rotate: the oldest one that no request uses is updated next. The catalog is cloned
+//! only if all are in use. Invariant: the result equals [`ControlState::read`] of the same view.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -13,11 +13,16 @@ use covey_state::{Fault, Key, Record, StateReader, ViewId};
 use super::state::read_slots;
 use super::{AccessState, ControlState, Lookups};
 
-/// The published copy and its predecessor.
+/// A request that declares a view holds its copy across two changes, which takes two spares. The third is for a long request.
+const SPARES_MAX: usize = 3;
+/// A spare that has missed more keys is dropped.
+const MISSED_KEYS_MAX: usize = 16_384;
+
+/// The published copy and its predecessors.
 pub(super) struct Copies {
     pub(super) current: Arc<ControlState>,
-    /// The predecessor, and the keys in which it differs.
-    spare: Option<(Arc<ControlState>, Vec<Key>)>,
+    /// Earlier copies, oldest first, each with the keys that have changed since.
+    spares: Vec<(Arc<ControlState>, Vec<Key>)>,
 }
 
 impl Copies {
@@ -28,21 +33,34 @@ impl Copies {
         changed: Option<Vec<Key>>,
         index: u64,
     ) -> Result<Self, Fault> {
-        if let Some((Self { current, spare }, changed)) = previous.zip(changed) {
-            let (mut next, missed) = spare.unwrap_or_else(|| (Arc::clone(&current), Vec::new()));
+        if let Some((Self { current, mut spares }, mut changed)) = previous.zip(changed) {
+            changed.retain(|key| !is_outside_copy(key));
+            let (mut next, missed) = match spares.iter().position(|(spare, _)| Arc::strong_count(spare) == 1)
+            {
+                Some(unused) => spares.remove(unused),
+                None => (Arc::clone(&current), Vec::new()),
+            };
             let state = Arc::make_mut(&mut next);
             state.index = index;
             state.lookups = Lookups::default();
             if state.refresh(view, missed.iter().chain(&changed).collect())? {
+                spares.retain_mut(|(_, missed)| {
+                    missed.extend_from_slice(&changed);
+                    missed.len() <= MISSED_KEYS_MAX
+                });
+                if spares.len() == SPARES_MAX {
+                    spares.remove(0);
+                }
+                spares.push((current, changed));
                 return Ok(Self {
                     current: next,
-                    spare: Some((current, changed)),
+                    spares,
                 });
             }
         }
         Ok(Self {
             current: Arc::new(ControlState::read(view, index)?),
-            spare: None,
+            spares: Vec::new(),
         })
     }
 }
@@ -67,7 +85,6 @@ impl ControlState {
                 Key::DeletedView(_) => has_deleted_views = true,
                 Key::Derived(name, input) => self.set_input(name, input, view.get(key)?.as_ref()),
                 Key::Revision(name, number) => self.set_revision(name, *number, view.get(key)?),
-                _ if is_outside_copy(key) => {}
                 _ => {
                     if !self.remove(key) {
                         return Ok(false);
@@ -183,7 +200,7 @@ mod tests {
             let (view, changed) = self.db.control_changes();
             let copies = Copies::advance(self.copies.take(), &view, changed, self.index).unwrap();
             assert_eq!(*copies.current, ControlState::read(&view, self.index).unwrap());
-            self.copies.insert(copies).spare.is_some()
+            !self.copies.insert(copies).spares.is_empty()
         }
 
         fn current(&self) -> Arc<ControlState> {
@@ -219,6 +236,34 @@ mod tests {
         assert!(fixture.apply([Change::Put(Key::NextExperiment, Record::Number(1))]));
         assert_eq!((held.index, held.placements.len()), (1, 2));
         assert_eq!(held.placements[&GroupId::new(1)].revision, 1);
+    }
+
+    #[test]
+    fn holding_a_copy_across_two_changes_reuses_three_copies() {
+        let (mut fixture, mut addresses) = (Fixture::new(), BTreeSet::new());
+        fixture.apply([place(1, 1)]);
+        for group in 2..10 {
+            let held = fixture.current();
+            addresses.insert(Arc::as_ptr(&held).addr());
+            assert!(fixture.apply([place(group, 1)]));
+            assert!(fixture.apply([Change::Delete(key(group - 1))]));
+            assert_eq!(fixture.copies.as_ref().unwrap().spares.len(), 2);
+        }
+        assert_eq!(addresses.len(), 3);
+    }
+
+    #[test]
+    fn spares_are_bounded_and_catch_up_once_released() {
+        let (mut fixture, mut held) = (Fixture::new(), Vec::new());
+        for group in 1..10 {
+            fixture.apply([place(group, 1)]);
+            held.push(fixture.current());
+        }
+        assert_eq!(fixture.copies.as_ref().unwrap().spares.len(), SPARES_MAX);
+        drop(held);
+        for group in 1..10 {
+            assert!(fixture.apply([place(group, 2)]));
+        }
     }
 
     #[test]

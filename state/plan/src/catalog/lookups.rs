@@ -3,12 +3,10 @@
 //! Invariant: such a feature is selected earlier in the same service, and has the type of the join key.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use covey_state::catalog::{FeatureService, FeatureView, InstalledView, ViewSelection, is_lookup_key};
 use covey_state::key::Key;
 use covey_state::machine::validation::invalid;
-use covey_state::record::Record;
 use covey_state::value::DataType;
 
 use crate::draft::{Draft, PlanError};
@@ -27,19 +25,14 @@ pub(super) fn check_service(draft: &Draft<'_>, service: &FeatureService) -> Resu
     }
 }
 
-/// Rejects a new view version that would break a lookup.
-pub(super) fn check_view_change(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
-    let mut services = Vec::new();
-    draft.scan(&Key::Service(String::new()), &mut |_, record| {
-        let Record::Service(service) = record else {
-            return ControlFlow::Break(());
-        };
-        let reads_view = service.views.iter().any(|selection| selection.view == next.name);
-        services.extend(reads_view.then_some(service));
-        ControlFlow::Continue(())
-    })?;
+/// Rejects a new view version that would break a lookup of the services that read it.
+pub(super) fn check_view_change(
+    draft: &Draft<'_>,
+    next: &FeatureView,
+    services: &[FeatureService],
+) -> Result<(), PlanError> {
     for service in services {
-        if let Some((_, reason)) = find_problem(draft, &service, Some(next))? {
+        if let Some((_, reason)) = find_problem(draft, service, Some(next))? {
             let reason = format!(
                 "a lookup of feature service `{}` would break: {reason}",
                 service.name

@@ -12,6 +12,7 @@ use covey_state::machine::validation::{check_limit, ensure, invalid, wrong_state
 use covey_state::machine::version::ClusterFeature;
 use covey_state::time_span::format_time_span;
 
+use super::dependents;
 use crate::draft::{Draft, PlanError};
 
 /// The stored stream that a view declares, which may be the view itself.
@@ -63,7 +64,7 @@ pub(super) fn check_declaration(
     keys: &[JoinKey],
     view: &FeatureView,
 ) -> Result<(), PlanError> {
-    let (name, all) = (&view.name, views(draft)?);
+    let (name, all) = (&view.name, dependents::views(draft, view)?);
     let existing = all.iter().find(|it| it.definition.name == *name);
     let previous = existing.and_then(|it| it.definition.stream.as_ref());
     if existing.is_some_and(|it| it.is_derived() || it.definition.stores_stream()) {
@@ -131,18 +132,15 @@ pub(crate) fn check_filled(view: &InstalledView) -> Result<(), Rejection> {
 /// Checks a stored stream against each of its views, or a derived view against its stream. Any other view passes.
 pub(crate) fn check_agreement(draft: &Draft<'_>, view: &InstalledView) -> Result<(), PlanError> {
     if view.definition.stores_stream() {
-        derived(&views(draft)?, &view.definition.name).try_for_each(|it| check_pair(view, it))?;
+        derived(
+            &dependents::views(draft, &view.definition)?,
+            &view.definition.name,
+        )
+        .try_for_each(|it| check_pair(view, it))?;
     } else if let Some(stream) = stream_of(draft, &view.definition)? {
         check_pair(&stream, view)?;
     }
     Ok(())
-}
-
-fn views(draft: &Draft<'_>) -> Result<Vec<InstalledView>, PlanError> {
-    let records = draft.list(&Key::View(String::new()))?.into_iter();
-    Ok(records
-        .filter_map(|(_, record)| InstalledView::try_from(record).ok())
-        .collect())
 }
 
 fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Rejection> {
@@ -216,7 +214,7 @@ pub(super) fn check_sources(draft: &Draft<'_>, next: &InstalledView) -> Result<(
     if !next.is_derived() && !next.definition.stores_stream() {
         return Ok(());
     }
-    let all = views(draft)?;
+    let all = dependents::views(draft, &next.definition)?;
     let stream = next.definition.stream.as_deref().unwrap_or_default();
     let Some(stream_before) = all.iter().find(|it| it.definition.name == stream) else {
         return Ok(());

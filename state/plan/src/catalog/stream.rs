@@ -3,12 +3,11 @@
 use covey_state::catalog::stream::{STREAM_VIEWS_MAX, common_type, members};
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::entity::JoinKey;
-use covey_state::key::Key;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, check_object_name, ensure};
 use covey_state::machine::version::ClusterFeature;
 
-use super::stored_stream;
+use super::{dependents, stored_stream};
 use crate::draft::{Draft, PlanError};
 
 /// Checks the declaration of a view with these join keys. `previous` is its current declaration.
@@ -26,11 +25,8 @@ pub(super) fn check(
     if draft.version.lacks(ClusterFeature::Streams) || view.stream.is_none() && previous.is_some() {
         return Ok(());
     }
-    let records = draft.list(&Key::View(String::new()))?.into_iter();
-    let others: Vec<InstalledView> = records
-        .filter_map(|(_, record)| InstalledView::try_from(record).ok())
-        .filter(|other| other.definition.name != view.name)
-        .collect();
+    let mut others = dependents::views(draft, view)?;
+    others.retain(|other| other.definition.name != view.name);
     ensure(members(&others, &view.name).next().is_none(), "name", || {
         format!("`{}` is the name of a stream; choose another name", view.name)
     })?;

@@ -4,7 +4,6 @@
 //! prediction logs retain derived values and may have to mask them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use covey_state::catalog::transformation::{Float32Features, Formula, TRANSFORMATIONS_MAX};
 use covey_state::catalog::{FeatureService, FeatureView, InstalledView};
@@ -80,19 +79,14 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
     Ok(())
 }
 
-/// Rejects a new view version that would break a transformation.
-pub(super) fn check_view_change(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
-    let mut services = Vec::new();
-    draft.scan(&Key::Service(String::new()), &mut |_, record| {
-        let Record::Service(service) = record else {
-            return ControlFlow::Break(());
-        };
-        let reads_view = service.views.iter().any(|selection| selection.view == next.name);
-        services.extend((reads_view && !service.transformations.is_empty()).then_some(service));
-        ControlFlow::Continue(())
-    })?;
-    for service in services {
-        let (mut types, _) = resolve_inputs(draft, &service, Some(next))?;
+/// Rejects a new view version that would break a transformation of the services that read it.
+pub(super) fn check_view_change(
+    draft: &Draft<'_>,
+    next: &FeatureView,
+    services: &[FeatureService],
+) -> Result<(), PlanError> {
+    for service in services.iter().filter(|it| !it.transformations.is_empty()) {
+        let (mut types, _) = resolve_inputs(draft, service, Some(next))?;
         for transformation in &service.transformations {
             let formula = Formula::new(transformation, &|name| types.get(name).copied());
             let formula = formula.map_err(|reason| {
