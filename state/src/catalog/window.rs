@@ -381,7 +381,7 @@ impl Aggregate {
     }
 
     /// Like [`Self::span`], given a function that rounds down to the window's step.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn span_with(&self, at: Timestamp, floor: impl Fn(Timestamp) -> Timestamp) -> Span {
         let end = at.plus_micros(-self.offset_micros);
         Span {

@@ -2,11 +2,11 @@
 
 use arrow_array::{RecordBatch, UInt32Array};
 use arrow_select::concat::concat_batches;
-use arrow_select::take::take_record_batch;
 use covey_features::arrays;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 
+use super::gather::gather;
 use super::memory::{BuildMemory, COPIES};
 use super::spool::{Spool, SpooledBatch};
 
@@ -93,7 +93,7 @@ impl<'a> Shuffle<'a> {
             let rows = rows_by_bucket(&targets, buckets.len());
             for (bucket, rows) in buckets.iter_mut().zip(rows) {
                 if !rows.is_empty() {
-                    let batch = take_record_batch(&all, &UInt32Array::from(rows)).map_err(arrays::failed)?;
+                    let batch = gather(&all, &UInt32Array::from(rows)).map_err(arrays::failed)?;
                     bucket.push(spool.put(batch)?);
                 }
             }

@@ -10,7 +10,6 @@ use std::sync::atomic::{self, AtomicU64};
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
 use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
-use arrow_select::take::take_record_batch;
 use covey_features::group::bulk::{BulkQuery, BulkReply, ExampleOutput, ExamplePage, ExampleQuery};
 use covey_features::group::{Pages, Query, Reply, SpinePage};
 use covey_features::push::{CREATED_TIME, EVENT_TIME};
@@ -26,8 +25,10 @@ use covey_state::{DataType, GroupId, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::examples::{Census, ExampleColumn, ExampleSchema, MARKS, not_binary};
+use super::gather::gather;
 use super::inputs::Build;
 use super::memory::{BuildMemory, COPIES, buffer_bytes};
+use super::prefix::Prefix;
 use super::shuffle::{self, Bucket, Shuffle};
 use super::spool::{Spool, load_all, total_bytes};
 use super::with_step_deadline;
@@ -285,7 +286,7 @@ impl ViewSpine {
             0 => memory.release(arrays::bytes(all.columns())),
             rest => self.current = Some((all.clone(), order.slice(rows, rest))),
         }
-        let take = move || take_record_batch(&all, &order.slice(0, rows));
+        let take = move || gather(&all, &order.slice(0, rows));
         build
             .ctx
             .compute
@@ -355,8 +356,18 @@ fn sort(all: &RecordBatch, keys: usize) -> UInt32Array {
     let event_times = arrays::micros(all.column(all.num_columns() - 1));
     let mut order: Vec<(i64, u32)> = arrays::micros(all.column(0)).iter().copied().zip(0..).collect();
     order.sort_unstable_by_key(|(at, _)| *at);
+    let strings = all.columns()[1..=keys]
+        .first()
+        .and_then(|key| key.as_string_opt::<i32>());
+    let prefixes: Vec<Prefix> = strings
+        .map(|it| Prefix::of_each(it).collect())
+        .unwrap_or_default();
+    let prefix = |(_, row): &(i64, u32)| prefixes.get(*row as usize).copied().unwrap_or_default();
     for same_time in order.chunk_by_mut(|one, other| one.0 == other.0) {
-        same_time.sort_unstable_by(|one, other| {
+        same_time.sort_unstable_by_key(prefix);
+    }
+    for tied in order.chunk_by_mut(|one, other| one.0 == other.0 && prefix(one) == prefix(other)) {
+        tied.sort_unstable_by(|one, other| {
             let (one, other) = (one.1 as usize, other.1 as usize);
             let mut parts = all.columns()[1..=keys]
                 .iter()
@@ -478,6 +489,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn keys_with_a_long_common_prefix_are_sorted() {
+        let keys = StringArray::from(vec!["customer_2", "d", "customer_10", "custome"]);
+        let times = || arrays::timestamps(vec![1; 4]);
+        let all = arrays::batch(vec![times(), Arc::new(keys) as ArrayRef, times()]).unwrap();
+        assert_eq!(sort(&all, 1).values().to_vec(), [3, 2, 0, 1]);
+    }
+
+    #[test]
     fn examples_are_sorted_by_time_entity_and_event_time_and_ties_keep_their_order() {
         let page = |rows: &[(i64, &str, i64, i64)]| {
             let columns = vec![
@@ -493,7 +512,7 @@ mod tests {
             page(&[(9, "a", 5, 0), (5, "a", 1, 7), (1, "c", 0, 9)]),
         ];
         let all = concat_batches(&pages[0].schema(), &pages).unwrap();
-        let sorted = take_record_batch(&all, &sort(&all, 1)).unwrap();
+        let sorted = gather(&all, &sort(&all, 1)).unwrap();
         assert_eq!(
             sorted.column(2).as_primitive::<Int64Type>().values().to_vec(),
             [0, 1, 2, 3, 4, 5]

@@ -166,8 +166,7 @@ async fn join(
             stored: ctx.artifacts.in_group(group).open_multipart(&stored).await?,
             bytes: file.bytes,
         };
-        let add = move || whole.add(&local).map(|added| (whole, added));
-        let (rest, (rows, padded)) = ctx.compute.run(add).await?;
+        let (rest, rows, padded) = whole.add(ctx, local).await?;
         whole = rest;
         chunks.extend_from_slice(&file.chunks);
         if let Some(padded) = padded {
@@ -198,9 +197,26 @@ async fn join(
 }
 
 /// A part without the zeros that may follow it in its last chunk.
+#[derive(Clone)]
 struct Unpadded {
     stored: LocalArtifact,
     bytes: u64,
+}
+
+impl Unpadded {
+    /// The chunk at an offset, filled up with zeros; empty after the last one. Blocks.
+    fn padded_chunk(&self, start: u64) -> Result<Bytes, EncodeError> {
+        let length = self.bytes.saturating_sub(start).min(CHUNK_BYTES as u64) as usize;
+        Ok(match length {
+            0 => Bytes::new(),
+            CHUNK_BYTES => self.get_bytes(start, length)?,
+            _ => {
+                let mut full = BytesMut::from(&self.get_bytes(start, length)?[..]);
+                full.resize(CHUNK_BYTES, 0);
+                full.freeze()
+            }
+        })
+    }
 }
 
 impl Length for Unpadded {
@@ -231,23 +247,28 @@ struct WholeFile {
 
 impl WholeFile {
     /// Adds a part. Returns its number of rows, and its last chunk with padding unless that chunk is full.
-    fn add(&mut self, file: &Unpadded) -> Result<(u64, Option<Bytes>), EncodeError> {
-        let rows = self.footer.add(file, self.bytes)?;
+    async fn add(mut self, ctx: &Context, file: Unpadded) -> Result<(Self, u64, Option<Bytes>), EncodeError> {
+        let part = file.clone();
+        let begin = move || -> Result<_, EncodeError> {
+            let rows = self.footer.add(&part, self.bytes)?;
+            Ok((self, rows, part.padded_chunk(0)?))
+        };
+        let (mut whole, rows, mut chunk) = ctx.compute.run(begin).await?;
         let mut padded = None;
-        for start in (0..file.len()).step_by(CHUNK_BYTES) {
-            let length =
-                usize::try_from(file.len() - start).map_or(CHUNK_BYTES, |rest| rest.min(CHUNK_BYTES));
-            let mut chunk = file.get_bytes(start, length)?;
-            if length < CHUNK_BYTES {
-                let mut full = BytesMut::from(&chunk[..]);
-                full.resize(CHUNK_BYTES, 0);
-                chunk = full.freeze();
-                padded = Some(chunk.clone());
-            }
-            self.hash.update(&chunk);
-            self.bytes += CHUNK_BYTES as u64;
+        for start in (0..file.bytes).step_by(CHUNK_BYTES) {
+            let (part, end) = (file.clone(), start + CHUNK_BYTES as u64);
+            padded = (end > file.bytes).then(|| chunk.clone());
+            let hash = ctx.compute.run(move || {
+                whole.hash.update(&chunk);
+                whole.bytes += CHUNK_BYTES as u64;
+                whole
+            });
+            // Reading the next chunk verifies it, which takes as long as hashing this one.
+            let read = ctx.compute.run(move || part.padded_chunk(end));
+            let (hashed, next) = futures::future::join(hash, read).await;
+            (whole, chunk) = (hashed, next?);
         }
-        Ok((rows, padded))
+        Ok((whole, rows, padded))
     }
 
     /// Returns the footer, and the size and digest of the whole file.

@@ -8,6 +8,7 @@
 //! dictionary. If all floats of the column are short decimals, as prices are, their payload is the value times `10^scale`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::MalformedBlock;
 use super::packing::{self, Integers};
@@ -24,6 +25,7 @@ const BOOL: u8 = DataType::Bool.tag();
 const INT64: u8 = DataType::Int64.tag();
 const FLOAT64: u8 = DataType::Float64.tag();
 const FLOAT32: u8 = DataType::Float32.tag();
+const STRING: u8 = DataType::String.tag();
 const TIMESTAMP: u8 = DataType::Timestamp.tag();
 
 /// Appends `values` to `out`, and returns their [`Value::content_bytes`]. The reader must know how many there are.
@@ -177,30 +179,70 @@ impl<'a> Column<'a> {
         Ok(())
     }
 
+    /// Visits the value for each item, which comes with its index. Strings are validated together and share one allocation.
+    #[inline]
+    pub(crate) fn for_each<T>(
+        self,
+        items: impl Iterator<Item = (usize, T)>,
+        mut visit: impl FnMut(T, &Value),
+    ) -> Result<(), MalformedBlock> {
+        let strings = self
+            .dictionary
+            .and_then(|it| Some((it, std::str::from_utf8(it.heap).ok()?)));
+        let mut value = Value::Null;
+        for (index, item) in items {
+            if let (Some((dictionary, heap)), Value::String(text)) = (&strings, &mut value)
+                && self.tags.get(index) == i64::from(STRING)
+            {
+                let range = dictionary.range(self.payloads.get(index));
+                text.clear();
+                text.push_str(range.and_then(|range| heap.get(range)).ok_or(MalformedBlock)?);
+            } else {
+                self.get(
+                    index,
+                    #[inline(always)]
+                    |decoded| value.overwrite(decoded),
+                )?;
+            }
+            visit(item, &value);
+        }
+        Ok(())
+    }
+
     /// Appends the first `count` values as windows aggregate them: NaN for null, and 0 for a value that is not a number.
     pub(crate) fn append_numbers(&self, count: usize, out: &mut Vec<f64>) -> Result<(), MalformedBlock> {
-        let tag = self.tags.constant().and_then(|tag| u8::try_from(tag).ok());
-        match (tag, self.power) {
-            (Some(INT64 | BOOL), _) => self.payloads.append(count, |it| it as f64, out),
-            (Some(FLOAT64), Some(power)) => self.payloads.append(count, |it| unscale(it, power), out),
-            (Some(FLOAT64), None) => {
-                self.payloads
-                    .append(count, |it| f64::from_bits(it.cast_unsigned()), out)
-            }
+        // All values are first decoded as one type, and those of other types are then corrected.
+        let first = (0..count)
+            .map(|index| self.tags.get(index))
+            .find(|tag| *tag != i64::from(NULL));
+        let (start, mut assumed) = (
+            out.len(),
+            first.and_then(|tag| u8::try_from(tag).ok()).unwrap_or(NULL),
+        );
+        match (assumed, self.power) {
+            (INT64, _) => self.payloads.append(count, |it| it as f64, out),
+            (BOOL, _) => self.payloads.append(count, |it| f64::from(it != 0), out),
+            (FLOAT64, Some(power)) => self.payloads.append(count, |it| unscale(it, power), out),
+            (FLOAT64, None) => self
+                .payloads
+                .append(count, |it| f64::from_bits(it.cast_unsigned()), out),
             _ => {
-                for index in 0..count {
-                    self.get(
-                        index,
-                        #[inline(always)]
-                        |value| {
-                            out.push(if value.is_null() {
-                                f64::NAN
-                            } else {
-                                value.as_number().unwrap_or(0.0)
-                            })
-                        },
-                    )?;
-                }
+                assumed = NULL;
+                out.resize(start + count, f64::NAN);
+            }
+        }
+        if self.tags.constant() == Some(i64::from(assumed)) {
+            return Ok(());
+        }
+        for (index, number) in out[start..].iter_mut().enumerate() {
+            if self.tags.get(index) != i64::from(assumed) {
+                self.get(
+                    index,
+                    #[inline(always)]
+                    |value| {
+                        *number = if value.is_null() { f64::NAN } else { value.as_number().unwrap_or(0.0) }
+                    },
+                )?;
             }
         }
         Ok(())
@@ -225,12 +267,49 @@ impl<'a> Column<'a> {
 
 impl<'a> Dictionary<'a> {
     fn get(&self, entry: i64) -> Option<&'a [u8]> {
+        self.heap.get(self.range(entry)?)
+    }
+
+    #[inline(always)]
+    fn range(&self, entry: i64) -> Option<Range<usize>> {
         let entry = usize::try_from(entry)
             .ok()
             .filter(|entry| *entry < self.entries)?;
         let start = entry.checked_sub(1).map_or(0, |previous| self.ends.get(previous));
         let end = self.ends.get(entry);
-        self.heap
-            .get(usize::try_from(start).ok()?..usize::try_from(end).ok()?)
+        Some(usize::try_from(start).ok()?..usize::try_from(end).ok()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bulk_reads_return_mixed_values() {
+        let text = |text: &str| (Value::String(text.to_owned()), 0.0);
+        let mut cases = [
+            (Value::Null, f64::NAN),
+            (Value::Float64(2.5), 2.5),
+            (Value::Int64(-3), -3.0),
+            (Value::Bool(true), 1.0),
+            text("JFK"),
+            text(""),
+            text("é"),
+            (Value::Bytes(b"JFK".to_vec().into()), 0.0),
+        ];
+        for _ in 0..cases.len() {
+            cases.rotate_left(1);
+            let (mut bytes, mut numbers) = (Vec::new(), vec![7.0]);
+            write(cases.iter().map(|(value, _)| value), &mut bytes);
+            let column = Column::read(&mut bytes.as_slice(), cases.len()).unwrap();
+            let items = cases.iter().map(|(value, _)| value).enumerate();
+            column
+                .for_each(items, |expected, found| assert_eq!(found, expected))
+                .unwrap();
+            column.append_numbers(cases.len(), &mut numbers).unwrap();
+            let expected = cases.iter().map(|(_, number)| number.to_bits());
+            assert!(expected.eq(numbers[1..].iter().map(|number| number.to_bits())));
+        }
     }
 }

@@ -48,19 +48,10 @@ impl RowBatch<'_, '_> {
     ) -> Result<(), MalformedBlock> {
         match self {
             Self::Single(row) => items.for_each(|(_, item)| visit(item, row.value(position))),
-            Self::Block(fields, _) => {
-                let (column, mut value) = (fields.column(position).copied(), Value::Null);
-                for (index, item) in items {
-                    if let Some(column) = &column {
-                        column.get(
-                            index,
-                            #[inline(always)]
-                            |decoded| value.overwrite(decoded),
-                        )?;
-                    }
-                    visit(item, &value);
-                }
-            }
+            Self::Block(fields, _) => match fields.column(position) {
+                Some(column) => column.for_each(items, visit)?,
+                None => items.for_each(|(_, item)| visit(item, &Value::Null)),
+            },
         }
         Ok(())
     }

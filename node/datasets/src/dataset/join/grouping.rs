@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
-use arrow_array::{Array, ArrayRef, UInt32Array};
+use arrow_array::{Array, ArrayRef, StringArray, UInt32Array};
 use arrow_select::take::take;
 use covey_features::arrays;
 use covey_features::group::ViewRead;
@@ -18,6 +18,8 @@ use covey_state::entity::EntityKey;
 use covey_state::rows::read::Cutoff;
 use covey_state::topology::split::SlotTable;
 use covey_state::{DataType, GroupId, Timestamp, Value};
+
+use crate::dataset::prefix::Prefix;
 
 /// The examples that have an entity, in reading order.
 pub(super) struct Grouping {
@@ -53,7 +55,7 @@ impl Grouping {
                     number_integers(&mut ids, array.as_primitive::<Int64Type>().values())
                 }
                 DataType::Int64 => refine(&mut ids, array.as_primitive::<Int64Type>().iter()),
-                DataType::String => refine(&mut ids, array.as_string::<i32>().iter()),
+                DataType::String => refine_strings(&mut ids, array.as_string::<i32>()),
                 _ => refine(
                     &mut ids,
                     arrays::values(array, *data_type)?.iter().map(Value::content),
@@ -186,6 +188,15 @@ fn refine<T: Hash + Eq>(ids: &mut [u32], values: impl Iterator<Item = T>) -> Vec
     first_rows
 }
 
+/// Like [`refine`]. Short strings are hashed and compared as integers.
+fn refine_strings(ids: &mut [u32], strings: &StringArray) -> Vec<u32> {
+    if strings.null_count() == 0 && Prefix::of_each(strings).all(Prefix::is_complete) {
+        refine(ids, Prefix::of_each(strings))
+    } else {
+        refine(ids, strings.iter())
+    }
+}
+
 /// Like [`refine`] for a single key. Integers in a narrow range, as serial IDs are, index a table and need no hash.
 fn number_integers(ids: &mut [u32], keys: &[i64]) -> Vec<u32> {
     let (min, max) = keys.iter().fold((i64::MAX, i64::MIN), |(min, max), key| {
@@ -243,7 +254,7 @@ fn sorted_entities(
 
 #[cfg(test)]
 mod tests {
-    use arrow_array::{Int64Array, StringArray};
+    use arrow_array::Int64Array;
     use covey_runtime::service_plan::FeatureSource;
     use covey_testkit::sample;
 
@@ -309,6 +320,22 @@ mod tests {
             let mut ids = [0; 5];
             assert_eq!(number_integers(&mut ids, &[high, low, high, 0, low]), [0, 1, 3]);
             assert_eq!(ids, [0, 1, 0, 2, 1]);
+        }
+    }
+
+    #[test]
+    fn similar_strings_and_nulls_get_different_numbers() {
+        for (one, other) in [
+            (Some("a"), Some("a\0")),
+            (Some("customer1"), Some("customer2")),
+            (Some(""), None),
+        ] {
+            let mut ids = [0; 3];
+            assert_eq!(
+                refine_strings(&mut ids, &StringArray::from(vec![one, other, one])),
+                [0, 1]
+            );
+            assert_eq!(ids, [0, 1, 0]);
         }
     }
 

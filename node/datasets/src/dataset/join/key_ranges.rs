@@ -11,6 +11,8 @@ use arrow_array::{ArrayRef, StringArray};
 use covey_state::DataType;
 use covey_state::entity::KeyPart;
 
+use crate::dataset::prefix::Prefix;
+
 /// The number of sampled keys for each range.
 pub(super) const SAMPLES_PER_RANGE: usize = 64;
 
@@ -58,7 +60,23 @@ impl KeyRanges {
             parts.find(|order| order.is_ne()) == Some(Ordering::Less)
         };
         let range = |row: usize| self.0.partition_point(|start| !is_before(row, start)) as u32;
-        (0..rows).map(range).collect()
+        let [KeyColumn::String(strings)] = columns.as_slice() else {
+            return (0..rows).map(range).collect();
+        };
+        let starts = self.0.iter().filter_map(|start| match start.as_slice() {
+            [KeyPart::String(text)] => Some(Prefix::of(text)),
+            _ => None,
+        });
+        let starts: Vec<Prefix> = starts.collect();
+        let by_prefix = |(row, key): (usize, Prefix)| {
+            let found = starts.partition_point(|start| *start <= key);
+            if key.is_complete() || starts[..found].last() != Some(&key) {
+                found as u32
+            } else {
+                range(row)
+            }
+        };
+        (0..rows).zip(Prefix::of_each(strings)).map(by_prefix).collect()
     }
 }
 
@@ -108,6 +126,20 @@ mod tests {
     use arrow_array::Int64Array;
 
     use super::*;
+
+    #[test]
+    fn short_and_long_strings_are_divided_evenly() {
+        let rows = 4 * SAMPLES_PER_RANGE;
+        let expected: Vec<u32> = (0..rows).map(|row| (row / SAMPLES_PER_RANGE) as u32).collect();
+        for width in 3..12_usize {
+            let strings = StringArray::from_iter_values((0..rows).map(|row| format!("{row:0width$}")));
+            let keys = [(Arc::new(strings) as ArrayRef, DataType::String)];
+            assert_eq!(
+                KeyRanges::new(sample(&keys, 0..rows)).assign(&keys, rows),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn composite_keys_are_divided_evenly_in_key_order() {

@@ -175,17 +175,22 @@ fn raise(indexes: &mut [u32], minimums: &[u32]) {
         .for_each(|(index, minimum)| *index = (*index).max(*minimum));
 }
 
-/// For each time, the index of the first bound above it. Both ascend. A branch on their order would be unpredictable.
+/// For each time, the index of the first bound above it. Both ascend. A branch on their order would be unpredictable, and merging
+/// from both ends lets the CPU overlap two steps.
 fn first_above(bounds: &[i64], times: &[i64], out: &mut Vec<u32>) {
     out.resize(times.len(), 0);
-    let (out, mut row, mut read) = (&mut out[..times.len()], 0, 0);
-    while row < times.len() && read < bounds.len() {
-        out[row] = read as u32;
-        let is_above = bounds[read] > times[row];
-        row += usize::from(is_above);
-        read += usize::from(!is_above);
+    let (out, mut rows, mut reads) = (&mut out[..times.len()], 0..times.len(), 0..bounds.len());
+    while rows.start + 1 < rows.end && reads.start < reads.end {
+        (out[rows.start], out[rows.end - 1]) = (reads.start as u32, reads.end as u32);
+        let first_is_above = bounds[reads.start] > times[rows.start];
+        let last_is_above = bounds[reads.end - 1] > times[rows.end - 1];
+        rows = rows.start + usize::from(first_is_above)..rows.end - usize::from(!last_is_above);
+        reads = reads.start + usize::from(!first_is_above)..reads.end - usize::from(last_is_above);
     }
-    out[row..].fill(bounds.len() as u32);
+    // At most one row is left, or no bound.
+    if let Some(time) = times.get(rows.start) {
+        out[rows].fill((reads.start + bounds[reads].partition_point(|bound| bound <= time)) as u32);
+    }
 }
 
 /// At each of `reads` read times, the total of the terms whose range contains it.
@@ -227,5 +232,28 @@ fn floor(time: Timestamp, step: i64) -> Timestamp {
         Timestamp::from_micros((time.micros() as f64 / step as f64) as i64 * step)
     } else {
         time.floor_to(step)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merge_counts_the_bounds_up_to_each_time() {
+        // Every ascending list with up to two copies of each of four numbers.
+        let list = |code: u32| -> Vec<i64> {
+            (0..8_i64)
+                .filter(|bit| (code >> bit) & 1 == 1)
+                .map(|bit| bit / 2)
+                .collect()
+        };
+        let mut found = Vec::new();
+        for code in 0..1_u32 << 16 {
+            let (bounds, times) = (list(code), list(code >> 8));
+            first_above(&bounds, &times, &mut found);
+            let count = |time: &i64| bounds.iter().filter(|bound| *bound <= time).count() as u32;
+            assert_eq!(found, times.iter().map(count).collect::<Vec<u32>>());
+        }
     }
 }
