@@ -211,19 +211,17 @@ impl Algorithm {
         }
     }
 
-    /// Returns the reason if `label` is invalid for this algorithm.
-    pub(crate) fn label_error(&self, label: f64) -> Option<&'static str> {
-        if !self.classes().is_empty() {
-            return None;
-        }
-        let (allowed, expected) = match (self.base(), self.output()) {
-            (Algorithm::GrownTrees { settings, .. }, _) => return settings.objective.label_error(label),
-            (_, Output::Probability) => (label == 0.0 || label == 1.0, "a label must be 0 or 1"),
+    /// A function that returns the reason if a label is invalid for this algorithm.
+    pub(crate) fn label_check(&self) -> impl Fn(f64) -> Option<&'static str> {
+        let (has_classes, base, output) = (!self.classes().is_empty(), self.base(), self.output());
+        move |label: f64| match (base, output) {
+            _ if has_classes => None,
+            (Algorithm::GrownTrees { settings, .. }, _) => settings.objective.label_error(label),
+            (_, Output::Probability) => (label != 0.0 && label != 1.0).then_some("a label must be 0 or 1"),
             (_, Output::Number | Output::Cluster | Output::Class) => {
-                (label.is_finite(), "a label must be finite")
+                (!label.is_finite()).then_some("a label must be finite")
             }
-        };
-        (!allowed).then_some(expected)
+        }
     }
 
     /// Whether partitions can be processed separately. If not, the whole training set must be given as one partition.

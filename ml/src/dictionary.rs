@@ -8,6 +8,8 @@ use crate::frame::strings::StringValues;
 
 /// Marks a key that does not identify its string.
 const HASHED: u64 = 1 << 63;
+/// A small dictionary has a sparse table, because each collision is a mispredicted branch.
+const SLOTS_MIN: usize = 1_024;
 
 /// Maps distinct strings to indices.
 #[derive(Debug, Default)]
@@ -61,7 +63,7 @@ impl<'a> Dictionary<'a> {
     }
 
     fn grow(&mut self) {
-        self.slots = vec![0; (4 * self.strings.len()).next_power_of_two().max(16)];
+        self.slots = vec![0; (4 * self.strings.len()).next_power_of_two().max(SLOTS_MIN)];
         for index in 0..self.strings.len() {
             let slot = self.slot(self.strings[index]);
             self.slots[slot] = index as u32 + 1;

@@ -76,12 +76,16 @@ impl ColumnValues {
     fn slice(&self, range: Range<usize>) -> ColumnValues {
         match self {
             ColumnValues::Float(values) => ColumnValues::Float(values[range].to_vec()),
-            ColumnValues::Text(values) => ColumnValues::Text(range.map(|row| values.at(row)).collect()),
+            ColumnValues::Text(values) => {
+                let mut slice = StringValues::default();
+                slice.extend_from(values, range);
+                ColumnValues::Text(slice)
+            }
         }
     }
 
-    fn filter(&self, mask: &[bool]) -> ColumnValues {
-        let rows = (0..mask.len()).filter(|row| mask[*row]);
+    fn select(&self, rows: &[usize]) -> ColumnValues {
+        let rows = rows.iter().copied();
         match self {
             ColumnValues::Float(values) => ColumnValues::Float(rows.map(|row| values[row]).collect()),
             ColumnValues::Text(values) => ColumnValues::Text(rows.map(|row| values.at(row)).collect()),
@@ -227,8 +231,9 @@ impl Frame {
         if rows == self.rows {
             return Ok(Cow::Borrowed(self));
         }
+        let selected: Vec<usize> = (0..mask.len()).filter(|row| mask[*row]).collect();
         Ok(Cow::Owned(Frame {
-            columns: self.map_values(|values| values.filter(mask)),
+            columns: self.map_values(|values| values.select(&selected)),
             rows,
         }))
     }
@@ -248,7 +253,7 @@ impl Frame {
                 let other = frame.column_near(&column.name, position)?;
                 match &mut column.values {
                     ColumnValues::Float(values) => values.extend_from_slice(other.floats()?),
-                    ColumnValues::Text(values) => values.extend(other.texts()?.iter()),
+                    ColumnValues::Text(values) => values.extend_from(other.texts()?, 0..other.values.len()),
                 }
             }
             joined.rows += frame.rows;

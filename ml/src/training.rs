@@ -171,7 +171,8 @@ impl TrainingSpec {
     }
 
     fn check_labels(&self, name: &str, labels: &[f64]) -> Result<()> {
-        let invalid = |(row, label): (usize, &f64)| Some((row, self.algorithm.label_error(*label)?));
+        let check = self.algorithm.label_check();
+        let invalid = |(row, label): (usize, &f64)| Some((row, check(*label)?));
         match labels.iter().enumerate().find_map(invalid) {
             None => Ok(()),
             Some((row, expected)) => Err(Error::Value {

@@ -1,7 +1,7 @@
 //! Accumulates gradients by column and bin: the hot loop of training.
 //!
 //! A row costs one addition per column, because its gradient and Hessian are packed into one word. Its bins are contiguous and
-//! read eight at a time. A leaf's rows are scattered, so they are prefetched. Sums are unpacked before a word can overflow.
+//! read together. A leaf's rows are scattered, so they are prefetched. Sums are unpacked before a word can overflow.
 //!
 //! Invariant: the sums are integers, so row order does not matter.
 
@@ -17,6 +17,27 @@ const LANES: usize = 8;
 /// A column's sums, one word per bin. Padded so that the same bin of different columns does not map to the same cache set.
 type Table = [i64; BINS_MAX + 8];
 const EMPTY: Table = [0; BINS_MAX + 8];
+
+type Kernel = fn(&mut [Table], &[u32], (&BinChunk<'_>, &[i64]));
+/// The kernels for 1 to 16 columns.
+const NARROW_KERNELS: [Kernel; 16] = [
+    add_narrow::<1>,
+    add_narrow::<2>,
+    add_narrow::<3>,
+    add_narrow::<4>,
+    add_narrow::<5>,
+    add_narrow::<6>,
+    add_narrow::<7>,
+    add_narrow::<8>,
+    add_narrow::<9>,
+    add_narrow::<10>,
+    add_narrow::<11>,
+    add_narrow::<12>,
+    add_narrow::<13>,
+    add_narrow::<14>,
+    add_narrow::<15>,
+    add_narrow::<16>,
+];
 
 /// Sums words that each pack a gradient and a Hessian.
 #[derive(Debug, Clone, Default)]
@@ -52,6 +73,9 @@ impl Accumulator {
 
 /// Adds the word of each row to the table of each column.
 fn add_rows(tables: &mut [Table], rows: &[u32], inputs: (&BinChunk<'_>, &[i64])) {
+    if let Some(add) = NARROW_KERNELS.get(tables.len().wrapping_sub(1)) {
+        return add(tables, rows, inputs);
+    }
     // A constant remainder lets the compiler unroll the per-row loop.
     let add = match tables.len() % LANES {
         0 => add_words::<0>,
@@ -64,6 +88,41 @@ fn add_rows(tables: &mut [Table], rows: &[u32], inputs: (&BinChunk<'_>, &[i64]))
         _ => add_words::<7>,
     };
     add(tables, rows, inputs);
+}
+
+/// [`add_rows`] for exactly `WIDTH` columns. With so few, a variable width costs as many instructions as the additions.
+fn add_narrow<const WIDTH: usize>(
+    tables: &mut [Table],
+    rows: &[u32],
+    (chunk, words): (&BinChunk<'_>, &[i64]),
+) {
+    let tables: &mut [Table; WIDTH] = tables.try_into().expect("there are WIDTH columns");
+    let (first, (bins, _)) = (chunk.first, chunk.bins.as_chunks::<WIDTH>());
+    // Equal lengths need only one bounds check.
+    let count = bins.len().min(words.len() - first as usize);
+    let (bins, words) = (&bins[..count], &words[first as usize..][..count]);
+    let upcoming = rows.get(PREFETCH_DISTANCE..).unwrap_or_default();
+    for (row, next) in rows.iter().zip(upcoming) {
+        let (row, next) = ((row - first) as usize, (next - first) as usize);
+        prefetch(bins, next);
+        prefetch(bins.as_flattened(), (next + 1) * WIDTH - 1);
+        prefetch(words, next);
+        add_row(tables, &bins[row], words[row]);
+    }
+    for row in &rows[upcoming.len()..] {
+        let row = (row - first) as usize;
+        add_row(tables, &bins[row], words[row]);
+    }
+}
+
+#[inline(always)]
+fn add_row<const WIDTH: usize>(tables: &mut [Table; WIDTH], bins: &[u8; WIDTH], word: i64) {
+    let mut padded = [0; size_of::<u128>()];
+    padded[..WIDTH].copy_from_slice(bins);
+    let bins = u128::from_le_bytes(padded);
+    for (index, table) in tables.iter_mut().enumerate() {
+        add_word(table, (bins >> (8 * index)) as u8, word);
+    }
 }
 
 /// [`add_rows`] for `LEFT` columns after the last group of eight.
@@ -147,7 +206,7 @@ mod tests {
 
     #[test]
     fn every_column_count_accumulates_correctly() {
-        for width in 1..=17_usize {
+        for width in 1..=25_usize {
             let layout = Layout::new(std::iter::repeat_n(BINS_MAX, width));
             let rows: Vec<u32> = (0..100).collect();
             let bin = |row: usize, column: usize| (row * 31 + column * 7) as u8;

@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use super::binned::{BinChunk, BinSelection};
-use super::histogram::{BINS_MAX, Scale};
+use super::binned::BinSelection;
+use super::histogram::Scale;
 use super::message::{NodeSplit, check_size};
 use super::partition::Rows;
 use super::retained::Retained;
 use crate::error::Result;
 use crate::forest::kernel::simd::SimdLevel;
-use crate::forest::kernel::simd::partition::{Cursor, MASK_ROWS};
+use crate::forest::kernel::simd::partition::{Cursor, Sides};
 
 /// The assignment of rows to the nodes of the current tree.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl NodeAssignment {
         check_size("nodes", node_count.max(split.node as usize + 1), node_count)?;
         check_size("nodes", split.children as usize, node_count)?;
         let node = self.nodes[split.node as usize].clone();
-        let table = split.question.left.table();
+        let left = split.question.left.bits();
         let node_rows = &mut self.rows[node.clone()];
         self.scratch.resize(self.scratch.len().max(node_rows.len()), 0);
         let column = BinSelection::Column(split.question.column as usize);
@@ -67,29 +67,17 @@ impl NodeAssignment {
         while let [begin, .., last] | [begin @ last] = node_rows[cursor.read..] {
             let chunk = rows.bins().chunk(column, (begin, last), buffer)?;
             let end = cursor.read + node_rows[cursor.read..].partition_point(|row| *row < chunk.end);
-            while cursor.read < end {
-                // Looking up a block's sides before moving any row lets the cache misses overlap.
-                let block = &node_rows[cursor.read..end.min(cursor.read + MASK_ROWS)];
-                let sides = (left_mask(block, &chunk, &table), block.len());
-                simd.partition(node_rows, &mut self.scratch, sides, &mut cursor);
-            }
+            let sides = Sides {
+                bins: chunk.bins,
+                first: chunk.first,
+                left,
+            };
+            simd.partition(&mut node_rows[..end], &mut self.scratch, sides, &mut cursor);
         }
         let left = cursor.left;
         node_rows[left..].copy_from_slice(&self.scratch[..cursor.read - left]);
         self.nodes.push(node.start..node.start + left);
         self.nodes.push(node.start + left..node.end);
         Ok(())
-    }
-}
-
-/// One bit for each of up to 64 rows, set if its bin goes left.
-#[inline(always)]
-fn left_mask(rows: &[u32], chunk: &BinChunk<'_>, table: &[bool; BINS_MAX]) -> u64 {
-    let (bins, first) = (chunk.bins, chunk.first);
-    let add = |mask: u64, row: &u32| 2 * mask + u64::from(table[usize::from(bins[(row - first) as usize])]);
-    match <&[u32; MASK_ROWS]>::try_from(rows) {
-        // A constant length lets the compiler unroll the loop.
-        Ok(rows) => rows.iter().rev().fold(0, add),
-        Err(_) => rows.iter().rev().fold(0, add),
     }
 }

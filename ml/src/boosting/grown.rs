@@ -45,6 +45,15 @@ impl Left {
         }
     }
 
+    /// One bit for each bin, set if it goes left.
+    pub(super) fn bits(&self) -> [u32; 8] {
+        std::array::from_fn(|word| {
+            (0..32_usize)
+                .map(|bit| u32::from(self.contains(32 * word + bit)) << bit)
+                .sum()
+        })
+    }
+
     /// Whether each bin goes left.
     pub(super) fn table(&self) -> [bool; BINS_MAX] {
         std::array::from_fn(|bin| self.contains(bin))

@@ -17,9 +17,12 @@ use super::partition::{Partition, Rows};
 use super::plan::Plan;
 use super::retained::Retained;
 use crate::error::Result;
+use crate::forest::kernel::simd::prefetch;
 
 /// The rows whose scores are updated together, so that the scores stay in the cache while every leaf visits them.
 const SCORE_BLOCK_ROWS: usize = 1 << 15;
+/// How far ahead the sampled rows of the training loss are prefetched. A multiple of their spacing.
+const LOSS_PREFETCH_ROWS: usize = 256;
 
 /// The rows of one or more partitions.
 #[derive(Debug)]
@@ -345,6 +348,8 @@ impl Shard {
             (extent.loss, extent.weight) = (extent.loss + loss, extent.weight + weight);
         }
         for row in self.rows.training_sample() {
+            prefetch(&self.scores, row + LOSS_PREFETCH_ROWS);
+            prefetch(self.rows.labels(), row + LOSS_PREFETCH_ROWS);
             let (loss, weight) = row_loss(row);
             extent.learnt_loss += loss;
             extent.learnt_weight += weight;

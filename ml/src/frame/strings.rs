@@ -3,6 +3,7 @@
 //! Invariant: it serializes as a list of optional strings, and equality does not depend on how it was built.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -27,10 +28,27 @@ impl StringValues {
     }
 
     /// Appends a value.
+    #[inline]
     pub fn push(&mut self, text: Option<&str>) {
         self.buffer.push_str(text.unwrap_or_default());
         let mark = if text.is_some() { 0 } else { MISSING };
         self.ends.push(self.buffer.len() | mark);
+    }
+
+    /// Appends consecutive values of another column.
+    pub(super) fn extend_from(&mut self, other: &StringValues, rows: Range<usize>) {
+        let (start, base) = (other.start(rows.start), self.buffer.len());
+        self.buffer.push_str(&other.buffer[start..other.start(rows.end)]);
+        // Moving an offset keeps its flag.
+        self.ends
+            .extend(other.ends[rows].iter().map(|end| end - start + base));
+    }
+
+    /// The offset of a row, or of the end.
+    #[inline]
+    fn start(&self, row: usize) -> usize {
+        row.checked_sub(1)
+            .map_or(0, |previous| self.ends[previous] & !MISSING)
     }
 
     /// Releases unused capacity.
@@ -55,9 +73,7 @@ impl StringValues {
     /// If there is no such row.
     #[inline]
     pub fn at(&self, row: usize) -> Option<&str> {
-        let start = row
-            .checked_sub(1)
-            .map_or(0, |previous| self.ends[previous] & !MISSING);
+        let start = self.start(row);
         let end = self.ends[row];
         (end & MISSING == 0).then(|| &self.buffer[start..end])
     }
@@ -123,6 +139,17 @@ impl<'de> Deserialize<'de> for StringValues {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_range_is_appended_with_its_missing_values() {
+        let texts = [None, Some("é"), Some(""), None, Some("abc")];
+        let source: StringValues = texts.into_iter().collect();
+        for rows in (0..=texts.len()).flat_map(|end| (0..=end).map(move |start| start..end)) {
+            let mut joined = source.clone();
+            joined.extend_from(&source, rows.clone());
+            assert!(joined.iter().eq(texts.iter().chain(&texts[rows]).copied()));
+        }
+    }
 
     #[test]
     fn missing_and_empty_strings_differ_and_serialize_as_a_list() {

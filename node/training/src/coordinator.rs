@@ -18,10 +18,11 @@ use super::claim::Claim;
 use super::finish::TrainingMetadata;
 use super::order::WorkerTask;
 use super::{
-    checkpoint, columns, evaluate, fan_out, finish, growth, progress, reporting, settings, time_split, tuning,
+    checkpoint, columns, evaluate, fan_out, finish, growth, progress, reporting, settings, time_split,
+    tuning, worker,
 };
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join};
 
 struct Coordinator;
 
@@ -281,13 +282,21 @@ impl ClaimedJob {
             report = reporting::report(&self.claim, &self.dataset, model, search, &classes) => report?,
             () = self.claim.revoked() => return Ok(()),
         };
-        let (holdout, holdout_scores) = tokio::select! {
-            holdout = evaluate::holdout_metrics(context, &self.dataset, model) => holdout?,
-            () = self.claim.revoked() => return Ok(()),
-        };
         let spec = self.trainer.spec();
-        let profile = tokio::select! {
-            profile = reference::complete(context, &self.dataset, spec, &trained.artifact, trained.profile.clone()) => profile?,
+        let cache = worker::row_cache(context, &self.dataset, spec).await;
+        let both = try_join(
+            evaluate::holdout_metrics(context, &self.dataset, model),
+            reference::complete(
+                context,
+                &self.dataset,
+                spec,
+                &trained.artifact,
+                trained.profile.clone(),
+                cache,
+            ),
+        );
+        let ((holdout, holdout_scores), profile) = tokio::select! {
+            both = both => both?,
             () = self.claim.revoked() => return Ok(()),
         };
         let estimates = context

@@ -156,6 +156,22 @@ impl TrainingRows {
         }
     }
 
+    /// A copy of these rows, if all their partitions have been decoded.
+    pub(super) fn copy_decoded(&self, rows: Range<usize>) -> Option<Frame> {
+        let Source::Decoded(frames) = &self.source else {
+            return None;
+        };
+        let mut slices = Vec::new();
+        for (span, frame) in self.ranges.iter().zip(frames) {
+            let (start, end) = (rows.start.max(span.first), rows.end.min(span.first + span.rows));
+            if start < end {
+                let frame = frame.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+                slices.push(frame.slice(start - span.first..end - span.first).ok()?);
+            }
+        }
+        if slices.len() > 1 { Frame::concat(&slices).ok() } else { slices.pop() }
+    }
+
     /// The data cached by earlier tasks. A task of another kind drops it, and nothing is cached without enough memory.
     pub(super) fn round_cache(&self, context: &Context, task: &Task) -> Option<PartitionCaches> {
         let rows = self.ranges.first().map_or(0, |range| range.total_rows as u64);

@@ -17,6 +17,7 @@ use covey_runtime::memory::{Lease, LeaseOwner};
 use covey_state::ClusterFeature;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::{ModelVersion, SignatureField, component};
+use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use super::measurements::{Measurements, invalid, relevant};
@@ -29,6 +30,8 @@ use super::worker::DECODING;
 /// requests, because the one for jobs may be full of cached training sets.
 const NAME: &str = "evaluation";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of partitions of one column that are read concurrently.
+const CONCURRENT_READS: usize = 8;
 
 /// The predictions of `version` for the labeled ones among `rows` of `dataset`. The lease holds their memory.
 pub(super) async fn score_rows(
@@ -186,11 +189,18 @@ pub(super) async fn span(
 /// Reads a numeric or timestamp column of a dataset, partition by partition.
 pub async fn column(context: &Context, dataset: &DatasetManifest, name: &str) -> Result<Vec<f64>, Failure> {
     let file = StoredDataset::open(context, dataset).await?.only(name);
-    let (mut numbers, mut first) = (Vec::new(), 0);
-    for rows in &dataset.partitions {
-        let (frame, _memory) = read(context, file.clone(), dataset, first..first + rows).await?;
-        numbers.extend_from_slice(frame.floats(name).map_err(invalid)?);
-        first += rows;
+    let (mut numbers, mut first) = (Vec::new(), 0_u64);
+    for wave in dataset.partitions.chunks(CONCURRENT_READS) {
+        let mut reads = Vec::new();
+        for size in wave {
+            let (file, rows) = (file.clone(), first..first + size);
+            first += size;
+            // A finished read releases its memory at once, because the others may wait for it.
+            reads.push(async move { read(context, file, dataset, rows).await.map(|(frame, _)| frame) });
+        }
+        for frame in try_join_all(reads).await? {
+            numbers.extend_from_slice(frame.floats(name).map_err(invalid)?);
+        }
     }
     Ok(numbers)
 }

@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use covey_ml::TrainingSpec;
 use covey_ml::local::FitProgress;
 use covey_ml::training::execute::PartitionCache;
 use covey_ml::training::task::{Partial, PreparedTask, Task};
 use covey_proto::node::v1 as node_v1;
+use covey_registry::registry::reference::RowCache;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
@@ -38,6 +40,16 @@ pub(super) const DECODING: Purpose = Purpose {
 };
 
 pub(crate) struct Worker;
+
+pub(crate) enum WorkerMessage {
+    Rows(Box<RowsRequest>),
+    /// Requests the cached rows of the dataset with this content and these vectors, and loads nothing.
+    Cached(
+        Digest,
+        BTreeMap<String, u16>,
+        RpcReplyPort<Option<Arc<TrainingRows>>>,
+    ),
+}
 
 /// A request to the worker for the frames of a training set.
 pub(crate) struct RowsRequest {
@@ -74,13 +86,13 @@ pub(crate) struct WorkerState {
 }
 
 impl Actor for Worker {
-    type Msg = RowsRequest;
+    type Msg = WorkerMessage;
     type State = WorkerState;
     type Arguments = Context;
 
     async fn pre_start(
         &self,
-        _myself: ActorRef<RowsRequest>,
+        _myself: ActorRef<WorkerMessage>,
         context: Context,
     ) -> Result<WorkerState, ActorProcessingErr> {
         Ok(WorkerState {
@@ -91,10 +103,23 @@ impl Actor for Worker {
 
     async fn handle(
         &self,
-        _myself: ActorRef<RowsRequest>,
-        work: RowsRequest,
+        _myself: ActorRef<WorkerMessage>,
+        message: WorkerMessage,
         state: &mut WorkerState,
     ) -> Result<(), ActorProcessingErr> {
+        let work = match message {
+            WorkerMessage::Rows(work) => *work,
+            WorkerMessage::Cached(content, vectors, reply) => {
+                let cached = state
+                    .datasets
+                    .iter()
+                    .find(|it| it.content == content && it.vectors == vectors);
+                // An error means that the caller no longer waits.
+                let _ =
+                    reply.send(cached.and_then(|it| it.whole.as_ref().or(it.partitions.as_ref()).cloned()));
+                return Ok(());
+            }
+        };
         fail::fail_point!("training::work");
         if work.reply.is_closed() {
             return Ok(());
@@ -283,17 +308,34 @@ pub(super) async fn rows_with_memory(
     order: &WorkerTask,
     extra_memory: (Purpose, u64),
 ) -> Result<(Arc<TrainingRows>, Lease), Failure> {
-    let worker: ActorRef<RowsRequest> = ActorRef::where_is(name(context))
+    let worker: ActorRef<WorkerMessage> = ActorRef::where_is(name(context))
         .ok_or_else(|| Failure::unavailable(format!("the training worker of {}", context.groups.node())))?;
-    call!(worker, |reply| RowsRequest {
+    call!(worker, |reply| WorkerMessage::Rows(Box::new(RowsRequest {
         dataset: order.dataset.clone(),
         vectors: columns::vectors(&order.task.spec().features),
         whole: order.whole,
         extra_memory,
         span: Span::current(),
         reply
-    })
+    })))
     .map_err(|error| Failure::internal("calling the training worker", error.to_string()))?
+}
+
+/// The rows that this node has decoded for a job, if any.
+pub(super) async fn row_cache(
+    context: &Context,
+    dataset: &DatasetManifest,
+    spec: &TrainingSpec,
+) -> Option<RowCache> {
+    let worker: ActorRef<WorkerMessage> = ActorRef::where_is(name(context))?;
+    let vectors = columns::vectors(&spec.features);
+    let rows: Arc<TrainingRows> = call!(worker, WorkerMessage::Cached, dataset.content, vectors)
+        .ok()
+        .flatten()?;
+    // The worker can still evict the rows.
+    let rows = Arc::downgrade(&rows);
+    let cache: RowCache = Arc::new(move |range| rows.upgrade()?.copy_decoded(range));
+    Some(cache)
 }
 
 /// Trains a model on the whole training set with a library, when no other job does so on this node.

@@ -107,14 +107,14 @@ fn avx512_vbmi<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Prefetches an element into the cache. Does nothing if the index is out of bounds.
+/// Prefetches an element into the cache. The index may be out of bounds.
 #[inline(always)]
 pub(crate) fn prefetch<T>(slice: &[T], place: usize) {
     #[cfg(target_arch = "x86_64")]
-    if let Some(element) = slice.get(place) {
+    {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        // SAFETY: every x86-64 CPU has this instruction, and it has no observable effect.
-        unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(element).cast()) };
+        // SAFETY: every x86-64 CPU has this instruction, and it has no observable effect at any address.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(slice.as_ptr().wrapping_add(place).cast()) };
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = (slice, place);

@@ -2,6 +2,7 @@
 //! categorical features, the noise between windows, and segments.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,9 @@ const SEGMENT_ROWS_MAX: usize = 1 << 20;
 /// The number of rows that the sample for the noise is drawn from. A larger training set is read in evenly spaced parts.
 const HISTORY_ROWS_MAX: usize = 1 << 22;
 
+/// Copies rows of a training set, if they are already decoded in memory.
+pub type RowCache = Arc<dyn Fn(Range<usize>) -> Option<Frame> + Send + Sync>;
+
 /// The state of a pass that samples a training set.
 struct Sampler {
     /// `None` if all rows have one time.
@@ -60,6 +64,7 @@ pub async fn complete(
     spec: &TrainingSpec,
     artifact: &Artifact,
     mut profile: ReferenceProfile,
+    cache: Option<RowCache>,
 ) -> Result<ReferenceProfile, Failure> {
     // Workers of earlier releases count the predictions for training rows.
     let is_upgraded = context
@@ -88,7 +93,7 @@ pub async fn complete(
         dataset_sha256: if omits_hash { String::new() } else { dataset.content.to_string() },
     }));
     profile.vectors = vectors(&profile).into_keys().collect();
-    add_tails_and_history(context, dataset, spec, artifact.clone(), profile).await
+    add_tails_and_history(context, dataset, spec, artifact.clone(), profile, cache).await
 }
 
 /// Records the rare categories of all rows and, from a sample, how the windows of the training period differ.
@@ -98,6 +103,7 @@ async fn add_tails_and_history(
     spec: &TrainingSpec,
     artifact: Artifact,
     profile: ReferenceProfile,
+    cache: Option<RowCache>,
 ) -> Result<ReferenceProfile, Failure> {
     let file = context
         .artifacts
@@ -129,7 +135,7 @@ async fn add_tails_and_history(
         mut profile,
         time,
         ..
-    } = read(context, dataset, vectors, rows_max, state, sample_part).await?;
+    } = read_cached(context, dataset, cache, vectors, rows_max, state, sample_part).await?;
     if let Some(tails) = tails {
         tails.finish(&mut profile);
     }
@@ -273,6 +279,19 @@ pub async fn read<T: Send + 'static>(
     dataset: &DatasetManifest,
     vectors: BTreeMap<String, u16>,
     rows_max: usize,
+    state: T,
+    visit: fn(&mut T, &Frame, &PartitionSpan) -> Result<(), Failure>,
+) -> Result<T, Failure> {
+    read_cached(context, dataset, None, vectors, rows_max, state, visit).await
+}
+
+/// Like [`read`], but decodes only the parts that are not in the cache.
+async fn read_cached<T: Send + 'static>(
+    context: &Context,
+    dataset: &DatasetManifest,
+    cache: Option<RowCache>,
+    vectors: BTreeMap<String, u16>,
+    rows_max: usize,
     mut state: T,
     visit: fn(&mut T, &Frame, &PartitionSpan) -> Result<(), Failure>,
 ) -> Result<T, Failure> {
@@ -290,7 +309,7 @@ pub async fn read<T: Send + 'static>(
     let file = context.compute.run(move || DatasetFile::open(file)).await?;
     let file = file.with_vectors(vectors);
     for span in spans.into_iter().rev().step_by(stride) {
-        let data = file.clone();
+        let (data, cache) = (file.clone(), cache.clone());
         let bytes = data.memory_bytes() / dataset.rows * span.rows as u64;
         let (owner, deadline) = (
             LeaseOwner::unique("drift reference"),
@@ -299,7 +318,11 @@ pub async fn read<T: Send + 'static>(
         let budget = &context.memory.requests;
         let _memory = budget.reserve_or_wait(owner, READING, bytes, deadline).await?;
         let work = move || -> Result<T, Failure> {
-            let part = data.range(span.first as u64..(span.first + span.rows) as u64)?;
+            let end = span.first + span.rows;
+            let part = match cache.and_then(|copy| copy(span.first..end)) {
+                Some(part) => part,
+                None => data.range(span.first as u64..end as u64)?,
+            };
             visit(&mut state, &part, &span)?;
             Ok(state)
         };
