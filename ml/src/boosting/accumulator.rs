@@ -117,11 +117,8 @@ fn add_narrow<const WIDTH: usize>(
 
 #[inline(always)]
 fn add_row<const WIDTH: usize>(tables: &mut [Table; WIDTH], bins: &[u8; WIDTH], word: i64) {
-    let mut padded = [0; size_of::<u128>()];
-    padded[..WIDTH].copy_from_slice(bins);
-    let bins = u128::from_le_bytes(padded);
-    for (index, table) in tables.iter_mut().enumerate() {
-        add_word(table, (bins >> (8 * index)) as u8, word);
+    for (table, bin) in tables.iter_mut().zip(bins) {
+        add_word(table, *bin, word);
     }
 }
 

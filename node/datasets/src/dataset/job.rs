@@ -26,7 +26,7 @@ const NAME_CHARS_MAX: usize = 127;
 /// The number of hexadecimal digits that distinguish the builds of one dataset.
 const ID_DIGITS: usize = 16;
 /// A waiting request pauses between reads for this fraction of its age, so that a busy group does not cause constant reads.
-const PAUSE_DIVISOR: u32 = 32;
+const PAUSE_DIVISOR: u32 = 128;
 /// The shortest pause worth a timer.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The longest pause, and the longest wait for the group to apply an entry.
