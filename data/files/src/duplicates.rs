@@ -10,10 +10,17 @@ use covey_values::value::Content;
 use covey_values::{DataType, Value};
 
 use crate::batch::Batch;
+use crate::entity_batcher::CompactBatch;
+use crate::entity_batcher::column::{CompactColumn, NULL, has_content};
 use crate::row_filter::{CREATED_TIME, EVENT_TIME};
 
 /// The number of rows whose slots are loaded together, so that their cache misses overlap.
 const PRELOADED_ROWS: usize = 64;
+/// An input is not in time order if more earlier rows are at least as new as the oldest row of a batch.
+const OVERLAP_ROWS_MAX: usize = 10_000;
+const TIMESTAMP: u8 = DataType::Timestamp.tag();
+const FLOAT64: u8 = DataType::Float64.tag();
+const FLOAT32: u8 = DataType::Float32.tag();
 
 /// Counts duplicate rows by content hash, using 20 to 40 bytes per distinct row.
 #[derive(Debug, Default)]
@@ -25,6 +32,13 @@ pub struct DuplicateCounter {
     occupied: usize,
     /// The number of batches so far.
     batches: u32,
+    /// Whether the table has all rows, and `recent` and `retired` are no longer used.
+    is_unordered: bool,
+    /// The event times and hashes of the rows in the table.
+    recent: Vec<(i64, u64)>,
+    /// The hashes of the other rows, whose event times are before `horizon`.
+    retired: Vec<u64>,
+    horizon: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -53,10 +67,67 @@ impl DuplicateCounter {
 
     /// Like [`Self::number`], for one view of a stream: compares only `columns`, and only with the rows of the same view.
     pub fn number_for(&mut self, view: &str, columns: &[String], batch: &Batch) -> CopyNumbers {
-        let hashes = self.hashes(view, columns, batch);
+        self.restore_retired();
+        self.count(&self.hashes(view, columns, batch))
+    }
+
+    /// Like [`Self::number`]. Equal rows have equal event times, so the table stays small while the batches are in time order.
+    pub fn number_compact(&mut self, rows: &CompactBatch) -> CopyNumbers {
+        let columns = || rows.metadata.names.iter().zip(&rows.columns);
+        let event_times = columns()
+            .find(|(name, _)| *name == EVENT_TIME)
+            .map(|(_, column)| column);
+        let is_timed = |column: &&CompactColumn| column.types.iter().all(|tag| *tag == TIMESTAMP);
+        let times = event_times.filter(is_timed).map(|column| column.words.as_slice());
+        let mut hashes = vec![self.hasher.hash_one(""); rows.metadata.rows()];
+        for (name, column) in columns() {
+            let defaults = event_times.filter(|_| name == CREATED_TIME);
+            self.add_hashes(self.hasher.hash_one(name), column, defaults, &mut hashes);
+        }
+        let times = times.unwrap_or_default().iter().map(|it| it.cast_signed());
+        if times
+            .clone()
+            .min()
+            .is_some_and(|oldest| self.retire_before(oldest))
+        {
+            self.recent.extend(times.zip(hashes.iter().copied()));
+        } else {
+            self.restore_retired();
+        }
+        self.count(&hashes)
+    }
+
+    /// Removes the rows before this event time from the table. Returns `false`, and changes nothing, if the input is not in time order.
+    fn retire_before(&mut self, oldest: i64) -> bool {
+        let kept = self.recent.iter().filter(|(time, _)| *time >= oldest);
+        let kept: Vec<u64> = kept.map(|(_, hash)| *hash).collect();
+        if self.is_unordered || Some(oldest) < self.horizon || kept.len() > OVERLAP_ROWS_MAX {
+            return false;
+        }
+        let retired = self.recent.extract_if(.., |(time, _)| *time < oldest);
+        self.retired.extend(retired.map(|(_, hash)| hash));
+        self.slots.fill(Slot::default());
+        (self.occupied, self.horizon) = (0, Some(oldest));
+        self.count(&kept);
+        true
+    }
+
+    /// Puts all rows into the table, permanently.
+    fn restore_retired(&mut self) {
+        (self.is_unordered, self.recent) = (true, Vec::new());
+        let retired = std::mem::take(&mut self.retired);
+        self.count(&retired);
+    }
+
+    /// Adds the rows of one batch to the table.
+    fn count(&mut self, hashes: &[u64]) -> CopyNumbers {
+        if hashes.is_empty() {
+            return CopyNumbers::default();
+        }
         self.reserve(hashes.len());
         self.batches = self.batches.wrapping_add(1);
         let mut numbers = CopyNumbers::default();
+        numbers.copies.reserve(hashes.len());
         for hashes in hashes.chunks(PRELOADED_ROWS) {
             let counts = hashes.iter().map(|hash| self.slots[self.home(*hash)].count);
             std::hint::black_box(counts.fold(0, |all, count| all | count));
@@ -115,19 +186,60 @@ impl DuplicateCounter {
         hashes
     }
 
-    /// The hash of a value in the column with this seed; 0 for null.
+    /// Adds the hashes of a column's values, except for the timestamps that equal their `defaults`.
+    fn add_hashes(
+        &self,
+        seed: u64,
+        column: &CompactColumn,
+        defaults: Option<&CompactColumn>,
+        hashes: &mut [u64],
+    ) {
+        let (cells, mut content) = (column.types.iter().zip(&column.words), column.content.as_slice());
+        for (row, (hash, (&tag, &word))) in hashes.iter_mut().zip(cells).enumerate() {
+            let bits = if has_content(tag) {
+                let (bytes, rest) = content.split_at(word as usize);
+                content = rest;
+                self.content_bits(bytes)
+            } else {
+                word
+            };
+            if !defaults.is_some_and(|it| tag == TIMESTAMP && (it.types[row], it.words[row]) == (tag, word)) {
+                *hash = hash.wrapping_add(hash_bits(seed, tag, bits));
+            }
+        }
+    }
+
     fn hash_value(&self, seed: u64, value: &Value) -> u64 {
         let bits = match value.content() {
-            Content::Null => return 0,
-            // A view stores -0.0 as 0.0.
-            Content::Bits(_) if value.as_number() == Some(0.0) => 0,
+            Content::Null => 0,
             Content::Bits(bits) => bits,
-            Content::Text(text) => self.hasher.hash_one(text),
-            Content::Bytes(bytes) => self.hasher.hash_one(bytes),
+            Content::Text(text) => self.content_bits(text.as_bytes()),
+            Content::Bytes(bytes) => self.content_bits(bytes),
         };
-        let tag = value.data_type().map_or(0, DataType::tag);
-        mix(mix(bits ^ seed).wrapping_add(u64::from(tag).wrapping_mul(seed | 1)))
+        hash_bits(seed, value.data_type().map_or(NULL, DataType::tag), bits)
     }
+
+    /// Short content itself, after a bit that marks its length, or else its hash.
+    #[inline]
+    fn content_bits(&self, bytes: &[u8]) -> u64 {
+        if bytes.len() < size_of::<u64>() {
+            bytes.iter().fold(1, |bits, byte| (bits << 8) | u64::from(*byte))
+        } else {
+            self.hasher.hash_one(bytes)
+        }
+    }
+}
+
+/// The hash of a value in the column with this seed; 0 for null.
+#[inline]
+fn hash_bits(seed: u64, tag: u8, bits: u64) -> u64 {
+    let bits = match (tag, bits) {
+        (NULL, _) => return 0,
+        // A view stores -0.0 as 0.0.
+        (FLOAT64, 0x8000_0000_0000_0000) | (FLOAT32, 0x8000_0000) => 0,
+        _ => bits,
+    };
+    mix(mix(bits ^ seed).wrapping_add(u64::from(tag).wrapping_mul(seed | 1)))
 }
 
 /// The SplitMix64 finalizer: a bijection in which every input bit affects every output bit.
@@ -174,5 +286,60 @@ mod tests {
             (last.copies.as_slice(), last.repeats_earlier),
             ([3].as_slice(), true)
         );
+    }
+
+    #[test]
+    fn compact_batches_are_numbered_like_others_in_any_time_order() {
+        let times = [
+            [1, 1, 2],
+            [2, 3, 3],
+            [3, 4, 5],
+            [4, 5, 5],
+            [1, 2, 5],
+            [6, 6, 3],
+            [6, 7, 7],
+        ];
+        for plain in 0..=times.len() {
+            let (mut counter, mut seen) = (DuplicateCounter::default(), Vec::new());
+            for (number, times) in times.into_iter().enumerate() {
+                let rows = times.map(|time| {
+                    let at = Value::Timestamp(covey_values::Timestamp::from_micros(time));
+                    let (created, zero) = if number < 2 { (at.clone(), 0.0) } else { (Value::Null, -0.0) };
+                    [
+                        at,
+                        created,
+                        Value::Float64(zero),
+                        Value::String("ab".repeat(time as usize)),
+                    ]
+                });
+                let rows = batch(
+                    &[EVENT_TIME, CREATED_TIME, "a", "b"],
+                    &[&rows[0], &rows[1], &rows[2]],
+                );
+                let found = if number == plain {
+                    counter.number(&rows)
+                } else {
+                    counter.number_compact(&CompactBatch::of(&rows))
+                };
+                assert_eq!(
+                    found.repeats_earlier,
+                    times.iter().any(|time| seen.contains(time))
+                );
+                let expected = times.map(|time| {
+                    seen.push(time);
+                    seen.iter().filter(|it| **it == time).count() as u32
+                });
+                assert_eq!(found.copies, expected);
+            }
+        }
+    }
+
+    #[test]
+    fn short_strings_differ_by_their_zero_bytes() {
+        let mut counter = DuplicateCounter::default();
+        for text in ["", "\0", "\0\0", "a", "\0a", "a\0", "\0\0\0\0\0\0\x01a"] {
+            let rows = CompactBatch::of(&batch(&["a"], &[&[Value::String(text.to_owned())]]));
+            assert_eq!(counter.number_compact(&rows).copies, [1]);
+        }
     }
 }

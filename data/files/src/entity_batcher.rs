@@ -6,17 +6,19 @@
 //!
 //! Invariant: every row is released once, and the rows of an entity are released in the order of the input.
 
-mod column;
+pub(crate) mod column;
+mod compact_batch;
+mod encoding;
 mod lane;
 mod lanes;
 mod spilling;
 
 use covey_values::Value;
-use covey_values::entity::EntityKey;
-use covey_values::slot::slot_of_entity;
+use covey_values::slot::slot_of_values;
 
 use crate::batch::Batch;
 
+pub use compact_batch::CompactBatch;
 pub use lane::Lane;
 use lanes::Lanes;
 pub use lanes::SlotClass;
@@ -97,7 +99,7 @@ impl<T: Clone + PartialEq> EntityBatcher<T> {
         let lanes = self.lanes.get_or_insert_with(new);
         for TaggedBatch { batch, tag } in self.held.drain(..) {
             let slots = slots(&batch, &self.keys);
-            let full = lanes.add(Lane::from_batch(batch, tag, slots));
+            let full = lanes.add(Lane::from_batch(batch, tag, &slots));
             released.extend(full.into_iter().map(|(class, lane)| Released::Lane(class, lane)));
         }
         released
@@ -121,13 +123,8 @@ impl<T: Clone + PartialEq> EntityBatcher<T> {
 /// The slot of each row. Invalid parts of a key are ignored: such a row is rejected, whatever its lane.
 fn slots(batch: &Batch, keys: &[String]) -> Vec<u16> {
     let columns: Vec<&[Value]> = keys.iter().filter_map(|name| batch.column(name)).collect();
-    let mut key = EntityKey(Vec::new());
-    let slot = |row: usize| {
-        key.0.clear();
-        key.0
-            .extend(columns.iter().filter_map(|column| column[row].key_part()));
-        slot_of_entity(&key)
-    };
+    let mut buffer = Vec::new();
+    let slot = |row: usize| slot_of_values(columns.iter().map(|column| &column[row]), &mut buffer);
     (0..batch.rows()).map(slot).collect()
 }
 
@@ -222,5 +219,15 @@ mod tests {
         released.extend(batcher.drain());
         assert!(released.iter().all(|rows| matches!(rows, Released::Lane(..))));
         check_rows(released, 120_000, 50);
+    }
+
+    #[test]
+    fn a_row_has_the_slot_of_its_entity() {
+        let values = [Value::String("card".to_owned()), Value::Null, Value::Int64(-7)];
+        let key = covey_values::entity::EntityKey(values.iter().filter_map(Value::key_part).collect());
+        assert_eq!(
+            slot_of_values(values.iter(), &mut vec![1]),
+            covey_values::slot::slot_of_entity(&key)
+        );
     }
 }

@@ -52,7 +52,8 @@ pub use columnar::{RowKeys, column_ranges, footer_range, read_parquet_metadata};
 pub use converter::{Converter, cells};
 pub use duplicates::{CopyNumbers, DuplicateCounter};
 pub use entity_batcher::{
-    EntityBatcher, LANE_BYTES, LANES_MAX, Lane, Released, RowSink, SlotClass, SpillingBatcher, TaggedBatch,
+    CompactBatch, EntityBatcher, LANE_BYTES, LANES_MAX, Lane, Released, RowSink, SlotClass, SpillingBatcher,
+    TaggedBatch,
 };
 pub use error::FileReadError;
 pub use format::{HEAD_BYTES, detect_format, is_table, skip_reason, skip_reason_by_name};

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entity::{EntityKey, KeyPart};
 use crate::id::GroupId;
+use crate::value::Value;
 
 /// Slots that keys are hashed into; also the largest number of data groups.
 pub const SLOTS: u16 = 1 << 14;
@@ -66,6 +67,21 @@ pub fn group_of_slot(slot: u16, groups: u64) -> GroupId {
 /// The data group that holds everything named `name`: a model, a job, a dataset, a deployment's windows.
 pub fn group_of_name(name: &str, groups: u64) -> GroupId {
     group_of_slot(slot_of(name.as_bytes()), groups)
+}
+
+/// The [`slot_of_entity`] of those values that can be key parts, without building a key. `buffer` is overwritten.
+#[inline]
+pub fn slot_of_values<'a>(values: impl Iterator<Item = &'a Value>, buffer: &mut Vec<u8>) -> u16 {
+    buffer.clear();
+    for value in values {
+        match value {
+            Value::Int64(number) => buffer.extend_from_slice(&number.to_be_bytes()),
+            Value::String(text) => buffer.extend_from_slice(text.as_bytes()),
+            _ => continue,
+        }
+        buffer.push(0xff);
+    }
+    slot_of(buffer)
 }
 
 pub fn slot_of_entity(entity: &EntityKey) -> u16 {

@@ -4,6 +4,7 @@
 mod batch_size;
 mod files;
 mod load;
+mod page_rows;
 mod pages;
 mod partial;
 mod reader;
@@ -185,7 +186,9 @@ impl Push {
             };
             if let Some(page) = waiting.take_if(is_ready) {
                 if support.is_none()
-                    && (page.sent.lane.is_some() || self.partial || page.batch.lacks_created_times())
+                    && (page.sent.lane.is_some()
+                        || self.partial
+                        || page.rows.metadata().lacks_created_times())
                 {
                     support = Some(self.probe(client, &page, load).await?);
                 }
@@ -310,7 +313,7 @@ impl Push {
     /// Sends a push without rows. Its response says what all nodes support.
     /// Fails if a node would ignore `--partial`, and store nulls.
     async fn probe(&self, client: &Client, page: &Page, load: u32) -> Result<v1::PushReply, CliError> {
-        let names = page.batch.names.clone();
+        let names = page.rows.metadata().names.clone();
         let columns = vec![Vec::new(); names.len()];
         let request = v1::PushRequest {
             view: self.view.clone(),
@@ -338,16 +341,12 @@ impl Push {
         let bulk = page.sent.lane.is_some() && support.is_some_and(|it| it.supports_bulk);
         let explicit_created_times = support.is_none_or(|it| it.supports_created_times);
         if !explicit_created_times {
-            page.batch.fill_created_times();
+            page.rows = page.rows.with_created_times();
         }
         let (producer, sequence) = page.producer.unwrap_or_default();
         let request = v1::PushRequest {
             view: self.view.clone(),
-            rows: Some(if bulk {
-                pages::bulk_table(page.batch)
-            } else {
-                table::to_wire(page.batch.names, page.batch.columns)
-            }),
+            rows: Some(if bulk { page.rows.into_bulk_table() } else { page.rows.into_table() }),
             producer,
             sequence,
             request_id: uuid::Uuid::new_v4().as_bytes().to_vec().into(),

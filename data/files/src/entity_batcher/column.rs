@@ -1,101 +1,91 @@
 //! The values of a column without an allocation per value. Pure.
 
-use covey_values::value::Content;
+use std::sync::Arc;
+
+use arrow_array::types::{
+    Date32Type, Float32Type, Float64Type, Int32Type, Int64Type, TimestampMicrosecondType,
+};
+use arrow_array::{
+    ArrayRef, ArrowPrimitiveType, BinaryArray, BooleanArray, NullArray, PrimitiveArray, StringArray,
+};
+use arrow_buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer};
 use covey_values::{DataType, Timestamp, Value};
 
+use crate::array::arrow_type;
+
 /// The type tag of null.
-const NULL: u8 = 0;
+pub(crate) const NULL: u8 = 0;
 
 /// Values of any types.
-#[derive(Debug, Clone, Default)]
-pub(super) struct CompactColumn {
-    types: Vec<u8>,
-    /// A value's bits, or the length of its content.
-    words: Vec<u64>,
-    content: Vec<u8>,
+#[derive(Debug)]
+pub(crate) struct CompactColumn {
+    pub(crate) types: Vec<u8>,
+    /// A value's bits, or the length of its content; 0 for null.
+    pub(crate) words: Vec<u64>,
+    pub(crate) content: Vec<u8>,
+}
+
+/// Whether the values with this type tag have a variable length.
+#[inline]
+pub(crate) const fn has_content(tag: u8) -> bool {
+    tag == DataType::String.tag() || tag == DataType::Bytes.tag() || tag as usize > DataType::SCALARS.len()
 }
 
 impl CompactColumn {
-    pub(super) fn new(values: &[Value]) -> Self {
-        let mut content = Vec::new();
-        let mut store = |bytes: &[u8]| {
-            content.extend_from_slice(bytes);
-            bytes.len() as u64
-        };
-        let words = values.iter().map(|value| match value.content() {
-            Content::Null => 0,
-            Content::Bits(bits) => bits,
-            Content::Text(text) => store(text.as_bytes()),
-            Content::Bytes(bytes) => store(bytes),
-        });
-        let words = words.collect();
-        let types = values
-            .iter()
-            .map(|value| value.data_type().map_or(NULL, DataType::tag))
-            .collect();
+    pub(super) fn with_capacity(rows: usize) -> Self {
         Self {
-            types,
-            words,
-            content,
+            types: Vec::with_capacity(rows),
+            words: Vec::with_capacity(rows),
+            content: Vec::new(),
         }
     }
 
-    pub(super) fn reserve(&mut self, values: usize, content_bytes: usize) {
-        self.types.reserve(values);
-        self.words.reserve(values);
-        self.content.reserve(content_bytes);
-    }
-
-    pub(super) const fn content_bytes(&self) -> usize {
-        self.content.len()
-    }
-
-    /// Where each value's content ends; empty if there is none.
-    pub(super) fn ends(&self) -> Vec<usize> {
-        if self.content.is_empty() {
-            return Vec::new();
+    /// See [`super::CompactBatch::arrays`].
+    pub(super) fn to_array(&self) -> Option<ArrayRef> {
+        let rows = self.types.len();
+        let Some(tag) = self.types.iter().copied().find(|tag| *tag != NULL) else {
+            return Some(Arc::new(NullArray::new(rows)));
+        };
+        if self.types.iter().any(|other| *other != tag && *other != NULL) {
+            return None;
         }
-        let (mut ends, mut end) = (Vec::with_capacity(self.words.len()), 0);
-        for same in self.types.chunk_by(|one, other| one == other) {
-            let fixed = DataType::from_tag(same[0]).and_then(|data_type| Value::from_bits(data_type, 0));
-            for word in &self.words[ends.len()..][..same.len()] {
-                // The word of a null is 0.
-                end += if fixed.is_some() { 0 } else { *word as usize };
-                ends.push(end);
+        let (data_type, low) = (DataType::from_tag(tag)?, |word: u64| word as i32);
+        Some(match data_type {
+            DataType::Bool => {
+                let flags = BooleanBuffer::collect_bool(rows, |row| self.words[row] != 0);
+                Arc::new(BooleanArray::new(flags, self.nulls()))
             }
-        }
-        ends
-    }
-
-    /// Appends the values at `rows` of a column with these [`Self::ends`].
-    pub(super) fn extend(&mut self, column: &Self, ends: &[usize], rows: &[usize]) {
-        self.types.extend(rows.iter().map(|row| column.types[*row]));
-        self.words.extend(rows.iter().map(|row| column.words[*row]));
-        for row in rows.iter().take_while(|_| !ends.is_empty()) {
-            let start = row.checked_sub(1).map_or(0, |previous| ends[previous]);
-            self.content.extend_from_slice(&column.content[start..ends[*row]]);
-        }
-    }
-
-    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
-        bytes.extend_from_slice(&self.types);
-        for word in self.words.iter().chain([&(self.content.len() as u64)]) {
-            bytes.extend_from_slice(&word.to_le_bytes());
-        }
-        bytes.extend_from_slice(&self.content);
-    }
-
-    /// Consumes an encoded column of `rows` values.
-    pub(super) fn decode(rows: usize, bytes: &mut &[u8]) -> Option<Self> {
-        let types = bytes.split_off(..rows)?.to_vec();
-        let (words, _) = bytes.split_off(..(rows + 1) * size_of::<u64>())?.as_chunks();
-        let mut words: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
-        let content = bytes.split_off(..words.pop()? as usize)?.to_vec();
-        Some(Self {
-            types,
-            words,
-            content,
+            DataType::Int64 => self.numbers::<Int64Type>(data_type, u64::cast_signed),
+            DataType::Float64 => self.numbers::<Float64Type>(data_type, f64::from_bits),
+            DataType::Timestamp => self.numbers::<TimestampMicrosecondType>(data_type, u64::cast_signed),
+            DataType::Int32 => self.numbers::<Int32Type>(data_type, low),
+            DataType::Date => self.numbers::<Date32Type>(data_type, low),
+            DataType::Float32 => self.numbers::<Float32Type>(data_type, |word| f32::from_bits(word as u32)),
+            DataType::String | DataType::Bytes => {
+                let offsets = OffsetBuffer::from_lengths(self.words.iter().map(|length| *length as usize));
+                let content = Buffer::from_vec(self.content.clone());
+                if data_type == DataType::String {
+                    Arc::new(StringArray::try_new(offsets, content, self.nulls()).ok()?)
+                } else {
+                    Arc::new(BinaryArray::try_new(offsets, content, self.nulls()).ok()?)
+                }
+            }
+            DataType::Vector(_) | DataType::List(_) => return None,
         })
+    }
+
+    fn numbers<T: ArrowPrimitiveType>(
+        &self,
+        data_type: DataType,
+        read: impl Fn(u64) -> T::Native,
+    ) -> ArrayRef {
+        let numbers: Vec<T::Native> = self.words.iter().copied().map(read).collect();
+        Arc::new(PrimitiveArray::<T>::new(numbers.into(), self.nulls()).with_data_type(arrow_type(data_type)))
+    }
+
+    fn nulls(&self) -> Option<NullBuffer> {
+        let present = || BooleanBuffer::collect_bool(self.types.len(), |row| self.types[row] != NULL);
+        self.types.contains(&NULL).then(|| NullBuffer::new(present()))
     }
 
     pub(super) fn into_values(self) -> Vec<Value> {

@@ -1,9 +1,8 @@
 //! The rows that wait in one lane, in a compact form without an allocation per value.
 
-use covey_values::Value;
-
-use super::column::CompactColumn;
-use crate::batch::{BadCell, BadRow, Batch, RowLocation};
+use super::compact_batch::CompactBatch;
+use super::encoding::{self, RowHeader};
+use crate::batch::{BadCell, BadRow, Batch};
 
 /// The values and rows of a full lane. A node reserves about 130 bytes per value, so even the smallest can hold four requests.
 const VALUES_MAX: usize = 100_000;
@@ -14,28 +13,31 @@ const CONTENT_BYTES_MAX: usize = 512 << 10;
 /// Rows from several batches with the same columns.
 #[derive(Debug)]
 pub struct Lane<T> {
-    /// Everything but the values.
+    /// Everything but the values and locations.
     batch: Batch,
-    columns: Vec<CompactColumn>,
-    /// The slot of each row's entity.
-    slots: Vec<u16>,
+    rows: usize,
+    /// See [`encoding`]. Empty while the rows are in a file.
+    pub(super) encoded: Vec<u8>,
+    /// The size of the appended strings, bytes and lists.
+    payload_bytes: usize,
     /// The tags of consecutive rows, each with the position after its last row.
     tags: Vec<(usize, T)>,
     /// The size of the errors and raw cells.
     details_bytes: usize,
 }
 
-/// Rows that are being distributed. Lanes copy them in compact form, because scattered reads of whole values miss the CPU cache.
+/// Rows that are being distributed.
 pub(super) struct Source<T> {
     rows: Lane<T>,
-    /// For each column, where each value's content ends.
-    ends: Vec<Vec<usize>>,
+    /// The offset of each encoded row, and of their end.
+    offsets: Vec<usize>,
 }
 
 /// The rows of a [`Source`] that go to one lane, in ascending order, and their cell errors.
 #[derive(Clone, Default)]
 pub(super) struct Share {
     rows: Vec<usize>,
+    payload_bytes: usize,
     errors: Vec<BadCell>,
 }
 
@@ -49,91 +51,104 @@ impl<T: Clone + PartialEq> Lane<T> {
     pub(super) fn new(names: &[String]) -> Self {
         Self {
             batch: Batch::with_columns(names.to_vec()),
-            columns: vec![CompactColumn::default(); names.len()],
-            slots: Vec::new(),
+            rows: 0,
+            encoded: Vec::new(),
+            payload_bytes: 0,
             tags: Vec::new(),
             details_bytes: 0,
         }
     }
 
     /// The rows of a batch, to be divided.
-    pub(super) fn from_batch(mut batch: Batch, tag: T, slots: Vec<u16>) -> Self {
-        let values = std::mem::take(&mut batch.columns);
+    pub(super) fn from_batch(mut batch: Batch, tag: T, slots: &[u16]) -> Self {
+        let (rows, encoded) = (batch.rows(), encoding::encode(&batch, slots));
+        batch.columns.fill_with(Vec::new);
+        batch.locations = Vec::new();
         Self {
-            columns: values.iter().map(|column| CompactColumn::new(column)).collect(),
-            tags: vec![(batch.rows(), tag)],
             batch,
-            slots,
+            rows,
+            encoded,
+            payload_bytes: 0,
+            tags: vec![(rows, tag)],
             details_bytes: 0,
         }
     }
 
     /// The rows, and the tags of consecutive rows, each with the position after its last row.
-    pub fn into_parts(mut self) -> (Batch, Vec<(usize, T)>) {
-        let columns: Vec<Vec<Value>> = self.columns.into_iter().map(CompactColumn::into_values).collect();
-        self.batch.columns = columns;
-        (self.batch, self.tags)
+    pub fn into_parts(self) -> (Batch, Vec<(usize, T)>) {
+        let (rows, tags) = self.into_compact();
+        (rows.into_batch(), tags)
+    }
+
+    /// Like [`Self::into_parts`], without building values.
+    pub fn into_compact(self) -> (CompactBatch, Vec<(usize, T)>) {
+        let (locations, columns) = encoding::decode(&self.encoded, self.rows, self.batch.names.len());
+        let metadata = Batch {
+            locations,
+            ..self.batch
+        };
+        (CompactBatch { metadata, columns }, self.tags)
     }
 
     /// The approximate memory.
     pub fn bytes(&self) -> usize {
-        let rows = size_of_val(&self.batch.locations[..]) + size_of_val(&self.slots[..]);
-        let values = self.batch.rows() * self.columns.len() * (1 + size_of::<u64>());
-        rows + values + size_of_val(&self.tags[..]) + self.content_bytes()
+        self.encoded.len() + size_of_val(&self.tags[..]) + self.details_bytes
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.batch.rows() == 0 && self.batch.bad_rows.is_empty()
+        self.rows == 0 && self.batch.bad_rows.is_empty()
     }
 
     /// Whether it is within its limits after `added` more rows, apart from their content.
     pub(super) fn has_capacity(&self, added: usize) -> bool {
-        let rows = self.batch.rows() + added;
+        let rows = self.rows + added;
         rows <= ROWS_MAX
-            && rows * self.columns.len() <= VALUES_MAX
+            && rows * self.batch.names.len() <= VALUES_MAX
             && self.content_bytes() <= CONTENT_BYTES_MAX
     }
 
     /// Its size relative to a full lane.
     pub(super) fn fill(&self) -> f64 {
-        let rows = self.batch.rows() as f64;
+        let rows = self.rows as f64;
         (rows / ROWS_MAX as f64)
-            .max(rows * self.columns.len() as f64 / VALUES_MAX as f64)
+            .max(rows * self.batch.names.len() as f64 / VALUES_MAX as f64)
             .max(self.content_bytes() as f64 / CONTENT_BYTES_MAX as f64)
     }
 
     fn content_bytes(&self) -> usize {
-        self.details_bytes
-            + self
-                .columns
-                .iter()
-                .map(CompactColumn::content_bytes)
-                .sum::<usize>()
+        self.details_bytes + self.payload_bytes
     }
 
     /// Takes the rows, and leaves an empty lane with room for as many.
     pub(super) fn take(&mut self) -> Self {
         let mut empty = Self::new(&self.batch.names);
-        let rows = self.batch.rows() + self.batch.rows() / 16;
-        empty.slots.reserve(rows);
-        empty.batch.locations.reserve(rows);
-        for (column, full) in empty.columns.iter_mut().zip(&self.columns) {
-            column.reserve(rows, full.content_bytes() + full.content_bytes() / 16);
-        }
+        empty
+            .encoded
+            .reserve(self.encoded.len() + self.encoded.len() / 16);
         std::mem::replace(self, empty)
     }
 
     /// Assigns each row to one of `count` shares by its slot.
     pub(super) fn divide(mut self, count: usize, share_of: impl Fn(u16) -> usize) -> (Source<T>, Vec<Share>) {
         let mut shares = vec![Share::default(); count];
-        for (row, slot) in self.slots.iter().enumerate() {
-            shares[share_of(*slot)].rows.push(row);
+        let (mut offsets, mut offset) = (Vec::with_capacity(self.rows + 1), 0);
+        for row in 0..self.rows {
+            let header = RowHeader::read(&self.encoded[offset..]);
+            let share = &mut shares[share_of(header.slot)];
+            if share.rows.is_empty() {
+                share.rows.reserve(2 * self.rows / count);
+            }
+            share.rows.push(row);
+            share.payload_bytes += header.content_bytes;
+            offsets.push(offset);
+            offset += header.bytes;
         }
+        offsets.push(offset);
         for cell in self.batch.bad_cells.drain(..) {
-            shares[share_of(self.slots[cell.row])].errors.push(cell);
+            let header = RowHeader::read(&self.encoded[offsets[cell.row]..]);
+            shares[share_of(header.slot)].errors.push(cell);
         }
-        let ends = self.columns.iter().map(CompactColumn::ends).collect();
-        (Source { rows: self, ends }, shares)
+        (Source { rows: self, offsets }, shares)
     }
 
     /// Takes the lines of the source that are not rows.
@@ -147,28 +162,36 @@ impl<T: Clone + PartialEq> Lane<T> {
     /// Appends a share of the source, and takes its raw cells.
     pub(super) fn append(
         &mut self,
-        Source { rows: from, ends }: &mut Source<T>,
-        Share { rows, errors }: Share,
+        Source { rows: from, offsets }: &mut Source<T>,
+        Share {
+            rows,
+            payload_bytes,
+            errors,
+        }: Share,
     ) {
-        let before = self.batch.rows();
+        let before = self.rows;
         for mut cell in errors {
             cell.row = before + rows.partition_point(|row| *row < cell.row);
             self.details_bytes += size_of::<BadCell>() + cell.reason.len();
             self.batch.bad_cells.push(cell);
         }
-        for (column, (source, ends)) in self.columns.iter_mut().zip(from.columns.iter().zip(ends)) {
-            column.extend(source, ends, &rows);
+        for run in rows.chunk_by(|row, next| row + 1 == *next) {
+            self.encoded
+                .extend_from_slice(&from.encoded[offsets[run[0]]..offsets[run[0] + run.len()]]);
         }
-        self.slots.extend(rows.iter().map(|row| from.slots[*row]));
+        self.rows += rows.len();
+        self.payload_bytes += payload_bytes;
         for row in &rows {
-            let location = from.batch.locations[*row];
-            self.batch.locations.push(location);
-            if let Some(cells) = from.batch.raw_rows.remove(&location.row) {
+            if from.batch.raw_rows.is_empty() {
+                break;
+            }
+            let number = encoding::row_number(&from.encoded[offsets[*row]..]);
+            if let Some(cells) = from.batch.raw_rows.remove(&number) {
                 let sizes = cells
                     .iter()
                     .map(|(name, cell)| name.len() + cell.to_string().len());
                 self.details_bytes += sizes.sum::<usize>();
-                self.batch.raw_rows.insert(location.row, cells);
+                self.batch.raw_rows.insert(number, cells);
             }
         }
         for (end, tag) in &from.tags {
@@ -182,41 +205,4 @@ impl<T: Clone + PartialEq> Lane<T> {
             }
         }
     }
-
-    /// The slots, locations and values of the rows as bytes.
-    pub(super) fn encode_rows(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.bytes());
-        for (slot, location) in self.slots.iter().zip(&self.batch.locations) {
-            bytes.extend_from_slice(&slot.to_le_bytes());
-            bytes.extend_from_slice(&location.row.to_le_bytes());
-            bytes.extend_from_slice(&location.line.to_le_bytes());
-        }
-        self.columns.iter().for_each(|column| column.encode(&mut bytes));
-        bytes
-    }
-
-    /// Frees what [`Self::encode_rows`] returns.
-    pub(super) fn forget_rows(&mut self) {
-        (self.slots, self.batch.locations) = (Vec::new(), Vec::new());
-        self.columns.fill_with(CompactColumn::default);
-    }
-
-    /// Undoes [`Self::forget_rows`]; `None` if the bytes are too few.
-    pub(super) fn decode_rows(&mut self, mut bytes: &[u8]) -> Option<()> {
-        let rows = self.tags.last().map_or(0, |(end, _)| *end);
-        for _ in 0..rows {
-            self.slots.push(u16::from_le_bytes(take_array(&mut bytes)?));
-            let row = u64::from_le_bytes(take_array(&mut bytes)?);
-            let line = u64::from_le_bytes(take_array(&mut bytes)?);
-            self.batch.locations.push(RowLocation { row, line });
-        }
-        for column in &mut self.columns {
-            *column = CompactColumn::decode(rows, &mut bytes)?;
-        }
-        Some(())
-    }
-}
-
-fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
-    bytes.split_off(..N)?.try_into().ok()
 }

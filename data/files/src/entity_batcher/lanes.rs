@@ -3,7 +3,7 @@
 use super::lane::Lane;
 
 /// The slots whose lowest `bits` bits equal `value`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SlotClass {
     value: usize,
     bits: u32,

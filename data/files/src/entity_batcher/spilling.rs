@@ -5,6 +5,7 @@
 //!
 //! If the file cannot be written or reaches its limit, the rows so far are released and the grouping starts again.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -27,6 +28,9 @@ const ROUND_LANES_MAX: usize = 4;
 pub trait RowSink<T> {
     /// Takes rows. An error ends the grouping.
     fn release(&mut self, rows: Released<T>) -> io::Result<()>;
+
+    /// Reports, before the first rows, that any two lanes have either the same class or no entity in common.
+    fn expect_disjoint_classes(&mut self);
 
     /// Reports that no entity of the rows so far has further rows.
     fn complete_entities(&mut self);
@@ -82,7 +86,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
             self.requests += lane.fill();
             let place = self.write(&lane);
             if place.is_some() {
-                lane.forget_rows();
+                lane.encoded = Vec::new();
                 self.details_bytes += lane.bytes();
             }
             has_room &= place.is_some() && self.details_bytes <= DETAILS_BYTES_MAX;
@@ -94,6 +98,9 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
     /// Releases all remaining rows.
     pub fn finish(mut self, sink: &mut impl RowSink<T>) -> io::Result<()> {
         let is_whole_input = !self.has_released;
+        if is_whole_input {
+            sink.expect_disjoint_classes();
+        }
         self.release_all(sink, is_whole_input)
     }
 
@@ -106,6 +113,10 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
                     self.requests += lane.fill();
                     self.stored[class.index()].push(Chunk { lane, place: None });
                 }
+                released @ Released::Lane(..) if is_whole_input => {
+                    sink.release(released)?;
+                    sink.complete_entities();
+                }
                 released => sink.release(released)?,
             }
         }
@@ -116,8 +127,11 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
         let parts = (self.requests / FILL / LANES_MAX as f64).ceil() as usize;
         let parts = parts.next_power_of_two().min(LANES_MAX);
         let round = (LANES_MAX / parts).min(ROUND_LANES_MAX);
-        for first in (0..LANES_MAX).step_by(round) {
-            self.release_round(first..first + round, parts, sink, is_whole_input)?;
+        // The requests of a class are written one at a time, so a round has lanes of similar size.
+        let mut indexes: Vec<usize> = (0..LANES_MAX).filter(|it| !self.stored[*it].is_empty()).collect();
+        indexes.sort_by_key(|index| Reverse(self.stored[*index].len().ilog2()));
+        for indexes in indexes.chunks(round) {
+            self.release_round(indexes, parts, sink, is_whole_input)?;
         }
         (self.requests, self.details_bytes, self.file, self.file_bytes) = (0.0, 0, None, 0);
         Ok(())
@@ -126,22 +140,26 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
     /// Divides each of these stored lanes into `parts` lanes, and releases them alternately.
     fn release_round(
         &mut self,
-        indexes: Range<usize>,
+        indexes: &[usize],
         parts: usize,
         sink: &mut impl RowSink<T>,
         is_whole_input: bool,
     ) -> io::Result<()> {
-        let (mut remaining, mut started) = (Vec::new(), BTreeSet::new());
-        for index in indexes {
-            let mut lanes = Lanes::new(SlotClass::ALL.part(index, LANES_MAX), parts, &self.batcher.names);
-            for chunk in std::mem::take(&mut self.stored[index]) {
+        let (mut round, mut started) = (Vec::new(), BTreeSet::new());
+        for &index in indexes {
+            let lanes = Lanes::<T>::new(SlotClass::ALL.part(index, LANES_MAX), parts, &self.batcher.names);
+            round.push((lanes, std::mem::take(&mut self.stored[index]).into_iter()));
+        }
+        while round.iter().any(|(_, chunks)| !chunks.as_slice().is_empty()) {
+            for (lanes, chunks) in &mut round {
+                let Some(chunk) = chunks.next() else { continue };
                 for (class, full) in lanes.add(self.read(chunk)?) {
                     started.insert(class.index());
                     sink.release(Released::Lane(class, full))?;
                 }
             }
-            remaining.extend(lanes.finish());
         }
+        let mut remaining: Vec<_> = round.into_iter().flat_map(|(lanes, _)| lanes.finish()).collect();
         remaining.sort_by_key(|(class, _)| (!started.contains(&class.index()), class.index()));
         for (class, lane) in remaining {
             if is_whole_input && !started.contains(&class.index()) {
@@ -157,7 +175,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
 
     /// Appends the rows of a lane to the file; `None` if there is no room.
     fn write(&mut self, lane: &Lane<T>) -> Option<Range<u64>> {
-        let bytes = lane.encode_rows();
+        let bytes = &lane.encoded;
         let place = self.file_bytes..self.file_bytes + bytes.len() as u64;
         if place.end > self.file_bytes_max {
             return None;
@@ -167,7 +185,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
         }
         let file = self.file.as_mut()?;
         file.seek(SeekFrom::Start(place.start)).ok()?;
-        file.write_all(&bytes).ok()?;
+        file.write_all(bytes).ok()?;
         self.file_bytes = place.end;
         Some(place)
     }
@@ -177,7 +195,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
             let mut bytes = vec![0; (place.end - place.start) as usize];
             file.seek(SeekFrom::Start(place.start))?;
             file.read_exact(&mut bytes)?;
-            lane.decode_rows(&bytes).ok_or(io::ErrorKind::InvalidData)?;
+            lane.encoded = bytes;
         }
         Ok(lane)
     }
@@ -204,6 +222,10 @@ mod tests {
         fn release(&mut self, rows: Released<u64>) -> io::Result<()> {
             self.released.push(rows);
             Ok(())
+        }
+
+        fn expect_disjoint_classes(&mut self) {
+            assert!(self.released.is_empty());
         }
 
         fn complete_entities(&mut self) {
@@ -257,5 +279,24 @@ mod tests {
             assert!(completions.is_empty(), "{completions:?}");
             check_rows(released, ROWS, CARDS);
         }
+    }
+
+    #[test]
+    fn the_requests_of_large_entities_alternate() {
+        let (mut batcher, mut sink) = (
+            SpillingBatcher::new(vec!["card".to_owned()]),
+            Collected::default(),
+        );
+        for first in (0..140_000).step_by(10_000) {
+            batcher
+                .add(batch("a", first..first + 10_000, 2), &mut sink)
+                .unwrap();
+        }
+        batcher.finish(&mut sink).unwrap();
+        let requests: BTreeSet<_> = check_rows(sink.released, 140_000, 2).into_values().collect();
+        assert_eq!(
+            requests,
+            BTreeSet::from([[0, 2, 4], [1, 3, 5]].map(BTreeSet::from))
+        );
     }
 }

@@ -1,20 +1,16 @@
 //! Turns the batches of the input into the rows of requests, on a separate thread. A large input is rearranged by entity.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, NullArray, RecordBatch};
-use arrow_ipc::writer::StreamWriter;
 use covey_cli_core::error::CliError;
-use covey_files::{
-    Batch, DuplicateCounter, Released, RowSink, SlotClass, SpillingBatcher, TaggedBatch, arrow_array,
-};
-use covey_proto::convert::table;
+use covey_files::{DuplicateCounter, Released, RowSink, SlotClass, SpillingBatcher, TaggedBatch};
 use covey_proto::v1;
 use covey_state::row::DELETED;
-use covey_state::{DataType, Value};
 use tokio::sync::mpsc;
 
+use super::page_rows::PageRows;
 use super::reader::{ReadEvent, Reader, Source};
 use super::stream::StreamViews;
 use super::tally::InFlightBatch;
@@ -43,7 +39,7 @@ pub(super) enum PageEvent {
 
 /// The rows of one request.
 pub(super) struct Page {
-    pub(super) batch: Batch,
+    pub(super) rows: PageRows,
     pub(super) copies: Vec<u32>,
     pub(super) view_copies: Vec<v1::ViewCopies>,
     /// The producer and its sequence number.
@@ -55,20 +51,20 @@ pub(super) struct Page {
 
 impl Page {
     fn new(rows: Released<BatchOrigin>) -> Self {
-        let (batch, files, lane, producer) = match rows {
+        let (rows, files, lane, producer) = match rows {
             Released::Unchanged(TaggedBatch { batch, tag }) => {
                 let files = vec![(batch.rows(), tag.file)];
-                (batch, files, None, tag.producer)
+                (PageRows::Values(batch), files, None, tag.producer)
             }
             Released::Lane(class, lane) => {
-                let (batch, origins) = lane.into_parts();
+                let (batch, origins) = lane.into_compact();
                 let files = origins.into_iter().map(|(end, origin)| (end, origin.file));
-                (batch, files.collect(), Some(class), None)
+                (PageRows::Compact(batch), files.collect(), Some(class), None)
             }
         };
         Self {
-            sent: InFlightBatch::new(&batch, files, lane),
-            batch,
+            sent: InFlightBatch::new(rows.metadata(), files, lane),
+            rows,
             producer,
             copies: Vec::new(),
             view_copies: Vec::new(),
@@ -95,6 +91,8 @@ struct PageSink {
     /// that can delete, because a node may apply a repeated deletion until the event's next row arrives.
     keeps_order: bool,
     counter: Option<DuplicateCounter>,
+    /// The counters of lanes, if no entity is in two classes.
+    class_counters: Option<BTreeMap<SlotClass, DuplicateCounter>>,
 }
 
 impl PageSink {
@@ -126,23 +124,35 @@ impl PageSink {
 impl RowSink<BatchOrigin> for PageSink {
     fn release(&mut self, rows: Released<BatchOrigin>) -> io::Result<()> {
         let mut page = Page::new(rows);
-        match &mut self.counter {
-            None => {}
-            Some(counter) if self.views.is_empty() => {
-                let numbers = counter.number(&page.batch);
+        match (&mut self.counter, &page.rows) {
+            (None, _) => {}
+            // The rows of a stream are not rearranged.
+            (Some(shared), PageRows::Compact(rows)) => {
+                let own = self.class_counters.as_mut().zip(page.sent.lane);
+                let counter = own.map_or(shared, |(counters, class)| counters.entry(class).or_default());
+                page.copies = counter.number_compact(rows).copies;
+            }
+            (Some(counter), PageRows::Values(batch)) if self.views.is_empty() => {
+                let numbers = counter.number(batch);
                 (page.copies, page.repeats_earlier) = (numbers.copies, numbers.repeats_earlier);
             }
-            Some(counter) => {
-                (page.view_copies, page.repeats_earlier) = self.views.number(counter, &page.batch)
+            (Some(counter), PageRows::Values(batch)) => {
+                (page.view_copies, page.repeats_earlier) = self.views.number(counter, batch)
             }
         }
-        page.repeats_earlier |= page.sent.lane.is_none() && self.versions.must_wait(&page.batch);
+        if let PageRows::Values(batch) = &page.rows {
+            page.repeats_earlier |= self.versions.must_wait(batch);
+        }
         self.send(Ok(PageEvent::Rows(Box::new(page))))
     }
 
+    fn expect_disjoint_classes(&mut self) {
+        self.class_counters = Some(BTreeMap::new());
+    }
+
     fn complete_entities(&mut self) {
-        if let Some(counter) = &mut self.counter {
-            *counter = DuplicateCounter::default();
+        if let Some(counters) = &mut self.class_counters {
+            counters.clear();
         }
     }
 }
@@ -163,6 +173,7 @@ pub(super) fn start(
             versions,
             keeps_order,
             counter,
+            class_counters: None,
         };
         // The receiver must not take a crash of this thread for the end of the input.
         let end = sink.send_all(batches, batcher).map(|()| PageEvent::End);
@@ -187,31 +198,4 @@ fn take_rows(event: &mut ReadEvent) -> Option<TaggedBatch<BatchOrigin>> {
         producer: read.file.producer.clone().map(|name| (name, read.sequence)),
     };
     Some(TaggedBatch { batch, tag })
-}
-
-/// The rows of a bulk request: Arrow, which is cheaper to encode and decode, unless a column has lists or mixed types.
-pub(super) fn bulk_table(batch: Batch) -> v1::Table {
-    match arrow_stream(&batch) {
-        Some(arrow) => v1::Table {
-            arrow: arrow.into(),
-            ..v1::Table::default()
-        },
-        None => table::to_wire(batch.names, batch.columns),
-    }
-}
-
-fn arrow_stream(batch: &Batch) -> Option<Vec<u8>> {
-    let mut columns = Vec::with_capacity(batch.names.len());
-    for (name, values) in batch.names.iter().zip(&batch.columns) {
-        let array: ArrayRef = match values.iter().find_map(Value::data_type) {
-            None => Arc::new(NullArray::new(values.len())),
-            Some(DataType::Vector(_) | DataType::List(_)) => return None,
-            Some(data_type) => arrow_array(name, data_type, values).ok()?,
-        };
-        columns.push((name, array, true));
-    }
-    let rows = RecordBatch::try_from_iter_with_nullable(columns).ok()?;
-    let mut writer = StreamWriter::try_new(Vec::new(), &rows.schema()).ok()?;
-    writer.write(&rows).ok()?;
-    writer.into_inner().ok()
 }
