@@ -16,6 +16,7 @@ mod identity;
 pub(crate) mod key_ranges;
 mod letters;
 pub(crate) mod load;
+mod packed;
 mod partial;
 mod replay;
 pub(crate) mod sealing;
@@ -38,12 +39,11 @@ use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::RequestId;
-use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure, invalid};
+use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::producer::ProducerId;
 use covey_state::row::{IncomingRow, Row, RowVersion};
 use covey_state::rows::checks::RowChecker;
-use covey_state::rows::columnar_push::ColumnarPush;
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
 use covey_state::rows::event::Replacement;
 use covey_state::rows::marks::RowMarks;
@@ -55,14 +55,15 @@ use crate::rows::sealing::Sealer;
 use crate::topology::split;
 
 pub(crate) use self::letters::{expire_letters, expire_receipts, remove_letters, update_letters};
+pub(crate) use self::packed::push_columns;
 
 /// The rows of a command.
 pub(crate) struct PushInput<'a> {
     /// The id of the request, which may name a producer.
     pub(crate) request: &'a RequestId,
-    /// See [`covey_state::Command::PushRows`].
+    /// See [`covey_state::Command::PushRows`]. Once the rows are checked, only dead letters need them, so they may be left out if all are valid.
     pub(crate) rows: &'a [IncomingRow],
-    /// Likewise.
+    /// See [`covey_state::Command::PushRows`].
     pub(crate) faults: &'a BTreeMap<u32, String>,
     /// Likewise.
     pub(crate) copies: &'a [u32],
@@ -73,6 +74,26 @@ pub(crate) struct PushInput<'a> {
     /// Whether the omitted columns keep their values.
     pub(crate) is_partial: bool,
     pub(crate) marks: &'a RowMarks,
+}
+
+impl PushInput<'_> {
+    /// The producer that the rows are stored with.
+    fn producer(&self, draft: &Draft<'_>) -> Option<ProducerId> {
+        let named = self
+            .request
+            .producer()
+            .filter(|_| draft.version.supports(ClusterFeature::ProducerRows));
+        self.marks.is_recorded.then_some(ProducerId::RECORDED).or(named)
+    }
+}
+
+/// A command's rows after their checks.
+struct CheckedRows {
+    /// The number of all rows.
+    count: usize,
+    batch: Batch,
+    rejected: Vec<RefusedRow>,
+    suppressed: BTreeSet<u32>,
 }
 
 /// A row that has passed every check.
@@ -104,23 +125,6 @@ struct EntityChanges<'a> {
 /// Stores rows of one view; each is accepted or rejected individually.
 pub(crate) fn push(draft: &mut Draft<'_>, schema: (ViewId, u32), incoming: &PushInput<'_>) -> PlanResult {
     store(draft, schema, incoming, None)
-}
-
-/// Like [`push`], for rows that are encoded by column.
-pub(crate) fn push_columns(draft: &mut Draft<'_>, request: &RequestId, push: &ColumnarPush) -> PlanResult {
-    let unpacked = push.rows.unpack();
-    let (rows, copies) = unpacked.map_err(|_| invalid("rows", "the columns are malformed or too large"))?;
-    let incoming = PushInput {
-        request,
-        rows: &rows,
-        faults: &push.faults,
-        copies: &copies,
-        deleted: &push.deleted,
-        omitted: &push.omitted,
-        is_partial: push.partial,
-        marks: &push.marks,
-    };
-    store(draft, (push.view, push.schema_version), &incoming, None)
 }
 
 /// Like [`push`], for rows of a source or of replayed dead letters.
@@ -160,16 +164,38 @@ fn store(
     let head = head.as_ref().unwrap_or(&schema);
     head.check_writable()?;
     let suppressed = suppression::find(draft, &schema, incoming, provenance)?;
-    let (mut batch, mut rejected) = partition_rows(draft, &schema, head, incoming, &suppressed);
+    let (batch, rejected) = partition_rows(draft, &schema, head, incoming, &suppressed);
+    let checked = CheckedRows {
+        count: incoming.rows.len(),
+        batch,
+        rejected,
+        suppressed,
+    };
+    Ok(store_checked(draft, view, (&schema, head), incoming, provenance, checked)?.within(shard))
+}
+
+fn store_checked(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    (schema, head): (&InstalledView, &InstalledView),
+    incoming: &PushInput<'_>,
+    provenance: Option<&Provenance>,
+    CheckedRows {
+        count,
+        mut batch,
+        mut rejected,
+        suppressed,
+    }: CheckedRows,
+) -> PlanResult {
     let latest = |entity: &EntityKey| Key::Latest(entity.clone(), view);
     let keys: Vec<Key> = batch.entities.iter().map(latest).collect();
     let current = draft.get_many::<Row>(&keys)?;
     if incoming.is_partial {
         let stored = (current.as_slice(), events::oldest(draft, head));
-        partial::mark(draft, &schema, incoming, &mut batch, &mut rejected, stored)?;
+        partial::mark(draft, schema, incoming, &mut batch, &mut rejected, stored)?;
     }
-    let (has_new_letters, receipts) = letters::put(draft, &schema, incoming, provenance, &rejected)?;
-    let identity = identity::RowIdentity::new(draft, &schema, incoming)?;
+    let (has_new_letters, receipts) = letters::put(draft, schema, incoming, provenance, &rejected)?;
+    let identity = identity::RowIdentity::new(draft, schema, incoming)?;
     for ValidRow { row, .. } in &mut batch.rows {
         schema.narrow(&mut row.values);
         identity.trim(&mut row.values);
@@ -177,12 +203,12 @@ fn store(
     let mut skipped = replay::Skipped::default();
     if let Some(Provenance::Replay(replayed)) = provenance {
         let origins = (replayed.as_slice(), incoming.copies);
-        skipped = replay::filter(draft, &schema, head, &identity, &mut batch, origins)?;
+        skipped = replay::filter(draft, schema, head, &identity, &mut batch, origins)?;
     }
     let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
     let order = (incoming, provenance.is_some_and(Provenance::is_ordered));
-    let schemas = (&schema, head, &identity);
-    let mut event_changes = events::resolve_versions(draft, schemas, &mut batch, &current, order)?;
+    let schemas = (schema, head, &identity);
+    let mut event_changes = events::resolve_versions(draft, schemas, &mut batch, &current, order, count)?;
     if let Some(Provenance::Source(_)) = provenance {
         letters::put_read_receipts(draft, receipts, &event_changes.confirmed);
     }
@@ -209,14 +235,13 @@ fn store(
     let accepted = valid - event_changes.duplicates;
     skipped.report(&mut event_changes, &mut rejected);
     suppression::report(&suppressed, &mut event_changes.warnings);
-    let output = CommandOutput::Rows {
+    Ok(CommandOutput::Rows {
         accepted,
         refused: rejected,
         present: event_changes.duplicates,
         warnings: event_changes.warnings,
         known: event_changes.known,
-    };
-    Ok(output.within(shard))
+    })
 }
 
 /// Writes the batch. `keys` and `current` have each entity's current row before the command.
@@ -253,12 +278,14 @@ fn put_history(
     let added = batch.rows.iter().map(|valid| (valid.row.event_time, 1));
     let removed = events.removed.values().flatten().map(|row| (row.event_time, -1));
     stored_rows::count_in_view(draft, head, added.chain(removed))?;
+    let mut counts = vec![0; batch.entities.len()];
+    batch.rows.iter().for_each(|valid| counts[valid.entity] += 1);
     let entities = batch.entities.iter().zip(newest).enumerate();
     let mut changes: Vec<EntityChanges<'_>> = entities
         .map(|(index, (entity, newest))| EntityChanges {
             entity,
             newest: *newest,
-            added: Vec::new(),
+            added: Vec::with_capacity(counts[index]),
             removed: events.removed.get(&index).cloned().unwrap_or_default(),
             replaced: BTreeMap::new(),
         })
@@ -304,15 +331,7 @@ fn partition_rows(
         draft.now,
         draft.version,
     );
-    let producer = incoming
-        .request
-        .producer()
-        .filter(|_| draft.version.supports(ClusterFeature::ProducerRows));
-    let producer = incoming
-        .marks
-        .is_recorded
-        .then_some(ProducerId::RECORDED)
-        .or(producer);
+    let producer = incoming.producer(draft);
     let mut batch = Batch {
         entities: Vec::new(),
         rows: Vec::with_capacity(incoming.rows.len()),

@@ -13,6 +13,7 @@
 //! Invariant: a block returns its rows bit for bit, and its bytes depend only on them.
 
 pub mod column;
+mod dictionary;
 pub mod packing;
 
 use std::ops::{ControlFlow, Range};

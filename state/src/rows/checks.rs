@@ -56,6 +56,7 @@ struct Limits {
     unchecked: f64,
     /// The column's type, if it has no rules.
     unruled: Option<DataType>,
+    is_nullable: bool,
     /// Whether a float32 that a bound rounds to is within that bound, since cluster version 3.
     rounds_bounds: bool,
 }
@@ -112,7 +113,7 @@ impl<'a> RowChecker<'a> {
                 "`deleted` needs an `event_key` in the view, which says which event is meant".to_owned(),
             );
         }
-        Ok((self.key(row)?, self.values(row, is_deletion)?))
+        Ok((self.key(&row.key)?, self.values(row, is_deletion)?))
     }
 
     /// The part of [`Self::check`] that follows the key.
@@ -159,13 +160,6 @@ impl<'a> RowChecker<'a> {
                 values.push(Value::Null);
                 continue;
             }
-            if let Value::Float64(number) = value
-                && number.abs() <= limits.unchecked
-            {
-                // Adding zero normalizes -0.0, as `Value::stored_as` does.
-                values.push(Value::Float64(number + 0.0));
-                continue;
-            }
             values.push(check_value(column, value, *limits)?);
             if let (true, Value::String(text)) = (is_event_key, value)
                 && text.len() > KEY_BYTES_MAX
@@ -179,18 +173,44 @@ impl<'a> RowChecker<'a> {
         Ok(values)
     }
 
-    fn key(&self, row: &IncomingRow) -> Result<EntityKey, String> {
+    /// Like [`Self::values`] for a row that is not a deletion, but converts the values in place. Returns whether the row is valid.
+    #[inline]
+    pub fn accept(
+        &self,
+        (event_time, created_time): (Timestamp, Timestamp),
+        values: &mut Vec<Value>,
+    ) -> bool {
+        let is_unchanged = |(value, limits): (&Value, &Limits)| limits.is_unchecked(value);
+        if event_time <= self.latest
+            && created_time <= self.latest_created
+            && self.earliest.is_none_or(|earliest| event_time >= earliest)
+            && values.len() == self.limits.len()
+            && values.iter().zip(&self.limits).all(is_unchanged)
+        {
+            return true;
+        }
+        let row = IncomingRow {
+            key: Vec::new(),
+            event_time,
+            created_time,
+            values: std::mem::take(values),
+        };
+        self.values(&row, false).map(|stored| *values = stored).is_ok()
+    }
+
+    /// The entity with these join key values, or why its rows are rejected.
+    pub fn key(&self, values: &[Value]) -> Result<EntityKey, String> {
         let join_keys = &self.schema.join_keys;
-        if row.key.len() != join_keys.len() {
+        if values.len() != join_keys.len() {
             return Err(format!(
                 "{} key values for {} join keys",
-                row.key.len(),
+                values.len(),
                 join_keys.len()
             ));
         }
         join_keys
             .iter()
-            .zip(&row.key)
+            .zip(values)
             .map(|(key, value)| key_part(key, value))
             .collect::<Result<_, _>>()
             .map(EntityKey)
@@ -217,15 +237,21 @@ fn key_part(key: &JoinKey, value: &Value) -> Result<KeyPart, String> {
 }
 
 impl Limits {
-    /// Whether a value is stored as it is, whatever its bits. No integer exceeds a magnitude limit.
+    /// Whether a value is known to be valid and stored as it is. No integer exceeds a magnitude limit.
     #[inline]
-    const fn is_unchecked(&self, value: &Value) -> bool {
-        matches!(
-            (value, self.unruled),
+    fn is_unchecked(&self, value: &Value) -> bool {
+        match (value, self.unruled) {
+            // `Value::stored_as` normalizes -0.0.
+            (Value::Float64(number), _) => {
+                number.abs() <= self.unchecked && number.to_bits() != (-0.0_f64).to_bits()
+            }
             (Value::Int64(_), Some(DataType::Int64))
-                | (Value::Bool(_), Some(DataType::Bool))
-                | (Value::Timestamp(_), Some(DataType::Timestamp))
-        )
+            | (Value::Bool(_), Some(DataType::Bool))
+            | (Value::Timestamp(_), Some(DataType::Timestamp)) => true,
+            (Value::String(text), Some(DataType::String)) => text.len() <= self.bytes.min(KEY_BYTES_MAX),
+            (Value::Null, _) => self.is_nullable,
+            _ => false,
+        }
     }
 
     fn of(head: &FeatureView, position: usize, column: &Column, version: ClusterVersion) -> Self {
@@ -252,6 +278,7 @@ impl Limits {
         Self {
             magnitude,
             unruled: column.rules.is_empty().then_some(column.data_type),
+            is_nullable: column.nullable,
             rounds_bounds: version.supports(ClusterFeature::Float32Comparisons),
             unchecked: if column.data_type == DataType::Float64 && column.rules.is_empty() {
                 magnitude.unwrap_or(f64::MAX)

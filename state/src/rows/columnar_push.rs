@@ -10,6 +10,7 @@
 //! Invariant: rows are restored bit for bit, and decoding any bytes takes bounded time and memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -153,6 +154,31 @@ impl PackedRows {
     /// # Errors
     /// If the bytes are truncated or inconsistent, or would decode to more than a command may hold.
     pub fn unpack(&self) -> Result<(Vec<IncomingRow>, Vec<u32>), MalformedBlock> {
+        let mut rows: Vec<IncomingRow> = Vec::with_capacity(self.count()?);
+        let copies = self.visit(|new_key, (event_time, created_time), values| {
+            let key = new_key.unwrap_or_else(|| rows[rows.len() - 1].key.clone());
+            rows.push(IncomingRow {
+                key,
+                event_time,
+                created_time,
+                values,
+            });
+            ControlFlow::Continue(())
+        })?;
+        Ok((rows, copies.unwrap_or_default()))
+    }
+
+    /// The number of rows.
+    pub fn count(&self) -> Result<usize, MalformedBlock> {
+        packing::read_count(&mut self.0.as_slice(), ROWS_MAX)
+    }
+
+    /// Like [`Self::unpack`], but passes on each row: its key if it starts a run, its event time and created time, and its values.
+    /// Returns the copy numbers, unless `visit` stops.
+    pub fn visit(
+        &self,
+        mut visit: impl FnMut(Option<Vec<Value>>, (Timestamp, Timestamp), Vec<Value>) -> ControlFlow<()>,
+    ) -> Result<Option<Vec<u32>>, MalformedBlock> {
         let input = &mut self.0.as_slice();
         let count = packing::read_count(input, ROWS_MAX)?;
         let runs = packing::read_count(input, count)?;
@@ -166,25 +192,34 @@ impl PackedRows {
         let copies = Integers::read(input, copy_count)?;
         let columns = read_columns(input, width, count)?;
         require(input.is_empty())?;
-        let (mut rows, mut budget) = (Vec::with_capacity(count), CONTENT_BYTES_MAX);
+        let (mut start, mut budget) = (0, CONTENT_BYTES_MAX);
         for run in 0..runs {
             let length = usize::try_from(lengths.get(run)).map_err(|_| MalformedBlock)?;
-            require((1..=count - rows.len()).contains(&length))?;
-            for _ in 0..length {
-                let index = rows.len();
+            require((1..=count - start).contains(&length))?;
+            let key = values_at(&keys, run, &mut budget)?;
+            spend(&mut budget, (length - 1).saturating_mul(content_bytes(&key)))?;
+            let mut key = Some(key);
+            for index in start..start + length {
                 let micros = times.get(index);
-                rows.push(IncomingRow {
-                    key: values_at(&keys, run, &mut budget)?,
-                    event_time: Timestamp::from_micros(micros),
-                    created_time: Timestamp::from_micros(micros.wrapping_add(delays.get(index))),
-                    values: values_at(&columns, index, &mut budget)?,
-                });
+                let created = Timestamp::from_micros(micros.wrapping_add(delays.get(index)));
+                let values = values_at(&columns, index, &mut budget)?;
+                if visit(key.take(), (Timestamp::from_micros(micros), created), values).is_break() {
+                    return Ok(None);
+                }
             }
+            start += length;
         }
-        require(rows.len() == count)?;
+        require(start == count)?;
         let copy = |index| u32::try_from(copies.get(index)).map_err(|_| MalformedBlock);
-        Ok((rows, (0..copy_count).map(copy).collect::<Result<_, _>>()?))
+        (0..copy_count).map(copy).collect::<Result<_, _>>().map(Some)
     }
+}
+
+/// A column that is read in full.
+struct ColumnReader<'a> {
+    column: Column<'a>,
+    /// See [`Column::strings`]. Each distinct string is validated once.
+    strings: Option<(Vec<&'a str>, Integers<'a>)>,
 }
 
 fn content_bytes(values: &[Value]) -> usize {
@@ -199,30 +234,54 @@ fn read_columns<'a>(
     input: &mut &'a [u8],
     columns: usize,
     rows: usize,
-) -> Result<Vec<Column<'a>>, MalformedBlock> {
-    (0..columns).map(|_| Column::read(input, rows)).collect()
+) -> Result<Vec<ColumnReader<'a>>, MalformedBlock> {
+    (0..columns)
+        .map(|_| {
+            Column::read(input, rows).map(|column| ColumnReader {
+                strings: column.strings(),
+                column,
+            })
+        })
+        .collect()
 }
 
 /// One row of the columns. Its content is subtracted from `budget`, because a dictionary entry may be repeated any number of times.
-#[inline]
-fn values_at(columns: &[Column<'_>], index: usize, budget: &mut usize) -> Result<Vec<Value>, MalformedBlock> {
+#[inline(always)]
+fn values_at(
+    columns: &[ColumnReader<'_>],
+    index: usize,
+    budget: &mut usize,
+) -> Result<Vec<Value>, MalformedBlock> {
     let mut values = Vec::with_capacity(columns.len());
-    for column in columns {
+    let mut bytes = 0;
+    for ColumnReader { column, strings } in columns {
+        if let Some((texts, entries)) = strings {
+            let entry = usize::try_from(entries.get(index)).map_err(|_| MalformedBlock)?;
+            let text = *texts.get(entry).ok_or(MalformedBlock)?;
+            bytes += text.len();
+            values.push(Value::String(text.to_owned()));
+            continue;
+        }
         column.get(
             index,
             #[inline(always)]
-            |value| values.push(value),
+            |value| {
+                bytes += value.content_bytes();
+                values.push(value);
+            },
         )?;
     }
-    spend(budget, content_bytes(&values))?;
+    spend(budget, bytes)?;
     Ok(values)
 }
 
+#[inline]
 fn spend(budget: &mut usize, bytes: usize) -> Result<(), MalformedBlock> {
     *budget = budget.checked_sub(bytes).ok_or(MalformedBlock)?;
     Ok(())
 }
 
+#[inline]
 const fn require(condition: bool) -> Result<(), MalformedBlock> {
     if condition { Ok(()) } else { Err(MalformedBlock) }
 }

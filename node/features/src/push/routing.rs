@@ -22,6 +22,9 @@ const BULK_COMMAND_ROWS_MAX: usize = 10_000;
 /// The maximum size of the rows in a command, according to [`row_sizes`]. A larger row is sent alone.
 pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 
+/// The number of recent keys that are found without the hash map, a power of two.
+const CACHED_KEYS_MAX: usize = 1 << 10;
+
 /// Rows for one group in one command.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Part {
@@ -133,13 +136,19 @@ pub(super) fn parts_by_entity(
     // Each entity's group, key, number and row count.
     let mut entities: Vec<(GroupId, Option<EntityKey>, usize, usize)> = Vec::new();
     let (mut numbers, mut entity_of) = (HashMap::new(), Vec::with_capacity(sizes.len()));
+    let mut cache: Vec<Option<(ByKey<'_>, usize)>> = vec![None; CACHED_KEYS_MAX];
     for row in 0..sizes.len() {
-        let number = *numbers.entry(ByKey(keys, row)).or_insert_with(|| {
+        let add = || {
             let key = entity_key(keys.iter().map(|column| &column[row]), key_types.iter().copied());
             let group = key.as_ref().map_or(keyless, |key| span.root_of_entity(key));
             entities.push((group, key, entities.len(), 0));
             entities.len() - 1
-        });
+        };
+        let key = ByKey(keys, row);
+        let number = match &mut cache[key.cache_index()] {
+            Some((known, number)) if *known == key => *number,
+            cached => cached.insert((key, *numbers.entry(key).or_insert_with(add))).1,
+        };
         entities[number].3 += 1;
         entity_of.push(number);
     }
@@ -157,7 +166,27 @@ pub(super) fn parts_by_entity(
 }
 
 /// A row of join key columns, which is hashed and compared by its values.
+#[derive(Clone, Copy)]
 struct ByKey<'a>(&'a [&'a [Value]], usize);
+
+impl ByKey<'_> {
+    /// A cheap hash. A collision costs only a lookup in the hash map.
+    fn cache_index(self) -> usize {
+        let hash = self.0.iter().fold(0_u64, |hash, column| {
+            let bits = match &column[self.1] {
+                Value::Int64(number) => number.cast_unsigned(),
+                Value::String(text) => text
+                    .bytes()
+                    .rev()
+                    .take(8)
+                    .fold(0, |bits, byte| (bits << 8) | u64::from(byte)),
+                _ => 0,
+            };
+            (hash ^ bits).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        });
+        (hash >> (u64::BITS - CACHED_KEYS_MAX.ilog2())) as usize
+    }
+}
 
 impl Hash for ByKey<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {

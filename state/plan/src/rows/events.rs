@@ -114,6 +114,7 @@ pub(super) fn resolve_versions(
     batch: &mut Batch,
     current: &[Option<Row>],
     (incoming, is_ordered): (&PushInput<'_>, bool),
+    command_rows: usize,
 ) -> Result<EventChanges, PlanError> {
     let Some(positions) = schema.stored().event_positions() else {
         return Ok(EventChanges::default());
@@ -169,7 +170,7 @@ pub(super) fn resolve_versions(
     {
         draft.put(update.key.clone(), update.event.clone());
     }
-    let unused_ordinal = u32::try_from(incoming.rows.len()).unwrap_or(u32::MAX);
+    let unused_ordinal = u32::try_from(command_rows).unwrap_or(u32::MAX);
     let updates = pending.into_values().map(|it| *it);
     write_events(draft, schema.id, updates, unused_ordinal, batch, &mut changes)?;
     Ok(changes)

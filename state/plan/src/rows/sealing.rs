@@ -212,8 +212,12 @@ impl Sealer {
     ) {
         let key = |version| Key::History(entity.clone(), self.view, Reverse(version));
         let mut obsolete: BTreeSet<RowVersion> = entries.iter().map(|(version, _)| *version).collect();
-        for span in rows.chunk_by_mut(|one, next| self.shares_span(one.event_time, next.event_time)) {
-            let mut rest = span;
+        let mut later = rows.as_mut_slice();
+        while let Some(first) = later.first().map(|row| row.event_time) {
+            let length = later.partition_point(|row| self.shares_span(first, row.event_time));
+            let mut rest = later
+                .split_off_mut(..length)
+                .expect("a partition point is within its slice");
             while let Some(chunk) = rest
                 .split_off_mut(..block_length(rest))
                 .filter(|it| !it.is_empty())
@@ -262,7 +266,11 @@ pub(crate) fn estimated_bytes(row: &Row) -> usize {
 impl Rewrite {
     fn add(&mut self, mut rows: Vec<Row>) {
         self.bytes += rows.iter().map(estimated_bytes).sum::<usize>();
-        self.rows.append(&mut rows);
+        if self.rows.is_empty() {
+            self.rows = rows;
+        } else {
+            self.rows.append(&mut rows);
+        }
     }
 }
 
@@ -270,7 +278,10 @@ impl Pending {
     /// Moves the changes from version `from` on.
     fn take_from(&mut self, from: RowVersion, rewrite: &mut Rewrite, removed: &mut BTreeSet<RowVersion>) {
         let first = self.added.partition_point(|row| row.version() < from);
-        rewrite.add(self.added.split_off(first));
+        rewrite.add(match first {
+            0 => std::mem::take(&mut self.added),
+            _ => self.added.split_off(first),
+        });
         removed.append(&mut self.removed.split_off(&from));
     }
 }

@@ -109,10 +109,12 @@ fn keeps_empty_tiles(
 
 /// Lists an entity's changed ranges that have a tile or may need one, widest first.
 fn touch<'a>(changes: &'a EntityChanges<'a>, keeps_empty_tile: bool, touched: &mut Vec<TouchedRange<'a>>) {
+    let is_unused =
+        |start: Timestamp| !keeps_empty_tile && changes.newest.is_none_or(|newest| newest.event_time < start);
     for hop in Hop::WIDEST_FIRST {
         let start = |at: Timestamp| at.floor_to(hop.micros());
         let mut add = |start: Timestamp, rows: &'a [Row]| {
-            let is_empty = !keeps_empty_tile && changes.newest.is_none_or(|newest| newest.event_time < start);
+            let is_empty = is_unused(start);
             if !is_empty || rows.len() >= TILE_ROWS_MIN {
                 touched.push(TouchedRange {
                     changes,
@@ -140,9 +142,29 @@ fn touch<'a>(changes: &'a EntityChanges<'a>, keeps_empty_tile: bool, touched: &m
                 rest.split_at(1 + rest[1..].iter().take_while(|row| row.event_time < until).count());
             others.remove(&from);
             add(from, rows);
+            // All later ranges are unused too, so only the busy ones matter.
+            if is_unused(from) {
+                rest = skip_sparse(rest, hop);
+            }
         }
         others.into_iter().for_each(|start| add(start, &[]));
     }
+}
+
+/// Skips sorted rows up to the first that starts [`TILE_ROWS_MIN`] rows within the width of `hop`, as that of a busy range does.
+fn skip_sparse(rows: &[Row], hop: Hop) -> &[Row] {
+    let width = hop.micros();
+    let is_dense = |rows: &[Row]| {
+        rows[TILE_ROWS_MIN - 1]
+            .event_time
+            .micros()
+            .saturating_sub(rows[0].event_time.micros())
+            < width
+    };
+    &rows[rows
+        .windows(TILE_ROWS_MIN)
+        .position(is_dense)
+        .unwrap_or(rows.len())..]
 }
 
 /// Computes the tiles of touched ranges as they are before the new rows.

@@ -35,12 +35,22 @@ pub(crate) fn check_owned(
     schema: &InstalledView,
     rows: &[IncomingRow],
 ) -> Result<Option<Shard>, PlanError> {
+    let entities = rows.chunk_by(|one, next| one.has_same_key(next));
+    check_slots(
+        draft,
+        entities.filter_map(|rows| slot_of_key(&rows[0].key, &schema.join_keys)),
+    )
+}
+
+/// Like [`check_owned`], for the slots of the rows.
+pub(crate) fn check_slots(
+    draft: &Draft<'_>,
+    mut slots: impl Iterator<Item = u16>,
+) -> Result<Option<Shard>, PlanError> {
     let state = ShardState::read(draft.view())?.filter(ShardState::is_split);
     let Some(ShardState { shard, .. }) = state else {
         return Ok(None);
     };
-    let entities = rows.chunk_by(|one, next| one.has_same_key(next));
-    let mut slots = entities.filter_map(|rows| slot_of_key(&rows[0].key, &schema.join_keys));
     if slots.all(|slot| shard.contains(slot)) {
         Ok(Some(shard))
     } else {

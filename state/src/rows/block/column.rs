@@ -7,10 +7,10 @@
 //! Tags, payloads and offsets are [packed integers](super::packing). The payload of a variable-length value is its index in the
 //! dictionary. If all floats of the column are short decimals, as prices are, their payload is the value times `10^scale`.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::MalformedBlock;
+use super::dictionary::DictionaryWriter;
 use super::packing::{self, Integers};
 use crate::id::Timestamp;
 use crate::value::{Content, DataType, Value};
@@ -30,15 +30,10 @@ const TIMESTAMP: u8 = DataType::Timestamp.tag();
 
 /// Appends `values` to `out`, and returns their [`Value::content_bytes`]. The reader must know how many there are.
 pub fn write<'a>(values: impl Iterator<Item = &'a Value>, out: &mut Vec<u8>) -> usize {
-    let (mut dictionary, mut ends, mut heap, mut content_bytes) =
-        (BTreeMap::new(), Vec::new(), Vec::new(), 0);
+    let (mut dictionary, mut content_bytes) = (DictionaryWriter::default(), 0);
     let mut entry = |bytes: &'a [u8]| {
         content_bytes += bytes.len();
-        *dictionary.entry(bytes).or_insert_with(|| {
-            heap.extend_from_slice(bytes);
-            ends.push(heap.len() as i64);
-            ends.len() as i64 - 1
-        })
+        dictionary.index(bytes)
     };
     let count = values.size_hint().0;
     let (mut tags, mut payloads) = (Vec::with_capacity(count), Vec::with_capacity(count));
@@ -47,6 +42,7 @@ pub fn write<'a>(values: impl Iterator<Item = &'a Value>, out: &mut Vec<u8>) -> 
             Value::Int64(number) => (INT64, *number),
             Value::Float64(number) => (FLOAT64, number.to_bits().cast_signed()),
             Value::Bool(flag) => (BOOL, i64::from(*flag)),
+            Value::String(text) => (STRING, entry(text.as_bytes())),
             _ => {
                 let payload = match (value, value.content()) {
                     (Value::Int32(number) | Value::Date(number), _) => i64::from(*number),
@@ -64,11 +60,7 @@ pub fn write<'a>(values: impl Iterator<Item = &'a Value>, out: &mut Vec<u8>) -> 
     out.push(scale_floats(&tags, &mut payloads));
     write_tags(&tags, &mut payloads, out);
     packing::write(&payloads, out);
-    packing::write_varint(ends.len() as u64, out);
-    if !ends.is_empty() {
-        packing::write(&ends, out);
-        out.extend_from_slice(&heap);
-    }
+    dictionary.write(out);
     content_bytes
 }
 
@@ -246,6 +238,18 @@ impl<'a> Column<'a> {
             }
         }
         Ok(())
+    }
+
+    /// If all values are valid strings, the dictionary and each value's index in it.
+    pub(crate) fn strings(&self) -> Option<(Vec<&'a str>, Integers<'a>)> {
+        let dictionary = self
+            .dictionary
+            .filter(|_| self.tags.constant() == Some(i64::from(STRING)))?;
+        let text = |entry: usize| std::str::from_utf8(dictionary.get(entry as i64)?).ok();
+        Some((
+            (0..dictionary.entries).map(text).collect::<Option<_>>()?,
+            self.payloads,
+        ))
     }
 
     /// The payload at `index` in a column of integers; `None` for null.

@@ -12,7 +12,11 @@ use super::MalformedBlock;
 /// Appends `numbers` to `out`. The reader must know how many there are.
 pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
     let first = numbers.first().copied().unwrap_or(0);
-    let (base, last) = numbers
+    // Most fields of a block are constant. Unlike the search for the range, this test is vectorized.
+    let is_constant =
+        numbers.last() == Some(&first) && numbers.iter().fold(0, |all, it| all | (it ^ first)) == 0;
+    let others = if is_constant { &[][..] } else { numbers };
+    let (base, last) = others
         .iter()
         .fold((first, first), |(min, max), it| (min.min(*it), max.max(*it)));
     let offsets = || {
@@ -22,10 +26,12 @@ pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
     };
     let largest = last.abs_diff(base);
     let mut step = largest;
-    for offset in offsets() {
-        if step <= 1 {
+    let mut rest = offsets();
+    while step > 1 {
+        let (divisor, quotient_max) = (ExactDivisor::new(step), u64::MAX / step);
+        let Some(offset) = rest.find(|offset| divisor.divide(*offset) > quotient_max) else {
             break;
-        }
+        };
         step = gcd(offset, step);
     }
     let width = u64::BITS - largest.checked_div(step).unwrap_or(0).leading_zeros();
@@ -38,7 +44,37 @@ pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
     out.reserve(numbers.len() * width as usize / 8 + 8);
     match step {
         1 => write_bits(offsets(), width, out),
-        _ => write_bits(offsets().map(|offset| offset / step), width, out),
+        _ => {
+            let divisor = ExactDivisor::new(step);
+            write_bits(offsets().map(|offset| divisor.divide(offset)), width, out);
+        }
+    }
+}
+
+/// Divides by multiplying with a modular inverse (Granlund and Montgomery, 1994, section 9).
+#[derive(Clone, Copy)]
+struct ExactDivisor {
+    /// The inverse of the divisor's odd part, modulo 2^64.
+    inverse: u64,
+    shift: u32,
+}
+
+impl ExactDivisor {
+    /// `divisor` must not be 0.
+    fn new(divisor: u64) -> Self {
+        let shift = divisor.trailing_zeros();
+        let odd = divisor >> shift;
+        // An odd number is its own inverse in three bits, and each Newton step doubles them.
+        let inverse = (0..5).fold(odd, |it, _| {
+            it.wrapping_mul(2_u64.wrapping_sub(odd.wrapping_mul(it)))
+        });
+        Self { inverse, shift }
+    }
+
+    /// The quotient of a multiple. For any other number, the result exceeds `u64::MAX / divisor`.
+    #[inline]
+    const fn divide(self, number: u64) -> u64 {
+        number.wrapping_mul(self.inverse).rotate_right(self.shift)
     }
 }
 
@@ -182,6 +218,8 @@ mod tests {
             let mut input = bytes.as_slice();
             let packed = Integers::read(&mut input, numbers.len()).unwrap();
             prop_assert!(input.is_empty());
+            let offsets = numbers.iter().map(|number| number.abs_diff(packed.base));
+            prop_assert_eq!(packed.step, offsets.fold(0, gcd));
             for padding in [0, 8] {
                 let (padded, mut all) = ([bytes.clone(), vec![0xff; padding]].concat(), Vec::new());
                 Integers::read(&mut padded.as_slice(), numbers.len()).unwrap().append(numbers.len(), |it| it, &mut all);
