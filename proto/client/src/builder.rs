@@ -9,6 +9,7 @@ use tonic::codegen::http::HeaderValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
+use crate::socket::Coalescing;
 use crate::token_source::{TokenSource, bearer};
 use crate::transport::{InProcess, Node, Settings, Transport};
 
@@ -187,16 +188,32 @@ impl Builder {
 
     async fn dial(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         match &self.tls {
-            None => endpoint.connect().await,
+            None if self.has_unix_socket() => endpoint.connect().await,
+            None => endpoint.connect_with_connector(self.tcp_connector()).await,
             Some(identity) => endpoint.connect_with_connector(connector(identity)).await,
         }
     }
 
     fn dial_lazily(&self, endpoint: &Endpoint) -> Channel {
         match &self.tls {
-            None => endpoint.connect_lazy(),
+            None if self.has_unix_socket() => endpoint.connect_lazy(),
+            None => endpoint.connect_with_connector_lazy(self.tcp_connector()),
             Some(identity) => endpoint.connect_with_connector_lazy(connector(identity)),
         }
+    }
+
+    fn has_unix_socket(&self) -> bool {
+        self.endpoints
+            .iter()
+            .any(|endpoint| endpoint.starts_with("unix://"))
+    }
+
+    fn tcp_connector(&self) -> Coalescing<HttpConnector> {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(self.timeout.min(CONNECT_TIMEOUT)));
+        Coalescing(tcp)
     }
 
     /// Like [`Self::without_retries`], but a request that a busy node or a rate limit rejects is retried within the client's timeout.
@@ -239,12 +256,15 @@ impl Builder {
                 }
                 Some(_) => endpoint.clone(),
             };
-            let parsed = Endpoint::from_shared(url).map_err(|source| ConnectError::Endpoint {
+            let mut parsed = Endpoint::from_shared(url).map_err(|source| ConnectError::Endpoint {
                 endpoint: endpoint.clone(),
                 source,
             })?;
+            // The TCP connector has its own timeout, which it divides among the addresses of a host.
+            if self.tls.is_some() || self.has_unix_socket() {
+                parsed = parsed.connect_timeout(self.timeout.min(CONNECT_TIMEOUT));
+            }
             Ok(parsed
-                .connect_timeout(self.timeout.min(CONNECT_TIMEOUT))
                 .http2_keep_alive_interval(PING_INTERVAL)
                 .keep_alive_timeout(CONNECT_TIMEOUT)
                 .tcp_nodelay(true))
@@ -253,6 +273,6 @@ impl Builder {
     }
 }
 
-fn connector(identity: &Identity) -> Connector {
-    Connector::new(HttpConnector::new(), identity.clone())
+fn connector(identity: &Identity) -> Coalescing<Connector> {
+    Coalescing(Connector::new(HttpConnector::new(), identity.clone()))
 }

@@ -36,6 +36,7 @@
 mod builder;
 mod client;
 mod feature_stream;
+mod socket;
 mod status;
 mod table;
 mod timeout;

@@ -201,7 +201,10 @@ impl Shared {
     fn complete(&self, headers: &mut HeaderMap, streams: bool) {
         headers.entry(metadata::REQUEST_ID).or_insert_with(|| {
             let id = Uuid::new_v4().as_simple().to_string();
-            HeaderValue::try_from(id).expect("hexadecimal digits are ASCII")
+            let mut id = HeaderValue::try_from(id).expect("hexadecimal digits are ASCII");
+            // Keeps a value that never repeats out of the HPACK table, where it would evict those that do.
+            id.set_sensitive(true);
+            id
         });
         if let Some(user) = &self.settings.user {
             headers.entry(metadata::USER).or_insert_with(|| user.clone());
