@@ -218,6 +218,13 @@ impl Graph {
         (tests.get() <= tests_max).then(|| candidates(matches))
     }
 
+    /// The keys that a slot links to in the base layer, padded with its own to `count`. No insertion may run concurrently.
+    pub(super) fn base_links(&self, slot: usize, count: usize) -> Vec<u64> {
+        let mut keys = vec![slot as u64; count];
+        self.index.neighbors(slot as u64, 0).drain_into(&mut keys);
+        keys
+    }
+
     /// The similarity that a distance stands for, if the graph's vectors are quantized.
     pub(super) fn rounded_similarity(&self, distance: f32) -> Option<f64> {
         self.is_quantized.then(|| 1.0 - f64::from(distance))
@@ -242,7 +249,7 @@ fn candidates(matches: Matches) -> Vec<Candidate> {
     slots.zip(matches.distances).collect()
 }
 
-fn is_quantized(spec: &Spec) -> bool {
+pub(super) fn is_quantized(spec: &Spec) -> bool {
     spec.similarity == Similarity::Cosine && spec.dimension >= QUANTIZED_DIMENSION_MIN
 }
 

@@ -9,8 +9,10 @@
 //!
 //! Invariant: a search sees every change that was applied before it began, whatever its stage, and scores are exact.
 
+mod batched_walk;
 mod graph;
 mod graph_file;
+mod link_cache;
 mod maintenance;
 mod persistence;
 mod selection;

@@ -14,7 +14,7 @@ use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
-use covey_runtime::memory::{LeaseOwner, Purpose};
+use covey_runtime::memory::{Budget, LeaseOwner, Purpose};
 use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
 use covey_state::{Fault, GroupId, Key, Record, StateReader, ViewId};
@@ -158,12 +158,16 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
             inspection = Instant::now() + INSPECTION_INTERVAL;
         }
         let (updated, statedb) = (Arc::clone(index), ctx.groups.statedb().clone());
-        let previous = load.take();
+        let (previous, budget) = (load.take(), ctx.memory.requests.clone());
         let work = move || {
             if is_due {
                 updated.inspect().map_err(Interruption::Discard)?;
             }
-            updated.step(&statedb, previous)
+            let next = updated.step(&statedb, previous);
+            if matches!(next, Ok(Next::Wait)) {
+                updated.cache_links(&budget);
+            }
+            next
         };
         let step = ctx.compute.run(work).await;
         if matches!(step, Ok(Next::Link | Next::Wait)) {
@@ -334,6 +338,14 @@ impl Index {
         } else {
             Next::Link
         })
+    }
+
+    /// Gives the table a link cache, which is allocated without holding the write lock.
+    fn cache_links(&self, budget: &Budget) {
+        let cache = self.read().missing_link_cache(budget);
+        if let Some(cache) = cache {
+            self.write().set_link_cache(cache);
+        }
     }
 
     /// Begins a rebuild if the graph needs one. If two graphs do not fit, the old one is dropped first.

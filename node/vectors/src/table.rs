@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use covey_runtime::error::Failure;
+use covey_runtime::memory::Budget;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::topology::split::Cut;
 use covey_state::value::Content;
@@ -13,7 +14,8 @@ use covey_state::value::vector::Vector;
 use covey_state::{GroupId, Row, Timestamp, Value};
 
 use super::Spec;
-use super::graph::Graph;
+use super::graph::{Graph, is_quantized};
+use super::link_cache::LinkCache;
 use super::selection::Selections;
 use covey_features::nearest::filter::Source;
 
@@ -22,6 +24,8 @@ const CACHE_LINE_BYTES: usize = 64;
 const BOOKKEEPING_BYTES: usize = 112;
 /// The memory of an index with any rows besides its slots: the row feed, batches and search buffers.
 const BASE_BYTES: usize = 4 << 20;
+/// With longer vectors, a search spends its time on distances, which USearch computes faster than a batched walk.
+const LINK_CACHE_DIMENSION_MAX: usize = 128;
 
 /// The current row of an entity; `None` if it was deleted.
 pub(super) type Update = (GroupId, EntityKey, Option<Row>);
@@ -68,6 +72,8 @@ pub(super) struct Table {
     unlinked: BTreeSet<usize>,
     /// `None` until there are rows.
     graph: Option<Arc<Graph>>,
+    /// Has an entry for each slot up to `capacity`.
+    link_cache: Option<LinkCache>,
     successor: Option<Successor>,
     /// The groups whose rows are complete, apart from the changes in the feed.
     loaded: BTreeSet<GroupId>,
@@ -89,6 +95,7 @@ impl Table {
             value_bytes: 0,
             unlinked: BTreeSet::new(),
             graph: None,
+            link_cache: None,
             successor: None,
             loaded: BTreeSet::new(),
             group_rows: BTreeMap::new(),
@@ -120,6 +127,12 @@ impl Table {
         if let Some(keys) = self.columns.first() {
             std::hint::black_box(slots.iter().filter(|slot| keys[**slot].is_null()).count());
         }
+        self.preload_vectors(slots);
+    }
+
+    /// Like [`Self::preload`], without the keys.
+    pub(super) fn preload_vectors(&self, slots: &[usize]) {
+        std::hint::black_box(slots.iter().filter(|slot| self.entries[**slot].is_some()).count());
         let entries = slots.iter().filter_map(|slot| self.entries[*slot].as_ref());
         let lines = entries.flat_map(|entry| entry.vector.as_bytes().iter().step_by(CACHE_LINE_BYTES));
         std::hint::black_box(lines.fold(0_u8, |all, byte| all | byte));
@@ -133,7 +146,9 @@ impl Table {
     pub(super) fn entity(&self, slot: usize) -> EntityKey {
         let columns = self.spec.sources.iter().zip(&self.columns);
         let keys = columns.take_while(|(source, _)| matches!(source, Source::Key(_)));
-        EntityKey(keys.filter_map(|(_, column)| column[slot].key_part()).collect())
+        let mut parts = Vec::with_capacity(keys.clone().count());
+        parts.extend(keys.filter_map(|(_, column)| column[slot].key_part()));
+        EntityKey(parts)
     }
 
     /// The values of a filter input by slot, if the table holds them.
@@ -164,6 +179,29 @@ impl Table {
 
     pub(super) const fn graph(&self) -> Option<&Arc<Graph>> {
         self.graph.as_ref()
+    }
+
+    /// The graph and its link cache, if its nodes are exactly the table's rows. No insertion runs then.
+    pub(super) fn cached_graph(&self) -> Option<(&Graph, &LinkCache)> {
+        let graph = self
+            .graph
+            .as_deref()
+            .filter(|graph| self.unlinked.is_empty() && graph.tombstones() == 0);
+        graph.zip(self.link_cache.as_ref())
+    }
+
+    /// A new link cache, if the table needs one and it fits.
+    pub(super) fn missing_link_cache(&self, budget: &Budget) -> Option<LinkCache> {
+        let is_useful =
+            self.rows() > 0 && self.spec.dimension <= LINK_CACHE_DIMENSION_MAX && !is_quantized(&self.spec);
+        if !is_useful || self.link_cache.is_some() {
+            return None;
+        }
+        LinkCache::new(budget, self.capacity, self.spec.connectivity)
+    }
+
+    pub(super) fn set_link_cache(&mut self, cache: LinkCache) {
+        self.link_cache = Some(cache);
     }
 
     pub(super) const fn selections(&self) -> &Selections {
@@ -292,6 +330,9 @@ impl Table {
 
     /// Records that a graph has these slots.
     pub(super) fn mark_linked(&mut self, generation: Generation, slots: &[usize]) {
+        if let (Generation::Current, Some(cache)) = (generation, &mut self.link_cache) {
+            cache.invalidate();
+        }
         let unlinked = match (generation, &mut self.successor) {
             (Generation::Current, _) => &mut self.unlinked,
             (Generation::Successor, Some(successor)) => &mut successor.unlinked,
@@ -332,6 +373,7 @@ impl Table {
         // The next inspection must find the vectors that were removed during the build.
         graph.inspect();
         self.unlinked = unlinked;
+        self.link_cache = None;
         self.graph.replace(graph)
     }
 
@@ -340,6 +382,7 @@ impl Table {
         graph.reserve(self.capacity, self.threads)?;
         let slots = self.slots.values().copied();
         self.unlinked = slots.filter(|slot| !graph.contains(*slot)).collect();
+        self.link_cache = None;
         Ok(self.graph.replace(Arc::new(graph)))
     }
 
@@ -457,6 +500,7 @@ impl Table {
             column.reserve_exact(additional);
         }
         self.capacity = capacity;
+        self.link_cache = None;
         Ok(())
     }
 }

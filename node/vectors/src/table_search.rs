@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use covey_state::entity::EntityKey;
 use covey_state::{GroupId, Value};
 
-use super::Declined;
 use super::graph::Candidate;
 use super::table::Table;
+use super::{Declined, batched_walk};
 use covey_features::group::{FilteredQuery, TopK};
 use covey_features::nearest::filter::Predicate;
 
@@ -119,7 +119,16 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
         let exists = |slot: usize| slot < self.table.entries().len();
         let passes = |slot: usize| exists(slot) && self.passes(slot);
-        let found = if self.is_restricted() {
+        let batched = match self.table.cached_graph() {
+            Some(cached) => {
+                batched_walk::search(self.table, cached, &nearest.vector, kept, tests_max, passes)?
+            }
+            None => Vec::new(),
+        };
+        // A batched walk starts at a nearer node than USearch does, which may only link to its duplicates.
+        let found = if batched.len() == kept {
+            batched
+        } else if self.is_restricted() {
             graph.search_filtered(&nearest.vector, kept, tests_max, passes)?
         } else {
             graph.search(&nearest.vector, kept)?
