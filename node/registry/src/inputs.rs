@@ -65,10 +65,7 @@ fn build_frame<'a>(
     for (index, field) in spec.signature.iter().enumerate() {
         let input @ (name, _) = (field.name.as_str(), spec.input_type(field));
         columns.push(match (source(index, field)?, field.kind) {
-            (Source::Column(values), FeatureKind::Numeric) => Column::float(
-                name,
-                convert_all(values, |row, value| to_number(input, row, value))?,
-            ),
+            (Source::Column(values), FeatureKind::Numeric) => Column::float(name, to_numbers(input, values)?),
             (Source::Column(values), FeatureKind::Categorical) => Column::text(
                 name,
                 convert_all(values, |row, value| to_category(input, row, value))?,
@@ -221,6 +218,19 @@ fn convert_all<T>(
         converted.push(read(row, value)?);
     }
     Ok(converted)
+}
+
+/// Applies [`to_number`] to a column, without a call for each float.
+fn to_numbers(input: (&str, DataType), values: &[Value]) -> Result<Vec<f64>, Failure> {
+    let mut numbers = Vec::with_capacity(values.len());
+    for (row, value) in values.iter().enumerate() {
+        numbers.push(match value {
+            Value::Float32(number) => f64::from(*number),
+            Value::Float64(number) => *number,
+            _ => to_number(input, row, value)?,
+        });
+    }
+    Ok(numbers)
 }
 
 /// A number as the model sees it; missing values become NaN, as in training. A timestamp input has microseconds, and a date input days.

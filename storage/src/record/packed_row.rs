@@ -208,24 +208,39 @@ impl<'a> PackedRow<'a> {
         row.producer = self.producer;
         let marker = |bytes| Partial::from_bytes(bytes).ok_or("its marker of a partial row is malformed");
         row.partial = self.marker.map(marker).transpose()?;
-        row.values.clear();
-        row.values.resize_with(self.columns(), || Value::Null);
-        let unpack = |(position, value): (usize, &mut Value)| {
-            // Numbers are written in place. Copying a value that was just built on the stack stalls the CPU.
-            match self.cell(position) {
-                (INT64, bits) => *value = Value::Int64(bits.cast_signed()),
-                (FLOAT64, bits) => *value = Value::Float64(f64::from_bits(bits)),
-                (FLOAT32, bits) => *value = Value::Float32(f32::from_bits(bits as u32)),
-                _ => *value = self.value(position)?,
-            }
-            Ok(())
-        };
         match columns {
-            Columns::All => row.values.iter_mut().enumerate().try_for_each(unpack),
-            Columns::Only(selected) => selected.iter().try_for_each(|position| {
-                let value = row.values.get_mut(*position);
-                value.map_or(Ok(()), |value| unpack((*position, value)))
-            }),
+            Columns::Only(selected) if !selected.iter().copied().eq(0..self.columns()) => {
+                row.values.clear();
+                row.values.resize_with(self.columns(), || Value::Null);
+                for position in selected {
+                    if let Some(value) = row.values.get_mut(*position) {
+                        self.unpack_value(*position, value)?;
+                    }
+                }
+            }
+            Columns::Only(_) | Columns::All => {
+                row.values.resize_with(self.columns(), || Value::Null);
+                for (position, value) in row.values.iter_mut().enumerate() {
+                    self.unpack_value(position, value)?;
+                }
+            }
         }
+        Ok(())
+    }
+
+    /// Numbers are written in place, usually over the previous row's. Copying a value that was just built on the stack stalls the CPU.
+    #[inline(always)]
+    fn unpack_value(&self, position: usize, value: &mut Value) -> Result<(), String> {
+        let (tag, bits) = self.cell(position);
+        match (tag, &mut *value) {
+            (INT64, Value::Int64(number)) => *number = bits.cast_signed(),
+            (FLOAT64, Value::Float64(number)) => *number = f64::from_bits(bits),
+            (FLOAT32, Value::Float32(number)) => *number = f32::from_bits(bits as u32),
+            (INT64, Value::Null) => *value = Value::Int64(bits.cast_signed()),
+            (FLOAT64, Value::Null) => *value = Value::Float64(f64::from_bits(bits)),
+            (FLOAT32, Value::Null) => *value = Value::Float32(f32::from_bits(bits as u32)),
+            _ => *value = self.value(position)?,
+        }
+        Ok(())
     }
 }

@@ -100,6 +100,12 @@ impl Cuts {
     /// Bins a slice of values. Uses separate passes, so that those without a search vectorize.
     pub(super) fn bins(&self, values: &[f64], bins: &mut [u16], simd: SimdLevel) {
         for (values, bins) in values.chunks(CHUNK_LEN).zip(bins.chunks_mut(CHUNK_LEN)) {
+            // In a ranking, the user's features are the same for all candidates.
+            if values.iter().all(|value| value.to_bits() == values[0].to_bits()) {
+                let shared = self.bin(values[0]);
+                bins.iter_mut().take(values.len()).for_each(|bin| *bin = shared);
+                continue;
+            }
             let mut buckets = [(0.0, 0); CHUNK_LEN];
             simd.run(
                 #[inline(always)]

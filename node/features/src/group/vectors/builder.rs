@@ -119,10 +119,15 @@ impl<'a> ViewValuesBuilder<'a> {
     }
 }
 
-/// Copies a number that has its column's type, and returns whether it did. This is much faster than assigning a clone.
-#[inline]
+/// Copies a number that has its column's type over a null, and returns whether it did. This is much faster than assigning a clone.
+#[inline(always)]
 fn copy_number(value: Option<&Value>, data_type: DataType, target: &mut Value) -> bool {
+    // The assignments then have nothing to drop.
+    if !matches!(target, Value::Null) {
+        return false;
+    }
     match (value, data_type) {
+        (Some(Value::Bool(flag)), DataType::Bool) => *target = Value::Bool(*flag),
         (Some(Value::Float64(number)), DataType::Float64) => *target = Value::Float64(*number),
         (Some(Value::Float32(number)), DataType::Float32) => *target = Value::Float32(*number),
         (Some(Value::Int64(number)), DataType::Int64) => *target = Value::Int64(*number),
