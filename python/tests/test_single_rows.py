@@ -18,6 +18,7 @@ import covey
 from covey.deployments.serving import prediction_table
 from covey.frame import Frame
 from covey.values import columns, plain_rows
+from covey.values.encoded_row import EncodedRow
 from covey.wire import common_pb2 as common
 from covey.wire import serving_pb2 as serving
 
@@ -81,11 +82,30 @@ def test_every_batch_of_a_response_is_read(batches: int, rows: int) -> None:
         response = common.Table(
             arrow=stream_of(schema, [pa.RecordBatch.from_pylist(expected, schema)] * batches)
         )
+        for _ in range(5):
+            assert Frame(EncodedRow(response.arrow)).to_pylist() == expected * batches
         frame = Frame(columns.read(response))
         assert repr(frame.to_pylist()) == repr(expected * batches)
         assert isinstance(frame.arrow, pa.Table)
         assert frame.arrow.schema.equals(schema, check_metadata=True)
         assert frame.arrow.to_pylist() == columns.decode(response).to_pylist() == expected * batches
+
+
+def test_an_encoded_row_has_its_own_values_when_its_layout_is_reused() -> None:
+    kinds = EDGES | {
+        pa.float32(): [0.5, -math.inf],
+        pa.int32(): [-(2**31), 7],
+        pa.list_(pa.float32(), 2): [[0.5, 1.0]],
+        pa.null(): [],
+    }
+    cases = [(kind, value) for kind, values in kinds.items() for value in [*values, None]]
+    for (first_type, first), (second_type, second) in itertools.product(cases, repeat=2):
+        rows = [{"b": first, "ä": second, "a": 0.25}]
+        schema = pa.schema({"b": first_type, "ä": second_type, "a": pa.float64()})
+        encoded = EncodedRow(stream_of(schema, [pa.RecordBatch.from_pylist(rows, schema)]))
+        assert {repr(Frame(encoded).to_pylist()) for _ in range(5)} == {repr(rows)}
+        assert encoded.to_dict() == rows[0]
+        assert Frame(encoded).arrow == pa.Table.from_pylist(rows, schema)
 
 
 def test_a_frame_has_one_table_that_can_be_replaced() -> None:
@@ -115,6 +135,8 @@ def test_the_benchmark_reads_correct_values_and_statuses_survive_pickling(client
     target = client.node.endpoint.removeprefix("http://")
     with grpc.insecure_channel(target, [("grpc.enable_http_proxy", 0)]) as channel:
         client_overhead.cases(client, channel)
+    for key, values in enumerate(client_overhead.VALUES[:10].tolist()):
+        assert list(client.features("read_50", {"item_id": key}).to_pylist()[0].values()) == values
     for key, status in ((7, "present"), (-1, "not found")):
         copy = pickle.loads(pickle.dumps(client.features("read_10", {"item_id": key})))  # noqa: S301
         assert copy.statuses.to_pylist() == [{f"items__f{index}": status for index in range(10)}]

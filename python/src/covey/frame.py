@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from .errors import ColumnNotFoundError
 from .presentation.display import cell_text, printable, table_html
+from .values.encoded_row import EncodedRow
 
 if TYPE_CHECKING:
     import pandas
@@ -22,7 +23,7 @@ _PREVIEW_ROWS, _NOTEBOOK_ROWS = 10, 20
 # Columns by name. A list is a `float64` column.
 Columns: TypeAlias = dict[str, pa.Array | pa.ChunkedArray | list[float]]
 # The forms of a response. For a few rows, building a table costs more than reading their values.
-Data: TypeAlias = pa.Table | pa.RecordBatch | Columns
+Data: TypeAlias = pa.Table | pa.RecordBatch | Columns | EncodedRow
 
 
 class Frame:
@@ -79,6 +80,10 @@ class Frame:
     def to_pylist(self) -> list[dict[str, Any]]:
         """The rows as dictionaries."""
         data = self._data
+        if isinstance(data, EncodedRow):
+            if (row := data.to_dict()) is not None:
+                return [row]
+            data = data.to_arrow()
         names, columns = (
             (data, data.values()) if isinstance(data, dict) else (data.schema.names, data.columns)
         )
@@ -137,6 +142,8 @@ def _is_wide(integers: pa.ChunkedArray) -> bool:
 
 def as_table(data: Data) -> pa.Table:
     """The data as an Arrow table."""
+    if isinstance(data, EncodedRow):
+        data = data.to_arrow()
     if isinstance(data, dict):
         arrays = [pa.array(it, pa.float64()) if isinstance(it, list) else it for it in data.values()]
         return pa.Table.from_arrays(arrays, list(data))

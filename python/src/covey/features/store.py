@@ -34,6 +34,7 @@ from ..values import columns, conversion, plain_rows
 from ..values.columns import TIMESTAMP
 from ..values.conventions import Option, options, replace_options, with_conventions
 from ..values.durations import Timestamp
+from ..values.encoded_row import EncodedRow
 from ..values.tables import Rows, Types, pages, to_original_table
 from ..values.timestamps import (
     AsOf,
@@ -530,16 +531,13 @@ def read_features(
 def _features(
     service: str, table: pa.Table | common.Table, time: TimeArgument, requested: Consistency, inputs: Inputs
 ) -> Plan[Features]:
-    parts: Iterable[tuple[common.Table, list[int]]]
     if isinstance(table, common.Table):
-        read_consistency = yield from consistency(requested)
-        parts = [(table, [])]
-    else:
-        if not table.num_columns and not table.num_rows:
-            table = pa.schema(inputs.types).empty_table()
-        times = yield from resolve_as_of(time, table)
-        read_consistency = yield from consistency(requested)
-        parts = _read_pages((yield from conversion.prepare_read(inputs.select(table), inputs.types)), times)
+        return (yield from _features_of_row(service, table, requested))
+    if not table.num_columns and not table.num_rows:
+        table = pa.schema(inputs.types).empty_table()
+    times = yield from resolve_as_of(time, table)
+    read_consistency = yield from consistency(requested)
+    parts = _read_pages((yield from conversion.prepare_read(inputs.select(table), inputs.types)), times)
     requests = (
         features.GetOnlineFeaturesRequest(
             service=service,
@@ -568,6 +566,17 @@ def _features(
         read_positions(points),
         staleness(points),
     )
+
+
+def _features_of_row(service: str, row: common.Table, requested: Consistency) -> Plan[Features]:
+    request = features.GetOnlineFeaturesRequest(
+        service=service, entities=row, consistency=(yield from consistency(requested)), extended_statuses=True
+    )
+    reply = yield from effects.call(api.GET_ONLINE_FEATURES, request)
+    values, points = EncodedRow(reply.features.arrow), [reply.read_point]
+    reply.ClearField("features")
+    codes = functools.partial(_codes, [(reply.SerializeToString(), 1)])
+    return Features(values, codes, read_positions(points), staleness(points))
 
 
 def _read_pages(table: pa.Table, times: Timestamps) -> Iterator[tuple[common.Table, list[int]]]:

@@ -36,7 +36,11 @@ def decode(table: common.Table) -> pa.Table:
 
 def read(table: common.Table) -> pa.Table | pa.RecordBatch:
     """Like `decode`, but returns a single record batch as it is."""
-    stream = table.arrow
+    return read_stream(table.arrow)
+
+
+def read_stream(stream: bytes) -> pa.Table | pa.RecordBatch:
+    """Like `read`, for the table's Arrow stream."""
     if not stream:
         return pa.table({})
     start = _header_end(stream, 0)
@@ -47,6 +51,11 @@ def read(table: common.Table) -> pa.Table | pa.RecordBatch:
         if body + len(message.body or b"") + len(END_OF_STREAM) == len(stream):
             return pa.ipc.read_record_batch(message, _schema(stream[:start]))
     return pa.ipc.open_stream(stream).read_all()
+
+
+def body_start(stream: bytes) -> int:
+    """The end of a stream's schema and of its first batch's header."""
+    return _header_end(stream, _header_end(stream, 0))
 
 
 def _header_end(stream: bytes, start: int) -> int:
