@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! row:  slot u16 | size u32 | content size u32 | row number, word | line minus row number, word | one word per value
-//! word: type tag, 4 bits | length from 1 to 8, 4 bits | a little-endian integer of that length
+//! word: type tag, 4 bits | length, 4 bits | a little-endian integer of that length
 //! ```
 //!
 //! The word of a variable-length value is the size of its content, which follows it.
@@ -14,7 +14,6 @@ use super::column::{CompactColumn, NULL, has_content};
 use crate::batch::{Batch, RowLocation};
 
 const HEADER_BYTES: usize = 10;
-const WORD_BYTES_MAX: usize = 9;
 /// The bytes of these values are swapped, because round numbers have zeros in their low bytes.
 const FLOAT64: u8 = DataType::Float64.tag();
 
@@ -41,30 +40,21 @@ impl RowHeader {
 
 /// Encodes the rows of a batch, whose entities have these slots.
 pub(super) fn encode(batch: &Batch, slots: &[u16]) -> Vec<u8> {
-    let row_bytes = HEADER_BYTES + WORD_BYTES_MAX * (2 + batch.columns.len());
-    let (mut out, mut end) = (vec![0; batch.rows() * row_bytes], 0);
+    let mut out = Vec::with_capacity(batch.rows() * (2 * HEADER_BYTES + 9 * batch.columns.len()));
     for (row, (location, slot)) in batch.locations.iter().zip(slots).enumerate() {
-        let (start, mut content_bytes) = (end, 0);
-        grow(&mut out, end + row_bytes);
-        end = write_word(NULL, location.row, &mut out, end + HEADER_BYTES);
-        end = write_word(NULL, location.line.wrapping_sub(location.row), &mut out, end);
+        let (start, mut content_bytes) = (out.len(), 0);
+        out.extend_from_slice(&[0; HEADER_BYTES]);
+        write_word(NULL, location.row, &mut out);
+        write_word(NULL, location.line.wrapping_sub(location.row), &mut out);
         for column in &batch.columns {
-            let (tag, word, content) = parts(&column[row]);
-            end = write_word(tag, word, &mut out, end);
-            if !content.is_empty() {
-                grow(&mut out, end + content.len() + row_bytes);
-                out[end..end + content.len()].copy_from_slice(content);
-                end += content.len();
-                content_bytes += content.len();
-            }
+            content_bytes += write_value(&column[row], &mut out);
         }
-        let bytes = u32::try_from(end - start).expect("readers limit the size of a row");
+        let bytes = u32::try_from(out.len() - start).expect("readers limit the size of a row");
         let header = &mut out[start..start + HEADER_BYTES];
         header[..2].copy_from_slice(&slot.to_le_bytes());
         header[2..6].copy_from_slice(&bytes.to_le_bytes());
         header[6..].copy_from_slice(&(content_bytes as u32).to_le_bytes());
     }
-    out.truncate(end);
     out
 }
 
@@ -90,15 +80,7 @@ pub(super) fn decode(mut input: &[u8], rows: usize, width: usize) -> (Vec<RowLoc
                 .push(if tag == FLOAT64 { word.swap_bytes() } else { word });
             if has_content(tag) {
                 let (content, rest) = input.split_at(word as usize);
-                let end = column.content.len() + content.len();
-                match input
-                    .first_chunk::<16>()
-                    .filter(|padded| content.len() <= padded.len())
-                {
-                    Some(padded) => column.content.extend_from_slice(padded),
-                    None => column.content.extend_from_slice(content),
-                }
-                column.content.truncate(end);
+                column.content.extend_from_slice(content);
                 input = rest;
             }
         }
@@ -107,38 +89,31 @@ pub(super) fn decode(mut input: &[u8], rows: usize, width: usize) -> (Vec<RowLoc
     (locations, columns)
 }
 
+/// Returns the size of the value's content.
 #[inline(always)]
-fn grow(out: &mut Vec<u8>, bytes: usize) {
-    if out.len() < bytes {
-        out.resize(bytes + bytes / 4, 0);
+fn write_value(value: &Value, out: &mut Vec<u8>) -> usize {
+    let tag = value.data_type().map_or(NULL, DataType::tag);
+    let (word, content): (u64, &[u8]) = match value.content() {
+        Content::Null => (0, &[]),
+        Content::Bits(bits) if tag == FLOAT64 => (bits.swap_bytes(), &[]),
+        Content::Bits(bits) => (bits, &[]),
+        Content::Text(text) => (text.len() as u64, text.as_bytes()),
+        Content::Bytes(bytes) => (bytes.len() as u64, bytes),
+    };
+    write_word(tag, word, out);
+    if !content.is_empty() {
+        out.extend_from_slice(content);
     }
+    content.len()
 }
 
-/// A value's type tag, word and content.
 #[inline(always)]
-fn parts(value: &Value) -> (u8, u64, &[u8]) {
-    let tag = || value.data_type().map_or(NULL, DataType::tag);
-    match value {
-        Value::Int64(number) => (DataType::Int64.tag(), number.cast_unsigned(), &[]),
-        Value::Float64(number) => (FLOAT64, number.to_bits().swap_bytes(), &[]),
-        Value::Timestamp(at) => (DataType::Timestamp.tag(), at.micros().cast_unsigned(), &[]),
-        _ => match value.content() {
-            Content::Null => (NULL, 0, &[]),
-            Content::Bits(bits) => (tag(), bits, &[]),
-            Content::Text(text) => (DataType::String.tag(), text.len() as u64, text.as_bytes()),
-            Content::Bytes(bytes) => (tag(), bytes.len() as u64, bytes),
-        },
-    }
-}
-
-/// Returns the end of the word. It overwrites [`WORD_BYTES_MAX`] bytes, because a copy of constant size needs no call.
-#[inline(always)]
-fn write_word(tag: u8, word: u64, out: &mut [u8], start: usize) -> usize {
-    let length = (word | 1).ilog2() as u8 / 8 + 1;
-    let out = &mut out[start..start + WORD_BYTES_MAX];
-    out[0] = (tag << 4) | length;
-    out[1..].copy_from_slice(&word.to_le_bytes());
-    start + 1 + usize::from(length)
+fn write_word(tag: u8, word: u64, out: &mut Vec<u8>) {
+    let length = (u64::BITS - word.leading_zeros()).div_ceil(8) as u8;
+    let end = out.len() + 1 + usize::from(length);
+    // A copy of constant size needs no call and no branch.
+    out.extend_from_slice(&((u128::from(word) << 8) | u128::from((tag << 4) | length)).to_le_bytes());
+    out.truncate(end);
 }
 
 #[inline(always)]
@@ -150,5 +125,5 @@ fn read_word(input: &mut &[u8]) -> (u8, u64) {
         None => rest.iter().rfold(0, |word, byte| (word << 8) | u64::from(*byte)),
     };
     *input = &rest[length..];
-    (tag, word & (u64::MAX >> (64 - 8 * length)))
+    (tag, word & ((1_u128 << (8 * length)) - 1) as u64)
 }
