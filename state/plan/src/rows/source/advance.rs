@@ -50,23 +50,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, name: &str, progress: &Advance) -> 
     }
     record.status.counts.merge(counts);
     if draft.version.supports(ClusterFeature::ValueConversion) {
-        record
-            .status
-            .warnings
-            .retain(|it| !progress.resolved.contains(it));
-        for warning in &progress.warnings {
-            check_text("warnings", warning)?;
-            record.status.warn(warning);
-        }
-        for (column, unit) in &progress.units {
-            check_text("units", column)?;
-            check_text("units", unit)?;
-            record
-                .status
-                .units
-                .entry(column.clone())
-                .or_insert_with(|| unit.clone());
-        }
+        update_warnings_and_units(&mut record.status, progress)?;
     }
     record.status.declared_at = record.status.declared_at.or(Some(draft.now));
     if progress.error.is_empty() {
@@ -86,6 +70,20 @@ pub(super) fn advance(draft: &mut Draft<'_>, name: &str, progress: &Advance) -> 
     }
     draft.put(key, record);
     Ok(CommandOutput::Done)
+}
+
+fn update_warnings_and_units(status: &mut SourceStatus, progress: &Advance) -> Result<(), Rejection> {
+    status.warnings.retain(|it| !progress.resolved.contains(it));
+    for warning in &progress.warnings {
+        check_text("warnings", warning)?;
+        status.warn(warning);
+    }
+    for (column, unit) in &progress.units {
+        check_text("units", column)?;
+        check_text("units", unit)?;
+        status.units.entry(column.clone()).or_insert_with(|| unit.clone());
+    }
+    Ok(())
 }
 
 fn check(progress: &Advance) -> Result<(), Rejection> {
