@@ -111,7 +111,10 @@ async fn run(
     let mut latencies = Vec::with_capacity(requests);
     let mut cached = 0;
     for number in 0..WARM_UP + requests {
-        let request = request(fixture, number * rows, rows, vectors);
+        // The fixture has too many flights for single rows to wrap around, so they repeat those of the warm-up.
+        let repeats = rows == 1 && vectors == Vectors::Repeating;
+        let from = if repeats { number % WARM_UP } else { number * rows };
+        let request = request(fixture, from, rows, vectors);
         let started = Instant::now();
         let reply = serving.predict(request).await.context("predicting")?.into_inner();
         let elapsed = started.elapsed();
