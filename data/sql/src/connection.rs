@@ -47,8 +47,7 @@ impl Connection {
             this.run(&format!("PRAGMA busy_timeout = {millis}"))?;
         }
         if this.has_transactions() {
-            this.inner
-                .set_option(OptionConnection::AutoCommit, "false".into())?;
+            this.set_auto_commit("false")?;
         } else {
             // Most drivers lack this option, and then only the privileges of the database user apply.
             let _ = this.inner.set_option(OptionConnection::ReadOnly, "true".into());
@@ -153,9 +152,18 @@ impl Connection {
         }
         match self.config.mode {
             // This also undoes any setting that a query has changed.
-            Mode::Read => self.inner.rollback(),
-            Mode::Write => self.inner.commit(),
+            Mode::Read => self.inner.rollback()?,
+            Mode::Write => return self.inner.commit(),
         }
+        if self.dialect == Dialect::Postgres {
+            // After a rollback, versions of the driver begin the next transaction at once, on demand or never.
+            self.set_auto_commit("true")?;
+        }
+        Ok(())
+    }
+
+    fn set_auto_commit(&mut self, value: &str) -> Result<()> {
+        self.inner.set_option(OptionConnection::AutoCommit, value.into())
     }
 
     fn has_transactions(&self) -> bool {
@@ -177,6 +185,7 @@ impl Connection {
         }
         match (self.dialect, self.config.mode) {
             (Dialect::Postgres, Mode::Read) => {
+                self.set_auto_commit("false")?;
                 self.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
                 // Parameters pass through strings, which must be exact.
                 self.run("SET LOCAL DateStyle = ISO")?;

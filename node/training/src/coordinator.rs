@@ -283,9 +283,8 @@ impl ClaimedJob {
             () = self.claim.revoked() => return Ok(()),
         };
         let spec = self.trainer.spec();
-        let cache = worker::row_cache(context, &self.dataset, spec).await;
-        let both = try_join(
-            evaluate::holdout_metrics(context, &self.dataset, model),
+        let both = try_join(evaluate::holdout_metrics(context, &self.dataset, model), async {
+            let cache = worker::row_cache(context, &self.dataset, spec).await;
             reference::complete(
                 context,
                 &self.dataset,
@@ -293,8 +292,9 @@ impl ClaimedJob {
                 &trained.artifact,
                 trained.profile.clone(),
                 cache,
-            ),
-        );
+            )
+            .await
+        });
         let ((holdout, holdout_scores), profile) = tokio::select! {
             both = both => both?,
             () = self.claim.revoked() => return Ok(()),

@@ -32,6 +32,9 @@ impl LinkCache {
     pub(super) fn new(budget: &Budget, slots: usize, connectivity: usize) -> Option<Self> {
         let entry_words = 1 + 2 * connectivity;
         let bytes = slots * entry_words * size_of::<u32>();
+        if !fits(budget, bytes as u64) {
+            return None;
+        }
         let lease = budget.reserve(OWNER, INDEXING, bytes as u64).ok()?;
         Some(Self {
             words: repeat_with(AtomicU32::default)
@@ -67,4 +70,9 @@ impl LinkCache {
             neighbors.extend(links.iter().map(|link| link.load(Ordering::Relaxed) as usize));
         }
     }
+}
+
+/// Whether caches with this many more bytes leave requests the memory that indexes cannot take.
+pub(super) fn fits(budget: &Budget, bytes: u64) -> bool {
+    budget.used() + bytes <= budget.caller_limit()
 }

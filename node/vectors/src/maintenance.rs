@@ -340,8 +340,11 @@ impl Index {
         })
     }
 
-    /// Gives the table a link cache, which is allocated without holding the write lock.
+    /// Gives the table a link cache, which is allocated without holding the write lock, or drops it if memory is short.
     fn cache_links(&self, budget: &Budget) {
+        if self.read().has_link_cache() && !super::link_cache::fits(budget, 0) {
+            return self.write().drop_link_cache();
+        }
         let cache = self.read().missing_link_cache(budget);
         if let Some(cache) = cache {
             self.write().set_link_cache(cache);

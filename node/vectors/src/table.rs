@@ -204,6 +204,14 @@ impl Table {
         self.link_cache = Some(cache);
     }
 
+    pub(super) const fn has_link_cache(&self) -> bool {
+        self.link_cache.is_some()
+    }
+
+    pub(super) fn drop_link_cache(&mut self) {
+        self.link_cache = None;
+    }
+
     pub(super) const fn selections(&self) -> &Selections {
         &self.selections
     }

@@ -58,6 +58,12 @@ pub(super) struct ReaderState {
     idle: Option<Connection>,
 }
 
+impl ReaderState {
+    pub(super) fn disconnect(&mut self) {
+        self.idle = None;
+    }
+}
+
 /// The hashes of rows that were rejected or suppressed, up to [`REJECTED_LINES_MAX`]. They are not written again.
 #[derive(Default, PartialEq, Eq)]
 struct RefusedRows(BTreeSet<u64>);

@@ -154,6 +154,9 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
                 Err(failure.into())
             }
         };
+        if polled.is_err() {
+            state.database.disconnect();
+        }
         let next = match polled {
             Ok(()) if source.is_topic() => started + TOPIC_POLL_MIN,
             Ok(()) => started + period,

@@ -90,6 +90,8 @@ struct PageSink {
     /// Whether the rows are sent in their own order, in which the views of a stored stream can append them. It ends with the first batch
     /// that can delete, because a node may apply a repeated deletion until the event's next row arrives.
     keeps_order: bool,
+    /// Whether rows were sent without the batcher, so that its rows may repeat them.
+    has_bypassed: bool,
     counter: Option<DuplicateCounter>,
     /// The counters of lanes, if no entity is in two classes.
     class_counters: Option<BTreeMap<SlotClass, DuplicateCounter>>,
@@ -114,7 +116,10 @@ impl PageSink {
             self.keeps_order &= rows.batch.column(DELETED).is_none();
             match &mut batcher {
                 Some(batcher) if !self.keeps_order => batcher.add(rows, self)?,
-                Some(_) | None => self.release(Released::Unchanged(rows))?,
+                Some(_) | None => {
+                    self.has_bypassed = true;
+                    self.release(Released::Unchanged(rows))?;
+                }
             }
         }
         batcher.map_or(Ok(()), |batcher| batcher.finish(self))
@@ -147,7 +152,7 @@ impl RowSink<BatchOrigin> for PageSink {
     }
 
     fn expect_disjoint_classes(&mut self) {
-        self.class_counters = Some(BTreeMap::new());
+        self.class_counters = (!self.has_bypassed).then(BTreeMap::new);
     }
 
     fn complete_entities(&mut self) {
@@ -172,6 +177,7 @@ pub(super) fn start(
             views,
             versions,
             keeps_order,
+            has_bypassed: false,
             counter,
             class_counters: None,
         };
