@@ -15,7 +15,7 @@ use super::ensemble::deployment_of;
 use super::queue_slot::replica_of;
 
 /// The metadata key of a forwarded request that holds the incarnation in the sender's catalog.
-const METADATA_KEY: &str = "covey-incarnation";
+const METADATA_KEY: &str = "covey-deployment-incarnation";
 
 /// Whether the deployment to which an entry belongs exists, and has this incarnation.
 pub(super) fn is_current(catalog: &ControlState, entry: &str, incarnation: Option<u64>) -> bool {
