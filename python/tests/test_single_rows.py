@@ -92,7 +92,8 @@ def test_every_batch_of_a_response_is_read(batches: int, rows: int) -> None:
 
 
 def test_an_encoded_row_has_its_own_values_when_its_layout_is_reused() -> None:
-    kinds = EDGES | {
+    kinds: dict[pa.DataType, list[Any]] = {
+        **EDGES,
         pa.float32(): [0.5, -math.inf],
         pa.int32(): [-(2**31), 7],
         pa.list_(pa.float32(), 2): [[0.5, 1.0]],
