@@ -18,7 +18,7 @@ import covey
 from covey.deployments.serving import prediction_table
 from covey.frame import Frame
 from covey.values import columns, plain_rows
-from covey.values.encoded_row import EncodedRow
+from covey.values.encoded_rows import EncodedRows
 from covey.wire import common_pb2 as common
 from covey.wire import serving_pb2 as serving
 
@@ -83,7 +83,7 @@ def test_every_batch_of_a_response_is_read(batches: int, rows: int) -> None:
             arrow=stream_of(schema, [pa.RecordBatch.from_pylist(expected, schema)] * batches)
         )
         for _ in range(5):
-            assert Frame(EncodedRow(response.arrow)).to_pylist() == expected * batches
+            assert Frame(EncodedRows(response.arrow)).to_pylist() == expected * batches
         frame = Frame(columns.read(response))
         assert repr(frame.to_pylist()) == repr(expected * batches)
         assert isinstance(frame.arrow, pa.Table)
@@ -103,10 +103,24 @@ def test_an_encoded_row_has_its_own_values_when_its_layout_is_reused() -> None:
     for (first_type, first), (second_type, second) in itertools.product(cases, repeat=2):
         rows = [{"b": first, "ä": second, "a": 0.25}]
         schema = pa.schema({"b": first_type, "ä": second_type, "a": pa.float64()})
-        encoded = EncodedRow(stream_of(schema, [pa.RecordBatch.from_pylist(rows, schema)]))
+        encoded = EncodedRows(stream_of(schema, [pa.RecordBatch.from_pylist(rows, schema)]))
         assert {repr(Frame(encoded).to_pylist()) for _ in range(5)} == {repr(rows)}
-        assert encoded.to_dict() == rows[0]
+        assert encoded.to_dicts() == rows
         assert Frame(encoded).arrow == pa.Table.from_pylist(rows, schema)
+
+
+@pytest.mark.parametrize("count", [0, 2, 3])
+@pytest.mark.parametrize(("key", "shown"), [("id", "id"), ("score", "given_score")])
+def test_encoded_rows_keep_their_order_nulls_and_added_columns(count: int, key: str, shown: str) -> None:
+    schema, scores = pa.schema({key: pa.int64(), "a": pa.float32(), "b": pa.string()}), [0.5, -0.0, 9.0]
+    choices = [(2**63 - 1, 1.5, "x"), (-3, -2.0, "y"), (None, 0.25, None), (4, None, "")]
+    for values in itertools.product(choices, repeat=count):
+        batch = pa.RecordBatch.from_pylist([{key: it, "a": a, "b": b} for it, a, b in values], schema)
+        encoded = EncodedRows(stream_of(schema, [batch]), {"score": scores[:count]})
+        rows = [{shown: it, "a": a, "b": b, "score": scores[at]} for at, (it, a, b) in enumerate(values)]
+        assert {repr(Frame(encoded).to_pylist()) for _ in range(5)} == {repr(rows)}
+        assert encoded.to_dicts() == (rows if key == shown else None)
+        assert pickle.loads(pickle.dumps(Frame(encoded))).arrow.to_pylist() == rows  # noqa: S301
 
 
 def test_a_frame_has_one_table_that_can_be_replaced() -> None:

@@ -11,7 +11,8 @@ import pyarrow.compute as pc
 
 from .errors import ColumnNotFoundError
 from .presentation.display import cell_text, printable, table_html
-from .values.encoded_row import EncodedRow
+from .values.columns import read_stream
+from .values.encoded_rows import EncodedRows
 
 if TYPE_CHECKING:
     import pandas
@@ -23,7 +24,7 @@ _PREVIEW_ROWS, _NOTEBOOK_ROWS = 10, 20
 # Columns by name. A list is a `float64` column.
 Columns: TypeAlias = dict[str, pa.Array | pa.ChunkedArray | list[float]]
 # The forms of a response. For a few rows, building a table costs more than reading their values.
-Data: TypeAlias = pa.Table | pa.RecordBatch | Columns | EncodedRow
+Data: TypeAlias = pa.Table | pa.RecordBatch | Columns | EncodedRows
 
 
 class Frame:
@@ -80,10 +81,10 @@ class Frame:
     def to_pylist(self) -> list[dict[str, Any]]:
         """The rows as dictionaries."""
         data = self._data
-        if isinstance(data, EncodedRow):
-            if (row := data.to_dict()) is not None:
-                return [row]
-            data = data.to_arrow()
+        if isinstance(data, EncodedRows):
+            if (rows := data.to_dicts()) is not None:
+                return rows
+            data = _decoded(data)
         names, columns = (
             (data, data.values()) if isinstance(data, dict) else (data.schema.names, data.columns)
         )
@@ -140,10 +141,15 @@ def _is_wide(integers: pa.ChunkedArray) -> bool:
     return any(abs(limit or 0) > 1 << 53 for limit in pc.min_max(integers).as_py().values())
 
 
+def _decoded(rows: EncodedRows) -> pa.Table | pa.RecordBatch | Columns:
+    table = read_stream(rows.stream)
+    return given_columns(table, rows.added) | rows.added if rows.added else table
+
+
 def as_table(data: Data) -> pa.Table:
     """The data as an Arrow table."""
-    if isinstance(data, EncodedRow):
-        data = data.to_arrow()
+    if isinstance(data, EncodedRows):
+        data = _decoded(data)
     if isinstance(data, dict):
         arrays = [pa.array(it, pa.float64()) if isinstance(it, list) else it for it in data.values()]
         return pa.Table.from_arrays(arrays, list(data))

@@ -34,7 +34,7 @@ from ..values import columns, conversion, plain_rows
 from ..values.columns import TIMESTAMP
 from ..values.conventions import Option, options, replace_options, with_conventions
 from ..values.durations import Timestamp
-from ..values.encoded_row import EncodedRow
+from ..values.encoded_rows import EncodedRows
 from ..values.tables import Rows, Types, pages, to_original_table
 from ..values.timestamps import (
     AsOf,
@@ -573,7 +573,7 @@ def _features_of_row(service: str, row: common.Table, requested: Consistency) ->
         service=service, entities=row, consistency=(yield from consistency(requested)), extended_statuses=True
     )
     reply = yield from effects.call(api.GET_ONLINE_FEATURES, request)
-    values, points = EncodedRow(reply.features.arrow), [reply.read_point]
+    values, points = EncodedRows(reply.features.arrow), [reply.read_point]
     reply.ClearField("features")
     codes = functools.partial(_codes, [(reply.SerializeToString(), 1)])
     return Features(values, codes, read_positions(points), staleness(points))

@@ -11,12 +11,13 @@ from ..calls.references import ColumnName, ViewName
 from ..catalog.declared import view_columns
 from ..definitions.vector_index import Similarity, similarity_name
 from ..errors import DeadlineError, InvalidError, NotFoundError, StateError
-from ..frame import Frame, given_columns
+from ..frame import Frame
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.arguments import listed
 from ..values.durations import Duration, duration_micros
+from ..values.encoded_rows import EncodedRows
 from ..values.tables import Rows, to_original_table
 from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
@@ -36,8 +37,7 @@ class Neighbors(Frame):
     """
 
     def __init__(self, reply: features.FindNearestReply) -> None:
-        keys = given_columns(columns.read(reply.entities), ["similarity"])
-        super().__init__(keys | {"similarity": reply.scores[:]})
+        super().__init__(EncodedRows(reply.entities.arrow, {"similarity": reply.scores[:]}))
         self.approximate = reply.approximate
         self.index_state = _state_name(reply.index_state) if reply.index_state else None
 
