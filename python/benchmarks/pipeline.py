@@ -1,7 +1,7 @@
 """Serves one ColumnTransformer and XGBoost pipeline from MLServer and from both of Covey's runtimes.
 
 Every server receives the same single-row Open Inference Protocol requests over gRPC, and every response is
-compared with the pipeline's own prediction. Prints a Markdown table.
+compared with the pipeline's own prediction. Prints one JSON object.
 """
 
 from __future__ import annotations
@@ -231,11 +231,9 @@ async def compare(servers: dict[str, Server], workload: Workload, clients: int, 
     for name in list(servers) * ROUNDS:
         rounds[name].append(await measure(servers[name], workload, clients, seconds))
     medians = {name: sorted(each)[ROUNDS // 2] for name, each in rounds.items()}
-    baseline = max(each.per_cpu_second for name, each in medians.items() if name.startswith("MLServer"))
-    print("| Server | Requests per CPU-second | Ratio to MLServer's best | Requests/s | p50 (ms) |")
-    print("|---|--:|--:|--:|--:|")
-    for name, (per_cpu, per_second, p50_ms) in medians.items():
-        print(f"| {name} | {per_cpu:,.0f} | {per_cpu / baseline:.2f} | {per_second:,.0f} | {p50_ms:.1f} |")
+    baseline = max(each.per_cpu_second for name, each in medians.items() if name.startswith("mlserver"))
+    report = {name: it._asdict() | {"ratio": it.per_cpu_second / baseline} for name, it in medians.items()}
+    print(json.dumps(report, indent=2))
 
 
 def main() -> None:
@@ -250,10 +248,10 @@ def main() -> None:
     mlserver = options.mlserver.absolute()
     workload = Workload(mlserver)
     launchers = {
-        "MLServer": run_mlserver(mlserver, workload, batch=0),
-        "MLServer, adaptive batching": run_mlserver(mlserver, workload, batch=options.clients),
-        "Covey, Python runtime": run_covey(workload, "python"),
-        "Covey, native": run_covey(workload, "native"),
+        "mlserver": run_mlserver(mlserver, workload, batch=0),
+        "mlserver_batching": run_mlserver(mlserver, workload, batch=options.clients),
+        "covey_python": run_covey(workload, "python"),
+        "covey_native": run_covey(workload, "native"),
     }
     with ExitStack() as stack:
         servers = {name: stack.enter_context(launcher) for name, launcher in launchers.items()}

@@ -14,6 +14,7 @@ from pathlib import Path
 from .results import Build, FiguresError, Result, numbers
 
 ROOT = Path(__file__).parents[3]
+PEERS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "covey/peers")
 
 
 @dataclass(frozen=True)
@@ -30,6 +31,7 @@ class Benchmark:
 
 BENCH, MODULE = "{binary} bench --output-dir {output}", "{python} -m"
 WITH_TESTS = f"env PYTHONPATH={{tests}} {MODULE}"
+WITH_BINARY = f"env COVEY_BINARY={{binary}} {MODULE}"
 FEW_EVENTS, FEW_FLIGHTS, SMALL = "--events 100000", "--rows 10000 --rounds 1 --calls 50", "--scale 0.01"
 # In order of priority.
 BENCHMARKS = {
@@ -59,6 +61,20 @@ BENCHMARKS = {
     "tracking": Benchmark(8, f"{BENCH} tracking"),
     "consensus": Benchmark(8, f"{BENCH} consensus"),
     "entities": Benchmark(6, f"{BENCH} entities --entities 10000000"),
+    "frames": Benchmark(1, f"{WITH_BINARY} frames covey", "--rows 1000 --vectors 1000"),
+    "frames-parquet": Benchmark(0.1, f"{MODULE} frames parquet", "--rows 1000 --vectors 1000"),
+    "pipeline": Benchmark(2, f"{WITH_BINARY} pipeline {{peers}}/mlserver", "--seconds 0.2"),
+    "backfill": Benchmark(3, f"{WITH_BINARY} backfill"),
+    "scaling": Benchmark(3, f"{BENCH} scaling"),
+    "failover": Benchmark(6, f"{BENCH} failover"),
+    "restart": Benchmark(2, f"{BENCH} restart --small-entries 100000 --large-entries 2000"),
+    "overload": Benchmark(4, f"{BENCH} overload"),
+    "training": Benchmark(10, f"{BENCH} training"),
+    "distance": Benchmark(4, f"{BENCH} distance"),
+    "groups": Benchmark(3, f"{BENCH} groups --group-mib 1000"),
+    "age": Benchmark(10, f"{BENCH} age"),
+    "memory": Benchmark(11, f"{BENCH} memory"),
+    "trees": Benchmark(40, f"{BENCH} trees"),
 }
 
 
@@ -72,7 +88,7 @@ def run(command: str, binary: Path, baseline: Path | None, build: Build) -> Resu
         paths = {"binary": binary, "baseline": baseline, "output": output, "python": sys.executable}
         if "{tests}" in command:
             paths["tests"] = _tests_path()
-        printed = _output(*(word.format_map(paths) for word in command.split()))
+        printed = _output(*(word.format(peers=PEERS, **paths) for word in command.split()))
         report = next(Path(output).glob("*.json")).read_text() if "{output}" in command else printed
     version = _output(str(baseline), "--version") if compares else None
     return Result(build, round(time.monotonic() - started), version, numbers(json.loads(report)))
