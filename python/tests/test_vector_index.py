@@ -96,6 +96,18 @@ def test_filters_apply_before_the_nearest_rows_are_chosen(items: covey.Client, p
 
 
 @pytest.mark.parametrize("name", ["vi_plain", "vi_indexed"])
+def test_a_search_without_neighbors_has_the_types_of_the_keys(items: covey.Client, name: str) -> None:
+    found = items.nearest(name, "embedding", vector=QUERIES[0], filter="bucket < 0")
+    assert found.to_pylist() == []
+    assert found.arrow.schema == pa.schema({"vi_id": pa.int64(), "similarity": pa.float64()})
+
+
+@pytest.mark.parametrize("timeout", [60, 60.0, "1m", timedelta(minutes=1)])
+def test_waiting_for_an_index_takes_seconds_or_a_duration(items: covey.Client, timeout: Any) -> None:
+    assert items.wait_for_index("vi_indexed", timeout=timeout)["rows"].to_pylist() == [ROWS]
+
+
+@pytest.mark.parametrize("name", ["vi_plain", "vi_indexed"])
 def test_excluded_entities_are_replaced_by_the_next_nearest(items: covey.Client, name: str) -> None:
     nearest = expected(VECTORS[7])
     remaining = expected(VECTORS[7], np.setdiff1d(IDS, nearest[:4]))

@@ -16,7 +16,7 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.arguments import listed
-from ..values.durations import Duration, duration_micros
+from ..values.durations import Duration, duration_micros, duration_seconds
 from ..values.encoded_rows import EncodedRows
 from ..values.tables import Rows, to_original_table
 from ..wire import common_pb2 as common
@@ -66,7 +66,7 @@ def nearest(
             `{"item_id": 42}`.
         by: The similarity metric. Defaults to that of the column's index, or `cosine`. With `euclidean`,
             `similarity` is the distance.
-        count: The number of neighbors, at most 1,000.
+        count: The number of neighbors, at most 1,000; 0 means the default.
         filter: A SQL condition on the view's columns and join keys, such as `in_stock and price < 20`.
         exclude: The join keys of up to 10,000 entities to exclude, such as `{"item_id": [7, 9]}`.
         exact: Whether to compare every vector, even if the column has an index.
@@ -93,7 +93,10 @@ def nearest(
         exact=exact,
         effort=effort,
     )
-    return Neighbors((yield from effects.call(api.FIND_NEAREST, request)))
+    reply = yield from effects.call(api.FIND_NEAREST, request)
+    if not reply.scores:
+        reply.entities.CopyFrom((yield from _without_rows(view, columns.read(reply.entities).schema)))
+    return Neighbors(reply)
 
 
 def index_status(view: ViewName) -> Plan[Frame]:
@@ -119,16 +122,20 @@ def index_status(view: ViewName) -> Plan[Frame]:
     return Frame(pa.Table.from_pylist(rows))
 
 
-def wait_for_index(view: ViewName, *, timeout: Duration = "1h") -> Plan[Frame]:
+def wait_for_index(view: ViewName, *, timeout: float | Duration = "1h") -> Plan[Frame]:
     """Waits until a view's vector indexes are ready on the node that responds, and returns their status.
 
     Raises `StateError` if one does not fit in memory, and `DeadlineError` after the timeout.
 
     Args:
         view: The feature view name.
-        timeout: How long to wait.
+        timeout: How long to wait, in seconds or as a duration.
     """
-    deadline = time.monotonic() + duration_micros("timeout", timeout) / 1e6
+    deadline = time.monotonic() + (
+        duration_micros("timeout", timeout) / 1e6
+        if isinstance(timeout, Duration)
+        else duration_seconds("timeout", timeout)
+    )
     while True:
         status = yield from index_status(view)
         waiting = {row["state"]: row["column"] for row in status if row["state"] != "ready"}
@@ -145,6 +152,12 @@ def wait_for_index(view: ViewName, *, timeout: Duration = "1h") -> Plan[Frame]:
 def _keys(view: str, table: pa.Table) -> Plan[common.Table]:
     types = yield from view_columns(view, table.column_names)
     return columns.encode((yield from conversion.prepare(table, types)))
+
+
+def _without_rows(view: str, keys: pa.Schema) -> Plan[common.Table]:
+    """Empty columns of the keys' declared types. A node sends no type for a column without values."""
+    types = yield from view_columns(view, keys.names)
+    return columns.encode(pa.table({key.name: pa.array([], types.get(key.name, key.type)) for key in keys}))
 
 
 def _state_name(state: features.VectorIndexState) -> str:
