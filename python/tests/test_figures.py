@@ -34,6 +34,7 @@ def test_the_tables_use_exactly_the_benchmarks_of_the_suite() -> None:
         ("one:a.b", "0.100"),
         ("one:x+one:x / 100", "0.0251"),
         ("one:x <= 1.25", "1.25 | at most 1.25 | **No**"),
+        ("one:x / 2 <= 1", "0.627 | at most 1 | Yes"),
         ("one:x >= 1", "1.25 | at least 1 | Yes"),
     ],
 )

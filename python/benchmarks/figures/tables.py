@@ -68,16 +68,20 @@ def _evaluate(expression: str, results: Mapping[str, Result]) -> str:
             raise FiguresError(f"the result of `{name}` has no `{key}`; run it again or delete its file")
         return results[name].values[key] if key else float(operand)
 
+    def quotient(words: list[str]) -> float:
+        match words:
+            case [operand]:
+                return value(operand)
+            case [dividend, "/", divisor]:
+                return value(dividend) / value(divisor)
+        raise FiguresError(f"invalid expression `{expression}`")
+
     match expression.split():
-        case [operand]:
-            return _rounded(value(operand))
-        case [dividend, "/", divisor]:
-            return _rounded(value(dividend) / value(divisor))
-        case [operand, ("<=" | ">=") as relation, target]:
-            found, limit = value(operand), float(target)
+        case [*words, ("<=" | ">=") as relation, target]:
+            found, limit = quotient(words), float(target)
             bound, is_met = ("at most", found <= limit) if relation == "<=" else ("at least", found >= limit)
             return f"{_rounded(found)} | {bound} {target} | {'Yes' if is_met else '**No**'}"
-    raise FiguresError(f"invalid expression `{expression}`")
+    return _rounded(quotient(expression.split()))
 
 
 def _rounded(number: float) -> str:
