@@ -120,7 +120,7 @@ def test_encoded_rows_keep_their_order_nulls_and_added_columns(count: int, key: 
         rows = [{shown: it, "a": a, "b": b, "score": scores[at]} for at, (it, a, b) in enumerate(values)]
         assert {repr(Frame(encoded).to_pylist()) for _ in range(5)} == {repr(rows)}
         assert encoded.to_dicts() == (rows if key == shown else None)
-        assert pickle.loads(pickle.dumps(Frame(encoded))).arrow.to_pylist() == rows  # noqa: S301
+        assert pickle.loads(pickle.dumps(Frame(encoded), 0)).arrow.to_pylist() == rows  # noqa: S301
 
 
 def test_a_frame_has_one_table_that_can_be_replaced() -> None:

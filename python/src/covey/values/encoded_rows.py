@@ -22,7 +22,7 @@ _HEADER_BYTES_MAX = 128 << 10
 _READS_BEFORE_LAYOUT = 4
 
 
-@dataclass(slots=True)
+@dataclass
 class EncodedRows:
     """The Arrow stream of a response, and the `float64` columns that follow its own."""
 
