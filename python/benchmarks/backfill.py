@@ -21,12 +21,12 @@ import covey
 from covey.v1 import common_pb2 as common
 from covey.v1 import features_pb2 as features
 
-ENTITIES, DAYS, IDLE_SECONDS = 10_000, 60, 10
+ENTITIES, DAYS, IDLE_SECONDS = 1_000, 60, 10
 DAY_MICROS = 86_400_000_000
 VIEW = covey.FeatureView(
     name="payments",
     entity="card",
-    columns=[covey.Column("amount", "float64")],
+    columns=[covey.Column("amount", "float64"), covey.Column("fee", "float64")],
     aggregates=[covey.Aggregate("amount", "sum", "7d")],
 )
 
@@ -55,12 +55,17 @@ def is_backfilling(channel: grpc.Channel) -> bool:
 
 
 def measure(client: covey.Client, channel: grpc.Channel, rows: int) -> dict[str, float]:
-    """Pushes the rows, adds a window that needs a new tile width, and checks it against a recount."""
+    """Pushes the rows, adds a window that needs new tiles, and checks it against a recount."""
     random = np.random.default_rng(0)
     cards, amounts = random.integers(ENTITIES, size=rows), random.integers(1, 500, rows).astype(float)
     times = np.sort(time.time_ns() // 1_000 - random.integers(DAYS * DAY_MICROS, size=rows))
     table = pa.table(
-        {"card_id": cards, "amount": amounts, "event_time": pa.array(times, pa.timestamp("us", "UTC"))}
+        {
+            "card_id": cards,
+            "amount": amounts,
+            "fee": amounts / 4,
+            "event_time": pa.array(times, pa.timestamp("us", "UTC")),
+        }
     )
     client.apply(
         covey.Entity(name="card", join_keys={"card_id": "int64"}),
@@ -79,14 +84,15 @@ def measure(client: covey.Client, channel: grpc.Channel, rows: int) -> dict[str,
     # The first round warms the caches while compactions finish.
     idle_p99_ms()
     results["idle_p99_ms"] = idle_p99_ms()
+    changed = replace(VIEW, aggregates=[*VIEW.aggregates, covey.Aggregate("fee", "sum", "90d")])
     started = time.perf_counter()
-    client.apply(replace(VIEW, aggregates=[*VIEW.aggregates, covey.Aggregate("amount", "sum", "90d")]))
+    client.apply(changed)
+    if not is_backfilling(channel):
+        raise RuntimeError("the new window needs no backfill")
     results["backfill_p99_ms"] = read_p99_ms(channel, lambda: is_backfilling(channel))
     results["backfill_s"] = time.perf_counter() - started
-    sums = client.features("all", {"card_id": range(ENTITIES)}).to_pylist()
-    np.testing.assert_array_equal(
-        [row["payments__amount_sum_90d"] for row in sums], np.bincount(cards, amounts, ENTITIES)
-    )
+    sums = client.features("all", {"card_id": range(ENTITIES)})["payments__fee_sum_90d"]
+    np.testing.assert_array_equal(sums, np.bincount(cards, amounts / 4, ENTITIES))
     return results
 
 
