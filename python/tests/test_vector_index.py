@@ -96,10 +96,13 @@ def test_filters_apply_before_the_nearest_rows_are_chosen(items: covey.Client, p
 
 
 @pytest.mark.parametrize("name", ["vi_plain", "vi_indexed"])
-def test_a_search_without_neighbors_has_the_types_of_the_keys(items: covey.Client, name: str) -> None:
+def test_a_search_without_neighbors_concatenates_with_other_results(items: covey.Client, name: str) -> None:
     found = items.nearest(name, "embedding", vector=QUERIES[0], filter="bucket < 0")
     assert found.to_pylist() == []
-    assert found.arrow.schema == pa.schema({"vi_id": pa.int64(), "similarity": pa.float64()})
+    other = items.nearest(name, "embedding", vector=QUERIES[0], exact=True)
+    both = pa.concat_tables([found.arrow, other.arrow], promote_options="default")
+    assert both.schema == pa.schema({"vi_id": pa.int64(), "similarity": pa.float64()})
+    assert both["vi_id"].to_pylist() == expected(QUERIES[0])
 
 
 @pytest.mark.parametrize("timeout", [60, 60.0, "1m", timedelta(minutes=1)])

@@ -93,10 +93,7 @@ def nearest(
         exact=exact,
         effort=effort,
     )
-    reply = yield from effects.call(api.FIND_NEAREST, request)
-    if not reply.scores:
-        reply.entities.CopyFrom((yield from _without_rows(view, columns.read(reply.entities).schema)))
-    return Neighbors(reply)
+    return Neighbors((yield from effects.call(api.FIND_NEAREST, request)))
 
 
 def index_status(view: ViewName) -> Plan[Frame]:
@@ -152,12 +149,6 @@ def wait_for_index(view: ViewName, *, timeout: float | Duration = "1h") -> Plan[
 def _keys(view: str, table: pa.Table) -> Plan[common.Table]:
     types = yield from view_columns(view, table.column_names)
     return columns.encode((yield from conversion.prepare(table, types)))
-
-
-def _without_rows(view: str, keys: pa.Schema) -> Plan[common.Table]:
-    """Empty columns of the keys' declared types. A node sends no type for a column without values."""
-    types = yield from view_columns(view, keys.names)
-    return columns.encode(pa.table({key.name: pa.array([], types.get(key.name, key.type)) for key in keys}))
 
 
 def _state_name(state: features.VectorIndexState) -> str:
