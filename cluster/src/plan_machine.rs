@@ -111,7 +111,7 @@ mod tests {
 
     fn init_request() -> Request {
         let address = |port: u16| format!("127.0.0.1:{port}");
-        let labels = ["local", "a", "0.4.0"].map(str::to_owned);
+        let labels = ["local", "a", env!("CARGO_PKG_VERSION")].map(str::to_owned);
         let [region, zone, binary] = labels;
         let first = NodeSpec {
             peer_addr: address(7401),

@@ -9,7 +9,8 @@
 //! COVEY_RECORD_RELEASE=<commit> cargo test -p covey --test integration release_is_recorded -- --include-ignored
 //! ```
 //!
-//! The Python package of each release is tested by `python/tests/test_releases.py`.
+//! The Python package of each release is tested by `python/tests/test_releases.py`, and the recorded queries that need
+//! Python or an ADBC driver by `python/tests/test_released_data.py`.
 
 mod archives;
 mod command_line;

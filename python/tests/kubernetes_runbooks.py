@@ -22,8 +22,8 @@ from test_releases import RELEASES, unpack_binary
 
 import covey
 
-# The commit of each release with a chart, which `helm package` recorded in `helm/`.
-RELEASED_CHARTS = {"0.2.0": "338050b", "0.3.0": "b8b6233"}
+# The commit of each release with a chart, which is packaged in `helm/`.
+RELEASED_CHARTS = {"0.2.0": "338050b", "0.3.0": "b8b6233", "0.4.0": "764dcd1"}
 # Each test unpacks the blocks of its section, so that it fails if a block is added.
 RUNBOOKS = runbooks()
 UPGRADE = "helm upgrade covey deploy/helm --namespace ml --reuse-values"

@@ -78,7 +78,7 @@ def test_the_chart_rejects_conflicting_values_and_malformed_quantities(shell: Sh
 
 
 @needs_helm
-@pytest.mark.parametrize("release", ["338050b", "b8b6233"])
+@pytest.mark.parametrize("release", ["338050b", "b8b6233", "764dcd1"])
 @pytest.mark.parametrize("values", ["init=", "init=a,serving.nodes=2,serviceMonitor.enabled=true,groups=2"])
 def test_reused_values_render_like_a_new_installation(shell: Shell, release: str, values: str) -> None:
     # `helm upgrade --reuse-values` makes the same replacement.

@@ -17,18 +17,9 @@ from covey.features import store
 
 LISTS = Path(__file__).with_name("released")
 # Oldest first. A module must have the names that it had in its latest release.
-RELEASES = ("338050b", "b8b6233")
-# Undocumented helpers of the latest release that have been replaced, or are now in another module.
-REMOVED = {
-    "covey.importing.mlflow_models": {"method"},
-    "covey.importing.original": {"EXPECTED_FILE", "TOLERANCE"},
-    "covey.importing.outputs": {"describe_vector"},
-    "covey.importing.predictor": {"Matrix", "to_array"},
-    "covey.runtime.environment": {"merge"},
-    "covey.runtime.options": {"parse_requirement"},
-    "covey.runtime.pickling": {"pins"},
-    "covey.tables": {"cast_table"},
-}
+RELEASES = ("338050b", "b8b6233", "764dcd1")
+# Undocumented helpers of a module's latest release that have been replaced, or are now in another module.
+REMOVED = {"covey.tables": {"cast_table"}}
 # The modules that cannot be imported without an optional library.
 LIBRARIES = {"covey.feast": "feast", "covey.spark.source": "pyspark"}
 # The top-level modules that `import covey` did not load in any release.

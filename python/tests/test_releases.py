@@ -28,6 +28,11 @@ def unpack_binary(commit: str, directory: Path) -> Path:
     return binary
 
 
+def extract(commit: str, name: str, directory: Path) -> None:
+    with pa.input_stream(RELEASES / commit / f"{name}.tar.zst", compression="zstd") as archive:
+        subprocess.run(["tar", "--extract"], input=archive.read(), cwd=directory, check=True)
+
+
 def run_program(packages: Path, directory: Path) -> None:
     """Runs the program against a new node, and checks that it imported `covey` from `packages`."""
     with covey.start(directory / "node", timeout=60) as client:
@@ -47,8 +52,7 @@ def run_program(packages: Path, directory: Path) -> None:
 @pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
 @pytest.mark.parametrize("commit", sorted({path.name for path in RECORDED.iterdir()} - WITHOUT_PACKAGE))
 def test_a_released_package_works_with_the_current_server(commit: str, tmp_path: Path) -> None:
-    with pa.input_stream(RELEASES / commit / "python.tar.zst", compression="zstd") as archive:
-        subprocess.run(["tar", "--extract"], input=archive.read(), cwd=tmp_path, check=True)
+    extract(commit, "python", tmp_path)
     run_program(tmp_path / "python", tmp_path)
 
 

@@ -105,7 +105,8 @@ async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
 async fn the_delta_source_of_a_release_resumes_and_catches_up() {
     for release in release::with_file(QuerySet::Resumed.file()) {
         let (root, lake) = (tempfile::tempdir().unwrap(), release.lake());
-        let mut node = Node::new(root.path(), 1).with(&["--allow-source", lake.path().to_str().unwrap()]);
+        let allowed = lake.directory.path().to_str().unwrap();
+        let mut node = Node::new(root.path(), 1).with(&["--allow-source", allowed]);
         release.data(node.dir());
         node.start(None);
         let terminal = Terminal::new(&node);

@@ -24,6 +24,13 @@ pub(crate) struct Release {
     directory: PathBuf,
 }
 
+/// The source files of a release. All releases and the Python tests use one path, so a lock is held until it is deleted.
+#[cfg(feature = "lake")]
+pub(crate) struct Lake {
+    pub(crate) directory: tempfile::TempDir,
+    _lock: File,
+}
+
 /// A set of queries in a release's script.
 #[derive(Clone, Copy)]
 pub(crate) enum QuerySet {
@@ -135,16 +142,21 @@ impl Release {
 
     /// Extracts the files of the sources to the absolute path in their stored definitions, which must not exist yet.
     #[cfg(feature = "lake")]
-    pub(crate) fn lake(&self) -> tempfile::TempDir {
+    pub(crate) fn lake(&self) -> Lake {
         let table = PathBuf::from(self.word_after("definitions.yaml", "\nfrom: "));
         let path = table.parent().unwrap();
-        let lake = tempfile::Builder::new()
+        let lock = File::create(path.with_extension("lock")).unwrap();
+        lock.lock().unwrap();
+        let directory = tempfile::Builder::new()
             .prefix(path.file_name().unwrap())
             .rand_bytes(0)
             .tempdir_in(path.parent().unwrap())
             .unwrap_or_else(|error| panic!("{error}; remove the directory if no other test run uses it"));
-        self.extract("lake.tar.zst", lake.path());
-        lake
+        self.extract("lake.tar.zst", directory.path());
+        Lake {
+            directory,
+            _lock: lock,
+        }
     }
 
     /// Extracts the top-level directory of an archive to `directory`.

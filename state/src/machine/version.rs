@@ -31,11 +31,14 @@ impl ClusterVersion {
     pub const V3: Self = Self(3);
     /// The version of release 0.4.
     pub const V4: Self = Self(4);
+    /// The version of release 0.5.
+    pub const V5: Self = Self(5);
     /// The newest version that this binary supports.
-    pub const CURRENT: Self = Self::V4;
+    pub const CURRENT: Self = Self::V5;
 
     /// The release (major, minor) that introduced each version, newest first.
-    const SINCE: [(Self, (u64, u64)); 4] = [
+    const SINCE: [(Self, (u64, u64)); 5] = [
+        (Self::V5, (0, 5)),
         (Self::V4, (0, 4)),
         (Self::V3, (0, 3)),
         (Self::V2, (0, 2)),
@@ -112,6 +115,7 @@ mod tests {
             ("0.2.0", ClusterVersion::V2),
             ("0.3.0", ClusterVersion::V3),
             ("0.4.0", ClusterVersion::V4),
+            ("0.5.0", ClusterVersion::V5),
             ("1.0.0-rc.1", ClusterVersion::CURRENT),
             ("unknown", ClusterVersion::V1),
         ] {

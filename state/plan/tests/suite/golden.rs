@@ -21,11 +21,15 @@ use covey_state::monitoring::monitor::{
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::topology::namespace::Policy;
 use covey_state::topology::{NodeState, Placement};
-use covey_state::{Change, Command, Value};
+use covey_state::{Change, ClusterVersion, Command, Value};
 
 use crate::suite::difference::differences;
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup, is_envelope};
+
+/// The cluster version of the traces, and the release of their nodes. Later releases must replay them identically.
+const VERSION: ClusterVersion = ClusterVersion::V4;
+const RELEASE: &str = "0.4.0";
 
 /// Identifiers that have been renamed since a release, with the names that the golden files keep.
 const RELEASED_NAMES: [(&str, &str); 6] = [
@@ -43,8 +47,15 @@ pub(crate) fn with_released_names(text: &str) -> String {
     RELEASED_NAMES.iter().fold(text.to_owned(), rename)
 }
 
+/// Makes the node that a command adds run [`RELEASE`].
+fn with_release(mut command: Command) -> Command {
+    if let Command::InitCluster { first: node, .. } | Command::RegisterNode(node) = &mut command {
+        RELEASE.clone_into(&mut node.binary);
+    }
+    command
+}
+
 /// A scenario being recorded: its state and the trace so far.
-#[derive(Default)]
 struct Scenario {
     world: TestGroup,
     trace: String,
@@ -52,10 +63,16 @@ struct Scenario {
     origin: Option<Origin>,
 }
 
+impl Default for Scenario {
+    fn default() -> Self {
+        Self::after([])
+    }
+}
+
 impl Scenario {
     /// Applies a command under a heading, and records the result.
     fn step(mut self, heading: &str, command: Command) -> Self {
-        let mut request = self.world.request(command);
+        let mut request = self.world.request(with_release(command));
         request.origin = self.origin.clone();
         let decision = self.world.apply(&request);
         let _ = writeln!(self.trace, "# {heading}");
@@ -81,8 +98,9 @@ impl Scenario {
     /// Applies commands without recording them.
     fn after(commands: impl IntoIterator<Item = Command>) -> Self {
         Self {
-            world: TestGroup::after(commands),
-            ..Self::default()
+            world: TestGroup::at_version(VERSION, commands.into_iter().map(with_release)),
+            trace: String::new(),
+            origin: None,
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn node(number: u64) -> NodeSpec {
         api_addr: format!("10.0.0.{number}:7400"),
         region: "eu".to_owned(),
         zone: format!("eu-{}", number % 3),
-        binary: "0.4.0".to_owned(),
+        binary: env!("CARGO_PKG_VERSION").to_owned(),
         certificate: None,
         serves_only: false,
     }
