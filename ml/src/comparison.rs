@@ -2,13 +2,15 @@
 //!
 //! The improvement of the candidate gets confidence bounds: a sequence if it is checked repeatedly, and a t-interval if it is
 //! checked once. The candidate passes if both bounds are above the tolerated loss, and fails if both are below. The variance is
-//! clustered by entity and by time; see [`crate::dependence`].
+//! clustered by entity and by time; see [`crate::dependence`]. A t-interval caps the gains and losses that would only widen it.
 //!
 //! Invariant: the standard error is never less than the effect of one more event, so a sample that has not yet shown a rare
 //! failure cannot prove its absence. With `days_min`, the same holds for one more day.
 
+mod capping;
 mod description;
 mod fixed_sample;
+pub mod retests;
 mod sequence;
 
 use crate::dependence::{Coverage, Dependence, Spread};
@@ -33,6 +35,9 @@ const GROWTH_MAX: f64 = 1e6;
 const GROWTH_STEP: f64 = 1.05;
 /// The distance from zero, in standard errors, from which one look establishes the sign of a bias.
 const KNOWN_SIGN_ERRORS: f64 = 3.0;
+/// The days from which a t-interval always allows for their differences. Capping would otherwise hide these from the test for
+/// clustering.
+const SAMPLE_DAYS_MIN: u64 = 5;
 
 /// What a candidate must achieve.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,13 +52,15 @@ pub struct Criterion {
     pub days_min: u32,
 }
 
-/// How often a comparison is made. This determines the test; both have an error rate of about 0.05 on each side.
+/// How often a comparison is made. This determines the test; each kind has an error rate of about 0.05 on each side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Looks {
     /// Again and again on a growing sample. The bounds are tightest when they can resolve the tolerance.
     Repeated,
     /// Once on a fixed sample. The bounds are narrower, but not valid for a second look.
     Once,
+    /// One of the few further looks after an undecided [`Self::Once`]; see [`retests`].
+    Retest,
 }
 
 /// The outcome of a comparison.
@@ -117,6 +124,8 @@ struct Difference {
     events: f64,
     /// The improvement that the confidence sequence is tuned to resolve.
     scale: f64,
+    /// The factors by which capping shortens the distances to the lower and the upper bound.
+    capping: (f64, f64),
 }
 
 impl Measured {
@@ -174,32 +183,25 @@ impl Criterion {
             Measured::new(new, candidate.labels, &dependence),
             Measured::new(old, baseline.labels, &dependence),
         );
-        let paired_spread = |sign: f64| {
-            let pairs = new.influence.terms.iter().zip(&old.influence.terms);
-            let terms: Vec<f64> = pairs.map(|(new, old)| new - sign * old).collect();
-            if self.days_min > 0 {
-                dependence.spread_across_days(&terms)
-            } else {
-                dependence.spread(&terms)
+        let gains = self.gains(&new, &old);
+        let spread = match &gains {
+            Some(gains) => self.spread(&dependence, gains),
+            None => {
+                let deviation = new.spread.variance.sqrt() + old.spread.variance.sqrt();
+                Spread {
+                    variance: deviation * deviation,
+                    ..new.spread.plus(&old.spread)
+                }
             }
         };
-        let spread = if !matches!(self.metric, Metric::Bias | Metric::CalibrationError) {
-            paired_spread(1.0)
-        } else if self.metric == Metric::Bias
-            && self.looks == Looks::Once
-            && new.has_known_sign()
-            && old.has_known_sign()
+        let coverage = dependence.coverage();
+        let mut difference = self.difference(&new, &old, spread, coverage);
+        if let Some(gains) = gains
+            && self.looks != Looks::Repeated
         {
-            paired_spread(new.influence.value.signum() * old.influence.value.signum())
-        } else {
-            // These take absolute values, and the noise of both models cancels only if their unknown signs agree.
-            let deviation = new.spread.variance.sqrt() + old.spread.variance.sqrt();
-            Spread {
-                variance: deviation * deviation,
-                ..new.spread.plus(&old.spread)
-            }
-        };
-        Ok(self.decide(&new, &old, spread, candidate.labels.len(), dependence.coverage()))
+            difference.capping = self.capping(&difference, &dependence, gains);
+        }
+        Ok(self.decide(&new, &old, &difference, candidate.labels.len(), coverage))
     }
 
     /// Compares two models on separate rows from the same population. This needs more rows than [`Criterion::paired`].
@@ -215,13 +217,9 @@ impl Criterion {
         let new = Measured::new(new, candidate.labels, &dependence);
         let old = Measured::new(old, baseline.labels, &self.metric.dependence(baseline)?);
         let rows = candidate.labels.len().min(baseline.labels.len());
-        Ok(self.decide(
-            &new,
-            &old,
-            new.spread.plus(&old.spread),
-            rows,
-            dependence.coverage(),
-        ))
+        let coverage = dependence.coverage();
+        let difference = self.difference(&new, &old, new.spread.plus(&old.spread), coverage);
+        Ok(self.decide(&new, &old, &difference, rows, coverage))
     }
 
     /// How many days rows with this coverage are short of `days_min`, if any.
@@ -230,17 +228,55 @@ impl Criterion {
         (missing > 0).then_some(missing)
     }
 
-    fn decide(
-        &self,
-        new: &Measured,
-        old: &Measured,
-        spread: Spread,
-        rows: usize,
-        coverage: Coverage,
-    ) -> Comparison {
-        let (candidate, baseline) = (new.influence.value, old.influence.value);
+    /// The influence values of the improvement. `None` for a metric with absolute values, in which the noise of both models
+    /// cancels only if their unknown signs agree.
+    fn gains(&self, new: &Measured, old: &Measured) -> Option<Vec<f64>> {
+        let has_known_signs = self.looks != Looks::Repeated && new.has_known_sign() && old.has_known_sign();
+        if self.metric == Metric::CalibrationError || (self.metric == Metric::Bias && !has_known_signs) {
+            return None;
+        }
+        let sign = |model: &Measured| match self.metric.direction() {
+            Direction::Higher => 1.0,
+            Direction::Lower => -1.0,
+            Direction::Zero => -model.influence.value.signum(),
+        };
+        let new_sign = sign(new);
+        let old_sign = sign(old);
+        let pairs = new.influence.terms.iter().zip(&old.influence.terms);
+        Some(pairs.map(|(new, old)| new_sign * new - old_sign * old).collect())
+    }
+
+    fn spread(&self, dependence: &Dependence, gains: &[f64]) -> Spread {
+        let days = dependence.coverage().days.unwrap_or(0);
+        if self.days_min > 0 || (self.looks != Looks::Repeated && days >= SAMPLE_DAYS_MIN) {
+            dependence.spread_across_days(gains)
+        } else {
+            dependence.spread(gains)
+        }
+    }
+
+    /// See [`Difference::capping`].
+    fn capping(&self, difference: &Difference, dependence: &Dependence, gains: Vec<f64>) -> (f64, f64) {
+        let uncapped = self.radius(difference, &difference.spread, 1.0);
+        if uncapped == 0.0 {
+            return difference.capping;
+        }
+        let bound = capping::Bound {
+            dependence,
+            spread: &|gains| self.spread(dependence, gains),
+            radius: &|spread| self.radius(difference, spread, 1.0),
+        };
+        let below = bound.capped_radius(&gains);
+        let losses: Vec<f64> = gains.into_iter().map(|gain| -gain).collect();
+        let above = bound.capped_radius(&losses);
+        (below / uncapped, above / uncapped)
+    }
+
+    fn difference(&self, new: &Measured, old: &Measured, spread: Spread, coverage: Coverage) -> Difference {
+        let candidate = new.influence.value;
+        let baseline = old.influence.value;
         let scales = [self.tolerance.abs(), baseline.abs() / 100.0];
-        let difference = Difference {
+        Difference {
             improvement: match self.metric.direction() {
                 Direction::Higher => candidate - baseline,
                 Direction::Lower | Direction::Zero => baseline.abs() - candidate.abs(),
@@ -251,12 +287,27 @@ impl Criterion {
             inflation: (new.inflation(), old.inflation()),
             events: new.events().min(old.events()),
             scale: scales.into_iter().find(|scale| *scale > 0.0).unwrap_or(0.01),
-        };
-        let (outcome, (lower, upper)) = (self.outcome(&difference, 1.0), self.bounds(&difference, 1.0));
+            capping: (1.0, 1.0),
+        }
+    }
+
+    fn decide(
+        &self,
+        new: &Measured,
+        old: &Measured,
+        difference: &Difference,
+        rows: usize,
+        coverage: Coverage,
+    ) -> Comparison {
+        let candidate = new.influence.value;
+        let baseline = old.influence.value;
+        let spread = difference.spread;
+        let outcome = self.outcome(difference, 1.0);
+        let (lower, upper) = self.bounds(difference, 1.0);
         let growths = std::iter::successors(Some(GROWTH_STEP), |growth| Some(growth * GROWTH_STEP));
         let growth = growths
             .take_while(|growth| outcome == Outcome::Insufficient && *growth <= GROWTH_MAX)
-            .find(|growth| self.outcome(&difference, *growth) != Outcome::Insufficient);
+            .find(|growth| self.outcome(difference, *growth) != Outcome::Insufficient);
         let more = |count: u64| growth.map(|growth| (count as f64 * (growth - 1.0)).ceil() as u64);
         let gross_loss =
             (GROSS_LOSS_TOLERANCES * self.tolerance.abs()).max(GROSS_LOSS_SHARE * baseline.abs());
@@ -289,7 +340,7 @@ impl Criterion {
     /// even if all days so far are alike, as those of a calm week are. It is at most the typical difference on one row, so that a
     /// copy need not wait.
     fn unusual_day_loss(&self, new: &Measured, spread: &Spread) -> f64 {
-        if self.days_min == 0 || self.looks == Looks::Once {
+        if self.days_min == 0 || self.looks != Looks::Repeated {
             return 0.0;
         }
         let row_difference = (spread.independent * new.influence.terms.len() as f64).sqrt();
@@ -314,20 +365,29 @@ impl Criterion {
         }
     }
 
-    fn bounds(&self, difference: &Difference, growth: f64) -> (f64, f64) {
+    /// The distance from the estimate to each bound without capping, if the improvement had this spread.
+    fn radius(&self, difference: &Difference, spread: &Spread, growth: f64) -> f64 {
         let resolution = difference.resolution / growth;
-        let variance = (difference.spread.variance / growth).max(resolution * resolution);
-        let degrees = difference.spread.degrees * growth;
-        let radius = match self.looks {
+        let variance = (spread.variance / growth).max(resolution * resolution);
+        let degrees = spread.degrees * growth;
+        let events = difference.events * growth;
+        match self.looks {
             Looks::Repeated => sequence::radius(variance, difference.scale, degrees),
-            Looks::Once => fixed_sample::radius(variance, difference.events * growth, degrees),
-        };
+            Looks::Once => fixed_sample::radius(fixed_sample::Z_ONCE, variance, events, degrees),
+            Looks::Retest => fixed_sample::radius(fixed_sample::Z_RETEST, variance, events, degrees),
+        }
+    }
+
+    fn bounds(&self, difference: &Difference, growth: f64) -> (f64, f64) {
+        let radius = self.radius(difference, &difference.spread, growth);
+        let below = radius * difference.capping.0;
+        let above = radius * difference.capping.1;
         let day = difference.day_resolution / growth;
-        let below = radius.max(sequence::radius(day * day, difference.scale, f64::INFINITY));
+        let below = below.max(sequence::radius(day * day, difference.scale, f64::INFINITY));
         let (new, old) = difference.inflation;
         (
             (difference.improvement - below - old / growth.sqrt()).max(-self.span()),
-            (difference.improvement + radius + new / growth.sqrt()).min(self.span()),
+            (difference.improvement + above + new / growth.sqrt()).min(self.span()),
         )
     }
 

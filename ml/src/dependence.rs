@@ -11,9 +11,10 @@ mod partition;
 mod spread;
 
 use self::entity_key::EntityKey;
-use self::partition::{Excess, Partition};
+use self::partition::Excess;
 use crate::error::{Error, Result};
 
+pub(crate) use partition::Partition;
 pub use spread::Spread;
 pub(crate) use spread::student_quantile;
 
@@ -142,6 +143,12 @@ impl Dependence {
 
     pub const fn coverage(&self) -> Coverage {
         self.coverage
+    }
+
+    /// The clusters of each key and period.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        let keys = self.keys.iter().map(|key| &key.entities);
+        keys.chain(self.periods.iter().map(|period| &period.blocks))
     }
 
     /// The variance of the sum of `terms`, which are one influence value per row. The key and the period that add the most apply.

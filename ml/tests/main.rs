@@ -9,6 +9,7 @@ mod dependence;
 mod drift;
 mod forest_explain;
 mod forest_kernel;
+mod gate;
 mod linear_explain;
 mod models;
 mod profile;

@@ -9,7 +9,7 @@ import numpy as np
 import pandas as pd
 import pytest
 from launcher import cli, wait_until
-from scipy import stats
+from scipy import optimize, stats
 
 import covey
 
@@ -65,6 +65,15 @@ def run_gate(client: covey.Client, name: str, cause: str, gate: covey.Gate, as_o
     return client.wait_for_pipeline(name)
 
 
+def best_lower_bound(gains):
+    """The largest t-bound among the samples whose gains are at most these."""
+
+    def negated(smaller):
+        return stats.t.ppf(0.95, len(smaller) - 1) * stats.sem(smaller) - smaller.mean()
+
+    return -optimize.minimize(negated, gains, bounds=[(None, it) for it in gains]).fun
+
+
 @pytest.mark.parametrize(("cause", "cluster"), [("taste", "customer"), ("weather", "event_time")])
 def test_a_gate_has_the_bounds_of_a_t_test_on_cluster_means(
     node: covey.Client, cause: str, cluster: str
@@ -72,7 +81,9 @@ def test_a_gate_has_the_bounds_of_a_t_test_on_cluster_means(
     comparison = run_gate(node, cause, cause, covey.Gate("mae"), "2026-01-31")["comparison"]
     holdout = ROWS.tail(10 * CUSTOMERS)
     gains = (holdout[cause] - ROWS[cause].head(14 * CUSTOMERS).mean()).abs()
-    low, high = stats.ttest_1samp(gains.groupby(holdout[cluster]).mean(), 0).confidence_interval(0.9)
+    means = gains.groupby(holdout[cluster]).mean().to_numpy()
+    low = best_lower_bound(means)
+    high = -best_lower_bound(-means)
     assert (comparison["lower"], comparison["upper"]) == pytest.approx((low, high), abs=(high - low) / 100)
     assert (comparison["days"], comparison["entities"]) == (10, CUSTOMERS)
 

@@ -3,7 +3,7 @@
 use super::sum_of_squares;
 
 #[derive(Debug, Clone)]
-pub(super) struct Partition {
+pub(crate) struct Partition {
     /// The cluster of each row, numbered from 0.
     clusters: Vec<u32>,
     count: usize,
@@ -27,7 +27,7 @@ impl Excess {
 
 impl Partition {
     /// Rows with equal values form a cluster.
-    pub(super) fn by<T: Ord>(values: impl Iterator<Item = T>) -> Self {
+    pub(crate) fn by<T: Ord>(values: impl Iterator<Item = T>) -> Self {
         let mut sorted: Vec<(T, usize)> = values.zip(0_usize..).collect();
         sorted.sort_unstable();
         let (mut clusters, mut count, mut concentration) = (vec![0_u32; sorted.len()], 0_usize, 0.0_f64);
@@ -56,7 +56,7 @@ impl Partition {
     }
 
     /// The cluster of each row.
-    pub(super) fn clusters(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = usize> {
         self.clusters.iter().map(|cluster| *cluster as usize)
     }
 
@@ -69,7 +69,7 @@ impl Partition {
     }
 
     /// The sum of each cluster's values.
-    pub(super) fn sums(&self, values: impl Iterator<Item = f64>) -> Vec<f64> {
+    pub(crate) fn sums(&self, values: impl Iterator<Item = f64>) -> Vec<f64> {
         let mut sums = vec![0.0; self.count];
         for (cluster, value) in self.clusters.iter().zip(values) {
             sums[*cluster as usize] += value;
