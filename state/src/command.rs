@@ -281,6 +281,8 @@ pub enum Command {
         #[n(1)] trigger: String,
         /// The event time it is started at.
         #[n(2)] as_of: Timestamp,
+        /// Since cluster version 5.
+        #[n(3)] #[serde(skip)] cause: Option<crate::jobs::pipeline::Cause>,
     },
     /// Data: advances a run if it is still at the stage of rank `from`.
     #[n(32)]

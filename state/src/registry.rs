@@ -169,6 +169,10 @@ pub struct Lineage {
     #[n(3)]
     #[serde(skip)]
     pub training: Option<Box<TrainingLineage>>,
+    /// For an imported model: the exclusive end of its training data in event time, if it was declared. Since cluster version 5.
+    #[n(4)]
+    #[serde(skip)]
+    pub trained_until: Option<Timestamp>,
 }
 
 /// The content of a new version.
@@ -233,6 +237,7 @@ impl VersionSpec {
         needs([
             (Feature::ExtendedTraining, !classes.is_empty()),
             (Feature::Lineage, lineage.training.is_some()),
+            (Feature::RetrainingLoop, lineage.trained_until.is_some()),
             (Feature::ModelImports, verification.is_some()),
             (Feature::Revisions, service_revision.is_some() || inputs_digest.is_some()),
             (Feature::TypedModels, typed.is_some()),

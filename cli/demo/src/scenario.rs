@@ -193,7 +193,7 @@ impl DemoScenario {
             self.replay_interval(timeline, replay, at, &phase).await?;
             if at >= drift_at {
                 drift_at += DRIFT_INTERVAL;
-                self.drift(replay, &phase).await?;
+                self.drift(replay, at, &phase).await?;
             }
             if month <= period.last_month() && at >= month_start(month + 1) {
                 phase.println(&self.tally.month_line(month)?);
@@ -204,11 +204,11 @@ impl DemoScenario {
                 phase.step();
             }
         }
-        self.drift(replay, &phase).await?;
+        self.drift(replay, at, &phase).await?;
         let (cluster, log) = chaos.join().await?;
         self.cluster = Some(cluster);
         self.findings.join_catchup_ms = log.join_catchup.map_or(0.0, millis);
-        self.findings.events = log.events;
+        self.findings.events.extend(log.events);
         phase.end(&format!("{} predictions", self.tally.predictions));
         Ok(())
     }
@@ -261,7 +261,7 @@ impl DemoScenario {
     }
 
     /// Flushes and scores all windows, waits for a retraining that this may start, and sends the labels.
-    async fn drift<'y>(&mut self, replay: &mut Replay<'y>, phase: &DemoPhase) -> Result<()> {
+    async fn drift<'y>(&mut self, replay: &mut Replay<'y>, at: i64, phase: &DemoPhase) -> Result<()> {
         let started = Instant::now();
         // Outcomes are the training examples of a retraining, so all of them must be pushed first.
         let outcomes = replay.all_outcomes();
@@ -273,9 +273,17 @@ impl DemoScenario {
         let runs = training::check_drift(&self.fleet).await?;
         for run in runs.iter().skip(self.findings.runs.len()) {
             phase.println(&format!(
-                "drift: run {} {} (candidate {:.4}, champion {:.4})",
-                run.number, run.stage, run.candidate_metric, run.champion_metric
+                "{}: run {} {} (candidate {:.4}, champion {:.4})",
+                run.cause, run.number, run.stage, run.candidate_metric, run.champion_metric
             ));
+            if run.stage == "promoted" {
+                self.findings.events.push(Event {
+                    // A retest takes all stored labels, so its period can end after the replayed time.
+                    at_micros: run.as_of_micros.min(at),
+                    what: DemoEventKind::Retrained,
+                    text: format!("version {} becomes champion", run.candidate),
+                });
+            }
         }
         self.findings.runs = runs;
         self.findings.add_time("drift and retraining", started);
@@ -313,14 +321,6 @@ impl DemoScenario {
         let is_active = |node: &&v1::Node| node.state() == v1::NodeState::Active;
         findings.nodes_at_end = status.nodes.iter().filter(is_active).count();
         findings.retries = self.fleet.retries();
-        let retrained = |run: &v1::PipelineRun| Event {
-            at_micros: run.as_of_micros,
-            what: DemoEventKind::Retrained,
-            text: format!("version {} becomes champion", run.candidate),
-        };
-        let promoted = findings.runs.iter().filter(|run| run.stage == "promoted");
-        let promoted: Vec<Event> = promoted.map(retrained).collect();
-        findings.events.extend(promoted);
         findings.events.sort_by_key(|event| event.at_micros);
         Report::new(&self.tally, &self.findings, counted, comparison)
     }

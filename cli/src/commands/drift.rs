@@ -218,7 +218,16 @@ impl Drift {
 
 fn alerts(alerts: Vec<v1::Alert>) -> Listing {
     let mut listing = Listing::new(&[
-        "at", "monitor", "model", "version", "window", "features", "segments", "faults",
+        "at",
+        "monitor",
+        "model",
+        "version",
+        "window",
+        "features",
+        "segments",
+        "faults",
+        "run",
+        "skip reason",
     ]);
     for alert in alerts {
         listing.row([
@@ -230,6 +239,8 @@ fn alerts(alerts: Vec<v1::Alert>) -> Listing {
             alert.features.into(),
             drifted_segments(&alert.segments),
             alert.faults.into(),
+            alert.run.into(),
+            text(&alert.skip_reason),
         ]);
     }
     listing

@@ -43,6 +43,9 @@ pub enum Pipeline {
         /// Reason to record with the run
         #[arg(long, default_value = "started by hand")]
         reason: String,
+        /// Train nothing, and test the newest undecided candidate again on the labels that have arrived since
+        #[arg(long)]
+        retest: bool,
         /// How long to wait for the run to finish
         #[arg(long, value_name = "LENGTH")]
         wait: Option<TimeSpan>,
@@ -71,6 +74,7 @@ impl Pipeline {
                 name,
                 as_of,
                 reason,
+                retest,
                 wait,
             } => {
                 let as_of_micros = as_of.map_or(0, Timestamp::micros);
@@ -78,6 +82,7 @@ impl Pipeline {
                     name,
                     as_of_micros,
                     reason,
+                    retest,
                 };
                 let started = client.monitoring().start_pipeline(request).await?.into_inner();
                 let run = match wait {
@@ -196,7 +201,7 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
             format_time_span(pipeline.cooldown_micros).into(),
             schedule.into(),
             (pipeline.paused || owned.state == "paused").into(),
-            pipeline.predict.as_ref().map(|it| it.deployment.clone()).into(),
+            deployment(pipeline).into(),
             pipeline.predict.as_ref().map(|it| it.into.clone()).into(),
             owned.owner.into(),
             owned.reason.into(),
@@ -205,6 +210,15 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
         ]);
     }
     listing
+}
+
+/// The deployment that a pipeline predicts with or retrains for.
+fn deployment(pipeline: &v1::Pipeline) -> Option<String> {
+    match &pipeline.predict {
+        Some(predict) => Some(predict.deployment.clone()),
+        None if pipeline.deployment.is_empty() => None,
+        None => Some(pipeline.deployment.clone()),
+    }
 }
 
 fn run_listing(runs: &[v1::PipelineRun], output: Output) -> Listing {
@@ -223,6 +237,7 @@ fn run_listing(runs: &[v1::PipelineRun], output: Output) -> Listing {
         "gate",
         "started",
         "reason",
+        "retest of",
     ]);
     for run in runs {
         listing.row([
@@ -240,6 +255,7 @@ fn run_listing(runs: &[v1::PipelineRun], output: Output) -> Listing {
             run.comparison.as_ref().map(|it| it.outcome.clone()).into(),
             timestamp_json(run.started_at_micros),
             reason(run).into(),
+            run.retest_of.into(),
         ]);
     }
     listing

@@ -18,7 +18,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::jobs::dataset::DatasetManifest;
-use covey_state::jobs::pipeline::Pipeline;
+use covey_state::jobs::pipeline::{Cause, Pipeline};
 use covey_state::monitoring::monitor::Monitor;
 use covey_state::{ClusterFeature, GroupId, Key, Record, Timestamp};
 use covey_training::{custom_jobs, pipelines};
@@ -320,7 +320,12 @@ impl Monitoring for MonitoringApi {
         pipelines.retain(|pipeline| visibility.lists(ObjectKind::Pipeline, &pipeline.name));
         let owners = covey_ops::owners::of_pipelines(&self.context, &caller, &visibility, &pipelines).await;
         let pipelines = pipelines.into_iter().map(v1::Pipeline::from).collect();
-        Ok(Response::new(v1::ListPipelinesReply { pipelines, owners }))
+        let cluster_version = self.context.control.current().version().get();
+        Ok(Response::new(v1::ListPipelinesReply {
+            pipelines,
+            owners,
+            cluster_version,
+        }))
     }
 
     async fn start_pipeline(
@@ -332,13 +337,18 @@ impl Monitoring for MonitoringApi {
             name,
             as_of_micros,
             reason,
+            retest,
         } = request.into_inner();
         let requested = Some(as_of_micros)
             .filter(|micros| *micros != 0)
             .map(Timestamp::from_micros);
         let as_of = requested.unwrap_or_else(|| self.context.clock.now());
         let trigger = if reason.is_empty() { format!("started by {}", caller.by) } else { reason };
-        let run = pipelines::start(&self.context, &caller, &name, as_of, trigger).await?;
+        let run = if retest {
+            pipelines::start_retest(&self.context, &caller, &name, as_of, trigger).await?
+        } else {
+            pipelines::start(&self.context, &caller, &name, as_of, trigger, Cause::User).await?
+        };
         Ok(Response::new(run.into()))
     }
 

@@ -4,6 +4,8 @@
 //! manifest. They do not depend on the node, the number of threads, or later writes.
 
 mod assembly;
+mod count;
+mod default_label;
 mod destination;
 mod examples;
 mod file_spine;
@@ -30,6 +32,7 @@ pub mod worker;
 
 use std::time::Duration;
 
+pub use count::{ExampleCount, count_examples};
 use covey_cluster::Consistency;
 use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
@@ -41,6 +44,7 @@ use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
 pub use grid_spine::grid_rows;
 use inputs::BuildInputs;
+pub use inputs::BuildOptions;
 pub use memory::run_parts_max;
 pub use rebuild::{for_model, verify};
 pub use registration::is_erased_since;
@@ -60,13 +64,14 @@ pub async fn build(
     ctx: &Context,
     caller: &Caller,
     spec: DatasetSpec,
+    options: BuildOptions,
     hidden: MaskPredicate<'_>,
     progress: impl Fn(u64, u64) + Send + Sync,
 ) -> Result<(DatasetManifest, Vec<String>), Failure> {
     if !job::is_supported(ctx) {
         return build_in_request(ctx, caller, spec, hidden, &progress).await;
     }
-    let id = job::submit(ctx, caller, spec, None, hidden).await?;
+    let id = job::submit(ctx, caller, spec, options, hidden).await?;
     job::wait(ctx, caller, &id, &progress).await
 }
 
@@ -80,7 +85,7 @@ fn build_in_request<'a>(
 ) -> BoxFuture<'a, Result<(DatasetManifest, Vec<String>), Failure>> {
     Box::pin(async move {
         let caller = &with_step_deadline(caller);
-        let inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
+        let inputs = BuildInputs::pin(ctx, caller, &mut spec, BuildOptions::default(), hidden).await?;
         let plan = parts::plan(ctx, caller, &spec, &inputs).await?;
         let [part] = plan.parts.as_slice() else {
             // The cluster was raised to version 3 meanwhile, so a retry runs as a job.

@@ -24,6 +24,7 @@ mod quality;
 mod references;
 mod repetition;
 mod replay;
+mod retraining;
 mod row_keys;
 mod scorer;
 mod tallies;
@@ -62,6 +63,7 @@ pub use quality::{
     query_column,
 };
 pub use replay::replay;
+pub use retraining::faulty_windows;
 pub use row_keys::row_keys;
 pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};

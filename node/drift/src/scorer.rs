@@ -14,9 +14,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
-use covey_runtime::pipeline_trigger;
 use covey_runtime::record_watch::{RecordChange, RecordWatch};
-use covey_state::monitoring::monitor::{Alert, DriftReport, DriftSummary, Monitor};
+use covey_state::monitoring::monitor::{DriftReport, DriftSummary, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::{ClusterFeature, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
@@ -26,7 +25,7 @@ use super::evaluation::Evaluation;
 use super::references::References;
 use super::window_close::{Due, FlushTracker, is_over};
 use super::windows::Windows;
-use super::{WINDOW_MICROS_DEFAULT, monitor_of, verdict, window_micros_of};
+use super::{WINDOW_MICROS_DEFAULT, monitor_of, retraining, verdict, window_micros_of};
 
 /// How often the actor checks whether anything has been flushed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -303,13 +302,17 @@ impl ScorerState {
             report.remove_v4_results();
         }
         let alert = monitor.filter(|_| !report.is_preliminary());
-        let alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &report));
-        if let (Some(monitor), Some(alert)) = (monitor, &alert) {
+        let mut alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &report));
+        if let (Some(monitor), Some(alert)) = (monitor, &mut alert) {
             let length = report
                 .details
                 .as_ref()
                 .map_or(monitor.window_micros, |it| it.window_micros);
-            self.raise(name, monitor, alert, length).await?;
+            tracing::warn!(deployment = name, monitor = monitor.name, features = ?alert.features, "drift alert");
+            let action = retraining::act_on(&self.context, monitor, alert, length).await?;
+            if cluster.supports(ClusterFeature::RetrainingLoop) {
+                alert.action = Some(Box::new(action));
+            }
         }
         if cluster.lacks(ClusterFeature::DriftDetails) {
             verdict::remove_v3_results(&mut report);
@@ -326,46 +329,5 @@ impl ScorerState {
             .propose_unique(&caller, groups.group_of_name(name), command)
             .await
             .map(drop)
-    }
-
-    /// Starts the monitor's pipeline, as of the end of the window. A pipeline that is running or cooling down is not started
-    /// again.
-    async fn raise(
-        &self,
-        name: &str,
-        monitor: &Monitor,
-        alert: &Alert,
-        window_micros: i64,
-    ) -> Result<(), Failure> {
-        tracing::warn!(deployment = name, monitor = monitor.name, features = ?alert.features, "drift alert");
-        let Some(pipeline) = &monitor.pipeline else {
-            return Ok(());
-        };
-        let catalog = self.context.control.current();
-        if !alert.faults.is_empty() && catalog.pipelines.get(pipeline).is_some_and(|it| it.skip_faults) {
-            tracing::warn!(pipeline, faults = ?alert.faults, "pipeline not started, because inputs are broken");
-            return Ok(());
-        }
-        let as_of = alert.window.plus_micros(window_micros);
-        let identity = format!(
-            "alert {}/{}/{}",
-            monitor.name,
-            alert.version,
-            alert.window.micros()
-        );
-        let caller = pipeline_trigger::deterministic_caller(&identity, "drift")
-            .on_behalf_of("drift", format!("monitor {}", monitor.name));
-        let trigger = format!("drift of deployment {name}, version {}", alert.version);
-        match pipeline_trigger::start(&self.context, &caller, pipeline, as_of, trigger).await {
-            Ok(run) => tracing::info!(pipeline, run, "pipeline started by drift"),
-            Err(Failure::Rejected(rejection)) => {
-                tracing::debug!(pipeline, %rejection, "pipeline not started")
-            }
-            Err(Failure::NotFound { .. }) => {
-                tracing::warn!(pipeline, "the monitor's pipeline does not exist")
-            }
-            Err(failure) => return Err(failure),
-        }
-        Ok(())
     }
 }

@@ -187,6 +187,7 @@ pub(super) fn alert(
         at: Timestamp::default(),
         segments,
         faults: report.faults().to_vec(),
+        action: None,
     })
 }
 

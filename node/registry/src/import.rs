@@ -23,7 +23,7 @@ use covey_state::registry::{
 };
 use covey_state::time_span::DAY;
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterFeature, DataType, Digest};
+use covey_state::{ClusterFeature, DataType, Digest, Timestamp};
 use futures::future::BoxFuture;
 
 use crate::python;
@@ -67,6 +67,8 @@ pub struct Import {
     pub masked_inputs: Vec<String>,
     /// What was recorded about the original object.
     pub typed: Option<TypedSignature>,
+    /// The exclusive end of the model's training data, in event time.
+    pub trained_until: Option<Timestamp>,
 }
 
 impl Import {
@@ -84,6 +86,7 @@ impl Import {
             expected: None,
             masked_inputs: Vec::new(),
             typed: None,
+            trained_until: None,
         }
     }
 
@@ -109,6 +112,7 @@ impl Import {
             service_revision: Some(wire.service_revision).filter(|number| *number > 0),
             inputs: wire.inputs,
             masked_inputs: wire.masked_inputs,
+            trained_until: wire.trained_until_micros.map(Timestamp::from_micros),
             typed: wire.typed_signature.map(TypedSignature::try_from).transpose()?,
             reference: wire.reference.map(Artifact::try_from).transpose()?,
             alias: non_empty(wire.alias),
@@ -179,6 +183,10 @@ pub fn prepare<'a>(
         check_typed(context, &scorer, &spec)?;
         bind_service(context, caller, &mut spec).await?;
         record_masked(context, &import.masked_inputs, &mut spec)?;
+        let cluster = context.control.current().version();
+        if cluster.supports(ClusterFeature::RetrainingLoop) {
+            spec.lineage.trained_until = import.trained_until;
+        }
         let mut scorer = start_scorer(context, caller, &import, scorer).await?;
         let mut files = import.files;
         if let Some(expected) = import.expected {

@@ -18,7 +18,7 @@ use tonic::service::Routes;
 /// A background loop. It is restarted after a panic, and dropped when the node stops.
 type Loop = fn(Context) -> BoxFuture<'static, ()>;
 
-const LOOPS: [(&str, Loop); 29] = [
+const LOOPS: [(&str, Loop); 30] = [
     ("alertmanager refresh", alerts::run_alertmanager_refresh),
     ("alerts", alerts::run_alerting),
     ("artifact repair", durability::run_replication_monitor),
@@ -30,6 +30,7 @@ const LOOPS: [(&str, Loop); 29] = [
     ("erasure", erasure::run_purger),
     ("garbage collection", covey_ops::garbage::run),
     ("outage alerts", alerts::run_outage_alerts),
+    ("pipeline retests", pipelines::run_retests),
     ("pipeline schedules", pipelines::run_schedules),
     ("recovered groups", covey_ops::repair::run),
     ("replaced rows", covey_features::load::cleanup::run),

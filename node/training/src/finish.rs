@@ -84,6 +84,7 @@ pub(super) async fn register(
             dataset: Some((dataset.spec.name.clone(), dataset.version)),
             view_versions: dataset.view_versions.clone(),
             training: None,
+            trained_until: None,
         },
         metrics: metrics.clone(),
         profile: Some(profile.digest),

@@ -3,10 +3,14 @@
 //!
 //! Invariant: every stage is idempotent, so that after a change of leader the new leader continues the run with the same result.
 
+mod champions;
+mod deployment;
 mod diagnosis;
 mod gate;
 mod leakage;
 mod ranges;
+mod retest;
+mod retest_poller;
 mod run;
 mod scheduler;
 
@@ -22,13 +26,15 @@ use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::schedule;
 use covey_state::catalog::Removable;
-use covey_state::jobs::pipeline::{Pipeline, PipelineRun, Stage};
+use covey_state::jobs::pipeline::{Cause, Pipeline, PipelineRun, Stage};
 use covey_state::topology::schedule::Schedule;
 use covey_state::{Command, Key, Record, Timestamp};
 use futures::future::BoxFuture;
 
 pub use self::diagnosis::{ignored_parameters, predictable_failures};
 pub use self::gate::ineffective_margin;
+pub use self::retest::start as start_retest;
+pub use self::retest_poller::run as run_retests;
 pub(crate) use self::run::RunExecutor;
 pub use self::run::build_job_spec;
 pub use self::scheduler::run as run_schedules;
@@ -86,8 +92,9 @@ pub async fn start(
     name: &str,
     as_of: Timestamp,
     trigger: String,
+    cause: Cause,
 ) -> Result<PipelineRun, Failure> {
-    let number = pipeline_trigger::start(context, caller, name, as_of, trigger).await?;
+    let number = pipeline_trigger::start(context, caller, name, as_of, trigger, cause).await?;
     run(context, caller, name, number).await
 }
 
@@ -103,7 +110,7 @@ async fn start_scheduled(
     let newest = runs(context, &Caller::internal("schedule"), name)
         .await?
         .into_iter()
-        .next();
+        .find(|run| run.retest().is_none());
     let number = match newest {
         Some(run) if run.as_of >= due => return Ok(true),
         Some(run) if !run.stage.is_final() => return Ok(false),
@@ -115,7 +122,7 @@ async fn start_scheduled(
     let caller = deterministic_caller(&operation, "schedule")
         .on_behalf_of("schedule", format!("schedule {}", schedule.cron));
     let trigger = format!("schedule {} {}", schedule.cron, schedule.time_zone);
-    match start(context, &caller, name, due, trigger).await {
+    match start(context, &caller, name, due, trigger, Cause::Schedule).await {
         Ok(_) => Ok(true),
         Err(Failure::Rejected(refusal)) => {
             tracing::info!(pipeline = name, %refusal, "scheduled run skipped");

@@ -35,10 +35,10 @@ impl RowOrigins {
         }
     }
 
-    /// The memory per row: each column with its cluster numbers, and scratch space for sorting.
+    /// The memory per row: each column with its cluster numbers, and scratch space for sorting and capping.
     pub(crate) fn row_bytes(&self) -> u64 {
         if self.time_column.is_some() {
-            20 * (self.key_columns.len() as u64 + 2)
+            20 * (self.key_columns.len() as u64 + 3)
         } else {
             0
         }

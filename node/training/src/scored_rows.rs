@@ -1,7 +1,10 @@
 //! A model's predictions for the labeled rows of a dataset. Pure.
 
+use std::ops::Range;
+
 use covey_ml::Output;
 use covey_ml::quality::Sample;
+use covey_state::Timestamp;
 
 use super::row_origins::RowOrigins;
 
@@ -19,7 +22,35 @@ pub(crate) struct ScoredRows {
     pub(crate) origins: RowOrigins,
 }
 
+/// Keeps the marked rows of a row-major table, which may have no columns.
+fn retain_rows<T>(values: &mut Vec<T>, is_kept: &[bool]) {
+    let width = values.len() / is_kept.len();
+    let mut marks = is_kept.iter().flat_map(|mark| std::iter::repeat_n(*mark, width));
+    values.retain(|_| marks.next() == Some(true));
+}
+
 impl ScoredRows {
+    /// Removes the rows in these ascending periods, and returns their number.
+    pub(crate) fn remove_periods(&mut self, periods: &[Range<Timestamp>]) -> usize {
+        let is_outside = |time: &i64| {
+            let next = periods.partition_point(|period| period.end.micros() <= *time);
+            periods
+                .get(next)
+                .is_none_or(|period| *time < period.start.micros())
+        };
+        let is_kept: Vec<bool> = self.origins.times.iter().map(is_outside).collect();
+        let removed = is_kept.iter().filter(|is_kept| !**is_kept).count();
+        if removed > 0 {
+            retain_rows(&mut self.labels, &is_kept);
+            retain_rows(&mut self.predictions, &is_kept);
+            retain_rows(&mut self.probabilities, &is_kept);
+            retain_rows(&mut self.queries, &is_kept);
+            retain_rows(&mut self.origins.entities, &is_kept);
+            retain_rows(&mut self.origins.times, &is_kept);
+        }
+        removed
+    }
+
     /// Treats a binary classifier as a multiclass one if a label is a third class, so that such rows count as errors.
     pub(crate) fn allow_unseen_classes(mut self) -> Self {
         if self.output == Output::Probability && self.labels.iter().any(|label| *label > 1.0) {

@@ -203,6 +203,8 @@ impl From<Alert> for v1::Alert {
             ..v1::SegmentDrift::default()
         };
         Self {
+            run: alert.run(),
+            skip_reason: alert.action.and_then(|it| it.run.err()).unwrap_or_default(),
             monitor: alert.monitor,
             version: alert.version.number,
             model: alert.version.model,

@@ -2,7 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::jobs::custom_job::Program;
-use covey_state::jobs::pipeline::{Pipeline, PipelineRun, Predict, PredictInput, Stage};
+use covey_state::jobs::pipeline::{Cause, Pipeline, PipelineRun, Predict, PredictInput, Stage};
 use covey_state::topology::schedule::Schedule;
 
 use super::InvalidField;
@@ -40,6 +40,8 @@ impl TryFrom<v1::Pipeline> for Pipeline {
             paused: pipeline.paused,
             skip_faults: pipeline.skip_faults,
             owner: None,
+            deployment: Some(pipeline.deployment).filter(|name| !name.is_empty()),
+            champion_features: pipeline.champion_features,
         })
     }
 }
@@ -140,6 +142,8 @@ impl From<Pipeline> for v1::Pipeline {
             predict: pipeline.predict.map(|predict| (*predict).into()),
             paused: pipeline.paused,
             skip_faults: pipeline.skip_faults,
+            deployment: pipeline.deployment.unwrap_or_default(),
+            champion_features: pipeline.champion_features,
         }
     }
 }
@@ -155,6 +159,10 @@ fn without_stage(run: &PipelineRun) -> v1::PipelineRun {
         updated_at_micros: run.updated_at.micros(),
         champion: run.gate.as_ref().map_or(0, |gate| gate.champion),
         comparison: run.gate.clone().map(|gate| gate.comparison.into()),
+        cause: run.cause.map(Cause::name).unwrap_or_default().to_owned(),
+        retest_of: run.retest().map(|retest| retest.of),
+        look: if run.cause.is_some() { run.look() } else { 0 },
+        candidate: run.retest().map_or(0, |retest| retest.candidate),
         ..v1::PipelineRun::default()
     }
 }
@@ -255,6 +263,8 @@ mod tests {
             predict: None,
             paused: lookback_micros.is_some(),
             skip_faults: lookback_micros.is_some(),
+            deployment: lookback_micros.map(|_| "live".to_owned()),
+            champion_features: lookback_micros.is_some(),
             owner: None,
         }
     }
@@ -281,6 +291,8 @@ mod tests {
         let trigger = "drift".to_owned();
         let (pipeline, number) = (pipeline(None), 4);
         let run = PipelineRun {
+            cause: None,
+            retested_by: None,
             pipeline,
             number,
             trigger,

@@ -102,6 +102,7 @@ impl From<v1::Lineage> for Lineage {
             dataset: non_empty(lineage.dataset).map(|name| (name, lineage.dataset_version)),
             view_versions: lineage.view_versions,
             training: lineage.training.map(|it| Box::new(it.into())),
+            trained_until: lineage.trained_until_micros.map(Timestamp::from_micros),
         }
     }
 }
@@ -115,6 +116,7 @@ impl From<Lineage> for v1::Lineage {
             dataset_version,
             view_versions: lineage.view_versions,
             training: lineage.training.map(|it| (*it).into()),
+            trained_until_micros: lineage.trained_until.map(Timestamp::micros),
         }
     }
 }
@@ -297,6 +299,7 @@ mod tests {
             },
         ];
         let lineage = Lineage {
+            trained_until: Some(Timestamp::from_micros(7)),
             job: Some("j".to_owned()),
             dataset: Some(("d".to_owned(), 4)),
             view_versions: [("weather".to_owned(), 2)].into(),

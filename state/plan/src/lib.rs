@@ -177,7 +177,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Log(command) => drift::change_log(draft, command),
         Command::KeepReceipt(receipt) => deployment::keep_receipt(receipt),
         Command::RecordLabels { deployment, window_micros, labels } => drift::record_labels(draft, deployment, *window_micros, labels),
-        Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),
+        Command::StartPipeline { pipeline, trigger, as_of, cause } => pipeline::start(draft, pipeline, trigger, *as_of, *cause),
         Command::AdvancePipeline { name, number, from, stage } => pipeline::advance(draft, (name, *number), *from, stage),
         Command::FinishGate(command) => pipeline::finish_gate(draft, command),
     }

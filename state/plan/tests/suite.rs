@@ -42,6 +42,7 @@ mod replication;
 mod residency;
 mod restore;
 mod retention;
+mod retraining;
 mod rollouts;
 mod samples;
 mod score_pairs;

@@ -139,13 +139,13 @@ impl Command {
             Self::Scale(_, _) => facts(Autoscaling.since(), INTERNAL, Nothing),
             Self::Approval(command) => nested::approval(command),
             Self::ScorePairs(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.change.is_clustered())]), INTERNAL, Nothing),
-            Self::FinishGate(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.result.comparison.coverage.is_some())]), INTERNAL, Nothing),
+            Self::FinishGate(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.result.comparison.coverage.is_some()), (RetrainingLoop, it.result.holdout.is_some())]), INTERNAL, Nothing),
             Self::KeepReceipt(_) => facts(DeploymentOutputs.since(), INTERNAL, Nothing),
             Self::PutMonitor(monitor) => definitions::monitor(monitor),
             Self::FlushDrift { deployment: _, source: _, sequence: _, windows: _, predictions: _, served, details } =>
                 facts(needs([(PredictionLog, served.is_some()), (DriftDetails, !details.is_empty()), (DriftNoise, details.iter().any(|it| !it.entities.is_empty()))]), INTERNAL, Nothing),
             Self::ReportDrift { deployment: _, version: _, window: _, report, alert } =>
-                facts(needs([(PreliminaryReports, report.preliminary.is_some()), (DriftDetails, report.has_v3_results() || alert.iter().any(|it| !it.segments.is_empty())), (DriftNoise, report.has_v4_results() || alert.iter().any(|it| !it.faults.is_empty()))]), INTERNAL, Nothing),
+                facts(needs([(PreliminaryReports, report.preliminary.is_some()), (DriftDetails, report.has_v3_results() || alert.iter().any(|it| !it.segments.is_empty())), (DriftNoise, report.has_v4_results() || alert.iter().any(|it| !it.faults.is_empty())), (RetrainingLoop, alert.iter().any(|it| it.action.is_some()))]), INTERNAL, Nothing),
             Self::RecordLabels { deployment, window_micros: _, labels: _ } => facts(ALWAYS, write("record labels").on(Deployment, deployment), Nothing),
             Self::SubmitLabels(batch) => facts(LabelPolicies.since(), write("record labels").on(Deployment, &batch.deployment), Nothing),
             Self::Log(_) => facts(SpreadLogs.since(), INTERNAL, Nothing),
@@ -159,7 +159,7 @@ impl Command {
             Self::FinishPrediction(prediction) => finished_prediction(prediction),
             Self::CancelJob { id } => facts(ALWAYS, alter("cancel job").on(Job, id), Nothing),
             Self::PutPipeline(pipeline) => definitions::pipeline(pipeline),
-            Self::StartPipeline { pipeline, trigger: _, as_of: _ } => facts(definitions::pipeline(pipeline).version, write("start pipeline").on(Pipeline, &pipeline.name), Nothing),
+            Self::StartPipeline { pipeline, trigger: _, as_of: _, cause } => facts(definitions::pipeline(pipeline).version.max(needs([(RetrainingLoop, cause.is_some())])), write("start pipeline").on(Pipeline, &pipeline.name), Nothing),
         }
     }
 }

@@ -178,6 +178,7 @@ pub(crate) fn pipeline(pipeline: &Pipeline) -> Definition<'_> {
     Definition::named("name", &pipeline.name)
         .uses("model", [&pipeline.model])
         .uses("dataset", [&pipeline.dataset])
+        .uses("deployment", &pipeline.deployment)
         .uses("predict.deployment", predict.map(|it| &it.deployment))
         .uses("predict.into", predict.map(|it| &it.into))
         .reads("predict", predict.map(|it| &it.input))

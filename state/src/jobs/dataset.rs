@@ -169,7 +169,7 @@ pub struct DatasetManifest {
     #[n(13)]
     #[serde(skip)]
     pub service_revision: Option<u64>,
-    /// For a labeled set from a prediction log: the deployment's label policy, if it had one, and the maturity cutoff.
+    /// The label policy that applied to its examples, if any, and the maturity cutoff.
     #[n(14)]
     #[serde(skip)]
     pub labels: Option<LabelRule>,

@@ -1,8 +1,10 @@
 //! Pipelines that retrain a model (dataset, training, gate, promotion) or write batch predictions to a view. Every step is an
 //! entry in the log.
 //!
-//! Invariants: a pipeline has at most one open run; stages only move forward; a stale driver's transition is rejected, because
-//! each transition names its source stage.
+//! Invariants: a pipeline has at most one open run, except that one more can wait behind a retest; stages only move forward; a
+//! stale driver's transition is rejected, because each transition names its source stage.
+
+mod cause;
 
 use std::collections::BTreeMap;
 
@@ -13,8 +15,10 @@ use crate::access::{Object, ObjectKind, WorkOwner};
 use crate::id::Timestamp;
 use crate::jobs::custom_job::Program;
 use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
-use crate::serving::comparison::Comparison;
+use crate::serving::comparison::{Comparison, Outcome};
 use crate::topology::schedule::Schedule;
+
+pub use self::cause::{Cause, Retest};
 
 /// The metrics that a gate can compare below cluster version 3.
 pub const LEGACY_GATE_METRICS: [&str; 11] = [
@@ -110,6 +114,15 @@ pub struct Pipeline {
     #[n(19)]
     #[serde(skip)]
     pub owner: Option<WorkOwner>,
+    /// The deployment whose label policy, rollouts and input faults apply to the runs. Since cluster version 5.
+    #[n(22)]
+    #[serde(skip)]
+    pub deployment: Option<String>,
+    /// Whether the candidate gets the champion's features instead of the service's current ones. Since cluster version 5.
+    #[n(23)]
+    #[cbor(skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub champion_features: bool,
 }
 
 /// A batch prediction whose result is written to a view.
@@ -157,6 +170,7 @@ impl Pipeline {
         let Self {
             name: _, model: _, alias: _, dataset: _, lookback_micros: _, algorithm: _, parameters: _, seed: _, exclude: _, holdout_micros: _,
             gate_metric, gate_margin: _, gate_days_min, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, skip_faults, owner,
+            deployment, champion_features,
         } = self;
         needs([
             (Feature::ClusteredComparisons, gate_days_min.is_some()),
@@ -167,8 +181,14 @@ impl Pipeline {
             (Feature::LabelPolicies, label_maturity_micros.is_some()),
             (Feature::Projects, run.iter().any(|it| it.project.is_some())),
             (Feature::ScheduledPredictions, predict.is_some() || *paused || !LEGACY_GATE_METRICS.contains(&gate_metric.as_str())),
+            (Feature::RetrainingLoop, deployment.is_some() || *champion_features),
             (Feature::Owners, owner.is_some() || self.owner().is_some_and(|it| it.secret().is_some())),
         ])
+    }
+
+    /// The name of the dataset that has the holdout sets.
+    pub fn holdout_dataset(&self) -> String {
+        format!("{}-holdout", self.dataset)
     }
 
     /// The owner, whose permissions apply to each run.
@@ -196,6 +216,21 @@ pub struct GateResult {
     pub champion: u64,
     #[n(1)]
     pub comparison: Comparison,
+    /// Since cluster version 5.
+    #[n(2)]
+    #[serde(skip)]
+    pub holdout: Option<Holdout>,
+}
+
+/// The holdout set of a gate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Holdout {
+    /// The version of the dataset [`Pipeline::holdout_dataset`].
+    #[n(0)]
+    pub version: u64,
+    /// Where it begins, and where the candidate's training period ends.
+    #[n(1)]
+    pub from: Timestamp,
 }
 
 /// Ends a run that is at its gate.
@@ -336,4 +371,60 @@ pub struct PipelineRun {
     #[n(8)]
     #[serde(skip)]
     pub started_by: Option<String>,
+    /// `None` below cluster version 5.
+    #[n(9)]
+    #[serde(skip)]
+    pub cause: Option<Cause>,
+    /// The run that has tested its candidate again.
+    #[n(10)]
+    #[serde(skip)]
+    pub retested_by: Option<u64>,
+}
+
+impl PipelineRun {
+    /// What it tests again, if it is a retest.
+    pub const fn retest(&self) -> Option<Retest> {
+        match self.cause {
+            Some(Cause::Retest(retest)) => Some(retest),
+            Some(Cause::User | Cause::Schedule | Cause::Drift { .. }) | None => None,
+        }
+    }
+
+    /// How often its candidate has been tested, including this run.
+    pub fn look(&self) -> u32 {
+        self.retest().map_or(1, |retest| retest.look)
+    }
+
+    /// Whether drift or a schedule has started the run that trained its candidate.
+    pub fn is_automatic(&self) -> bool {
+        self.cause.is_some_and(Cause::is_automatic)
+    }
+
+    /// The retest that can follow it, if its gate was undecided and none has followed yet.
+    pub fn next_retest(&self) -> Option<Retest> {
+        let Stage::Kept { candidate, .. } = self.stage else {
+            return None;
+        };
+        let gate = self.gate.as_ref()?;
+        if gate.comparison.outcome != Outcome::Insufficient || self.retested_by.is_some() {
+            return None;
+        }
+        Some(Retest {
+            of: self.number,
+            candidate,
+            look: self.look() + 1,
+            holdout: gate.holdout?,
+            is_automatic: self.is_automatic(),
+        })
+    }
+
+    /// The exclusive end of the candidate's training period. Without a recorded holdout set, it follows from the declaration.
+    pub fn training_end(&self) -> Timestamp {
+        if let Some(holdout) = self.gate.as_ref().and_then(|gate| gate.holdout) {
+            return holdout.from;
+        }
+        let maturity = self.pipeline.label_maturity_micros.unwrap_or(0);
+        let holdout_end = self.as_of.plus_micros(-maturity);
+        holdout_end.plus_micros(-self.pipeline.holdout_micros)
+    }
 }

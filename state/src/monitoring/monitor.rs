@@ -436,6 +436,28 @@ pub struct Alert {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub faults: Vec<String>,
+    /// Since cluster version 5.
+    #[n(7)]
+    #[serde(skip)]
+    pub action: Option<Box<AlertAction>>,
+}
+
+/// What an alert has done about the drift.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct AlertAction {
+    /// The start of the first of the consecutive windows with an alert.
+    #[n(0)]
+    pub drift_start: Timestamp,
+    /// The run of the monitor's pipeline that it started, or why it started none.
+    #[n(1)]
+    pub run: Result<u64, String>,
+}
+
+impl Alert {
+    /// The run that it is known to have started.
+    pub fn run(&self) -> Option<u64> {
+        self.action.as_ref()?.run.as_ref().ok().copied()
+    }
 }
 
 /// A prediction kept until its label arrives.

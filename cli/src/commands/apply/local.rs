@@ -90,6 +90,7 @@ fn import(model: &v1::ModelDefinition) -> Import {
         service_revision: None,
         inputs,
         masked_inputs: Vec::new(),
+        trained_until: None,
         reference: path(&reference),
         alias,
     }

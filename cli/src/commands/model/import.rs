@@ -11,6 +11,7 @@ use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{ColumnSelection, ColumnTypes};
 use covey_proto::v1;
+use covey_state::Timestamp;
 use covey_state::registry::component;
 
 use super::external::{External, ModelFile};
@@ -39,6 +40,9 @@ pub struct Import {
     /// Comma-separated inputs that were masked in the model's training data. The version always receives null for them
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) masked_inputs: Vec<String>,
+    /// Exclusive end of the model's training data, in event time. Pipeline gates do not score it on earlier rows
+    #[arg(long, value_name = "TIME", value_parser = crate::cell::parse_timestamp)]
+    pub(crate) trained_until: Option<Timestamp>,
     /// File of model inputs to use as the drift baseline, such as the training set
     #[arg(long, value_name = "FILE")]
     pub(crate) reference: Option<PathBuf>,
@@ -64,6 +68,7 @@ impl Import {
             expected: None,
             typed_signature: None,
             masked_inputs: self.masked_inputs.clone(),
+            trained_until_micros: self.trained_until.map(Timestamp::micros),
         };
         // Importing a large model or starting an external one can be slow.
         let registered = client.registry().import_model(with_long_timeout(request)).await?;
@@ -187,6 +192,7 @@ mod tests {
             service: service.map(str::to_owned),
             inputs: inputs.iter().map(|&name| name.to_owned()).collect(),
             masked_inputs: Vec::new(),
+            trained_until: None,
             reference: None,
             alias: None,
         };

@@ -52,7 +52,7 @@ pub(super) async fn build(
     let (manifest, mut warnings) = if job::is_supported(ctx) || no_wait || part_rows > 0 {
         let part_rows = Some(part_rows).filter(|rows| *rows > 0);
         id = tokio::select! {
-            id = job::submit(ctx, caller, spec, part_rows, &is_hidden) => id?,
+            id = job::submit(ctx, caller, spec, dataset::BuildOptions { part_rows, ..Default::default() }, &is_hidden) => id?,
             // Counting the examples can take long, and there is no job to cancel yet.
             () = sender.closed() => return Ok(message("", 0, 0)),
         };
@@ -66,9 +66,14 @@ pub(super) async fn build(
             () = sender.closed() => return Ok(message(&id, 0, 0)),
         }
     } else {
-        dataset::build(ctx, caller, spec, &is_hidden, |done, total| {
-            report("", done, total)
-        })
+        dataset::build(
+            ctx,
+            caller,
+            spec,
+            dataset::BuildOptions::default(),
+            &is_hidden,
+            |done, total| report("", done, total),
+        )
         .await?
     };
     warnings.extend(unflushed);

@@ -88,6 +88,8 @@ pub(super) struct Census {
     pub(super) has_class_names: bool,
     /// Whether the examples from a prediction log include the results of recommendations.
     pub(super) has_impressions: bool,
+    /// For a grid: the time of the newest row of its view.
+    pub(super) newest_event: Option<Timestamp>,
     pub(super) warnings: Vec<String>,
 }
 

@@ -247,6 +247,7 @@ impl GridExamples {
                 census.add(SpinePosition::Grid(number), rows, 1);
             }
         }
+        census.newest_event = Some(newest_event);
         if self.query.label.is_some() && newest_event < last_target {
             census.warnings.push(format!(
                 "view `{}` has no rows after {} that were known by `until`, so all later labels are zero. If these rows \

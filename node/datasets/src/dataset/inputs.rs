@@ -11,17 +11,28 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_runtime::{lineage, revisions};
 use covey_state::catalog::FeatureService;
-use covey_state::catalog::revision::ServiceRef;
+use covey_state::catalog::revision::{ServiceRef, ServiceRevision};
 use covey_state::governance::lineage::{Owner, Provenance};
 use covey_state::jobs::dataset::{DatasetSpec, PinnedInputs, Spine};
 use covey_state::rows::read::Cutoff;
-use covey_state::serving::labels::LabelRule;
+use covey_state::serving::labels::{LabelPolicy, LabelRule};
 use covey_state::{ClusterFeature, ClusterVersion, GroupId, Rejection};
 
 use super::{MaskPredicate, grid_spine, with_step_deadline};
 
 /// The number of marks in a part of a requested size, which determines how closely that size is met.
 const MARKS_PER_PART_MIN: u64 = 64;
+
+/// The choices of one build that are not part of its specification. They need cluster version 3.
+#[derive(Debug, Clone, Default)]
+pub struct BuildOptions {
+    /// The rows per part; `None` lets the planner choose.
+    pub part_rows: Option<u64>,
+    /// The revision of the service; `None` for its current definitions.
+    pub service_revision: Option<u64>,
+    /// A policy whose default labels the mature events of a spine view with an event key. It needs cluster version 5.
+    pub labels: Option<LabelPolicy>,
+}
 
 /// The fixed inputs of a build, in addition to its specification.
 pub(super) struct BuildInputs {
@@ -81,6 +92,7 @@ impl BuildInputs {
         ctx: &Context,
         caller: &Caller,
         spec: &mut DatasetSpec,
+        options: BuildOptions,
         hidden: MaskPredicate<'_>,
     ) -> Result<Self, Failure> {
         grid_spine::prepare(spec, ctx.control.current().version(), ctx.clock.now())?;
@@ -88,7 +100,8 @@ impl BuildInputs {
         let has_rules = matches!(spec.spine, Spine::Served { .. } | Spine::Grid(_));
         let rules = Some(ctx.control.current().version())
             .filter(|it| has_rules && it.supports(ClusterFeature::Fingerprints));
-        let (definitions, service_revision) = revisions::pin(ctx, caller, &spec.service).await?;
+        let (definitions, service_revision) =
+            pin_revision(ctx, caller, &spec.service, options.service_revision).await?;
         let views = definitions.views.into_iter();
         let mut schemas: Schemas = views.map(|(name, view)| (name, Arc::new(view))).collect();
         let plan = Arc::new(ServicePlan::resolve(&definitions.service, &schemas)?);
@@ -110,6 +123,12 @@ impl BuildInputs {
             labels =
                 (policy.is_some() && spec.label.is_some()).then(|| LabelRule::new(policy, ctx.clock.now()));
         }
+        if let Spine::View { view, .. } = &spec.spine
+            && let Some(policy) = options.labels.filter(|policy| policy.default.is_some())
+            && !schemas[view].definition.event_key.is_empty()
+        {
+            labels = Some(LabelRule::new(Some(&policy), ctx.clock.now()));
+        }
         let log_indexes = snapshot::pin(ctx, caller, groups).await?;
         // After the log indexes, so that it covers every version among the examples.
         let provenance = lineage::of_dataset(ctx, caller, spec, service_revision).await?;
@@ -127,7 +146,7 @@ impl BuildInputs {
             cutoff: Cutoff::of(ctx.control.current().version()),
             masked: masked(spec, &provenance, &plan, &schemas, hidden)?,
             labels,
-            part_rows: None,
+            part_rows: options.part_rows,
             pinned_at: service_revision.map(|_| ctx.clock.now()),
             rules,
         };
@@ -156,6 +175,30 @@ impl BuildInputs {
             pinned: pinned.clone(),
         })
     }
+}
+
+/// The definitions of a revision on the current rows of its views, or else the current definitions.
+async fn pin_revision(
+    ctx: &Context,
+    caller: &Caller,
+    service: &str,
+    revision: Option<u64>,
+) -> Result<(ServiceRevision, Option<u64>), Failure> {
+    if revision.is_none() {
+        return revisions::pin(ctx, caller, service).await;
+    }
+    let catalog = ctx.control.current();
+    let mut definitions = catalog
+        .definitions(ServiceRef::pinned(service, revision))?
+        .into_owned();
+    for (name, view) in &mut definitions.views {
+        let current = catalog
+            .views
+            .get(name)
+            .ok_or_else(|| ctx.control.missing("view", name))?;
+        *view = view.on_rows_of(current);
+    }
+    Ok((definitions, revision))
 }
 
 /// The definition of a service and the pinned schemas.

@@ -18,7 +18,7 @@ use covey_state::{ClusterFeature, Command, Digest, Key, Record, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::inputs::BuildInputs;
+use super::inputs::{BuildInputs, BuildOptions};
 use super::{MaskPredicate, parts, with_step_deadline};
 
 /// The longest part of a dataset's name in a job id; no valid name with its project is longer.
@@ -42,12 +42,12 @@ pub fn is_supported(ctx: &Context) -> bool {
         .supports(ClusterFeature::DatasetBuilds)
 }
 
-/// Validates a build, pins its inputs and submits it, and returns the job's id. Without `part_rows`, the planner chooses the part size.
+/// Validates a build, pins its inputs and submits it, and returns the job's id.
 pub fn submit<'a>(
     ctx: &'a Context,
     caller: &'a Caller,
     mut spec: DatasetSpec,
-    part_rows: Option<u64>,
+    options: BuildOptions,
     hidden: MaskPredicate<'a>,
 ) -> BoxFuture<'a, Result<String, Failure>> {
     Box::pin(async move {
@@ -69,8 +69,7 @@ pub fn submit<'a>(
         ctx.groups
             .check_flows(caller, Flow::of_dataset(&spec, None))
             .await?;
-        let mut inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
-        inputs.pinned.part_rows = part_rows;
+        let inputs = BuildInputs::pin(ctx, caller, &mut spec, options, hidden).await?;
         let plan = parts::plan(ctx, caller, &spec, &inputs).await?;
         let build = DatasetBuild {
             spec,

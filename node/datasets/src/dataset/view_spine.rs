@@ -21,9 +21,11 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::jobs::dataset::{DatasetPart, Spine, SpinePosition, ViewPosition};
+use covey_state::serving::labels::LabelRule;
 use covey_state::{DataType, GroupId, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::default_label::LabelFiller;
 use super::examples::{Census, ExampleColumn, ExampleSchema, MARKS, not_binary};
 use super::gather::gather;
 use super::inputs::Build;
@@ -49,6 +51,8 @@ pub(super) struct ViewSpine {
     ranges: VecDeque<Bucket>,
     /// The current range, and the order of its rows that were not requested yet.
     current: Option<(RecordBatch, UInt32Array)>,
+    /// Set if a label policy makes the mature rows without a label examples too.
+    filler: Option<LabelFiller>,
 }
 
 impl ViewSpine {
@@ -116,13 +120,30 @@ impl ViewSpine {
             cursor: None,
         };
         let catalog = build.ctx.control.current();
-        Ok(Self {
+        let spine = Self {
             schema,
             query,
             groups: snapshot::in_namespace(&catalog.slots, view.span, &inputs.pinned.log_indexes),
             ranges: ranges.into(),
             current: None,
-        })
+            filler: None,
+        };
+        spine.with_label_rule(inputs.pinned.labels.as_ref().unwrap_or(&LabelRule::NONE))
+    }
+
+    fn with_label_rule(mut self, rule: &LabelRule) -> Result<Self, Failure> {
+        let Some((label, default)) = self.schema.label.as_ref().zip(rule.default_label()) else {
+            return Ok(self);
+        };
+        if self.query.sampling.is_some() {
+            let reason =
+                "a view cannot be sampled by default labels; store the labels, or use the prediction log";
+            return Err(Failure::invalid("negative_sampling", reason));
+        }
+        self.filler = Some(LabelFiller::new(&self.schema, label, default)?);
+        self.query.label = None;
+        self.query.page.until = self.query.page.until.min(rule.cutoff.plus_micros(1));
+        Ok(self)
     }
 
     /// Counts all examples of the view, and samples their positions if there are more than `unmarked_rows_max`. The sampling rate of
@@ -287,13 +308,11 @@ impl ViewSpine {
             rest => self.current = Some((all.clone(), order.slice(rows, rest))),
         }
         let take = move || gather(&all, &order.slice(0, rows));
-        build
-            .ctx
-            .compute
-            .run(take)
-            .await
-            .map(Some)
-            .map_err(arrays::failed)
+        let examples = build.ctx.compute.run(take).await.map_err(arrays::failed)?;
+        match &self.filler {
+            Some(filler) => filler.fill(examples).map(Some),
+            None => Ok(Some(examples)),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ import { spark } from './chart.js';
 import { h } from './dom.js';
 import { sample, traffic } from './live.js';
 import { badge, card, empty, facts, head, lineageLink, link, table, versionLink, wrapped } from './parts.js';
+import { retraining } from './pipelines.js';
 import { rollout, scaling } from './rollout.js';
 import { at } from './route.js';
 import { rules } from './rules.js';
@@ -70,6 +71,7 @@ async function one(deployment, name, nodes) {
     await rules(deployment),
     nodes && activity(spec, nodes),
     rollout(deployment),
+    await retraining(spec),
     card(
       'Replicas',
       table(list(replicas), {

@@ -5,7 +5,7 @@ import { spark } from './chart.js';
 import { distribution } from './distribution.js';
 import { h } from './dom.js';
 import { FEATURES_MAX, excess, heat } from './heat.js';
-import { card, empty, head, link, quiet, table, tall, time, versionLink, wrapped } from './parts.js';
+import { card, empty, head, link, prose, quiet, table, tall, time, versionLink, wrapped } from './parts.js';
 import { runTable } from './pipelines.js';
 import { quality } from './quality.js';
 import { at, here } from './route.js';
@@ -164,6 +164,9 @@ const alertTable = (deployment, alerts) =>
             }),
             ...(alerts.some(({ segments }) => segments) && { segments: (alert) => wrapped(alertSegments(deployment, alert)) }),
             version: ({ model, version }) => versionLink('models', model, version),
+            ...(alerts.some(({ run, skipReason }) => run || skipReason) && {
+              retraining: ({ run, skipReason }) => (run ? `run ${run}` : skipReason ? wrapped(prose(skipReason)) : '–'),
+            }),
             raised: ({ atMicros }) => time(atMicros),
           }),
         )

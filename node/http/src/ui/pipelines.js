@@ -9,6 +9,8 @@ import { count, duration, measure, number, plural, signed } from './words.js';
 
 /** The maximum number of listed runs. */
 const RUNS_MAX = 100;
+/** The same on the page of a deployment. */
+const RECENT_RUNS_MAX = 5;
 
 /** @type {import('./parts.js').Section} */
 export const pipelines = {
@@ -72,6 +74,7 @@ async function one(name) {
         facts({
           model: [link('models', pipeline.model), ` @${pipeline.alias}`],
           dataset: link('datasets', pipeline.dataset),
+          deployment: pipeline.deployment ? link('deployments', pipeline.deployment) : '',
           algorithm: pipeline.algorithm || 'custom job',
           gate: `${pipeline.gateMetric}, margin ${signed(pipeline.gateMargin)}${pipeline.gateDaysMin ? `, at least ${plural(pipeline.gateDaysMin, 'day')}` : ''}`,
           lookback: span(pipeline.lookbackMicros),
@@ -85,6 +88,28 @@ async function one(name) {
 }
 
 /**
+ * A card with the recent runs of each pipeline that moves a deployment's alias.
+ * @param {any} spec
+ */
+export async function retraining({ model, alias }) {
+  const declared = alias ? await tryCall('Monitoring/ListPipelines') : null;
+  const own = list(declared?.pipelines).filter((it) => it.model === model && it.alias === alias);
+  return Promise.all(
+    own.map(async ({ name }) => {
+      const started = await tryCall('Monitoring/ListPipelineRuns', { pipeline: name });
+      if (!started) return null;
+      const runs = list(started.runs).slice(0, RECENT_RUNS_MAX);
+      return card(
+        'Retraining',
+        'newest runs first',
+        runs.length ? runTable(runs) : quiet('No runs yet.'),
+        h('p', 'All runs of ', link('pipelines', name)),
+      );
+    }),
+  );
+}
+
+/**
  * Pipeline runs with the results of their gates.
  * @param {any[]} runs
  */
@@ -93,6 +118,7 @@ export const runTable = (runs) => [
     run: (run) => [
       run.job ? h('a', { href: at('jobs', run.job), title: 'Open the training job' }, `run ${run.number}`) : `run ${run.number}`,
       h('small', { title: run.trigger }, time(run.startedAtMicros)),
+      run.cause && h('small', run.retestOf ? `retest of run ${run.retestOf}` : `started by ${run.cause}`),
     ],
     stage: (run) => [
       stage(run),

@@ -51,6 +51,10 @@ pub fn predictable_failures(
             ));
         }
     }
+    // A missing deployment may be applied after the pipeline.
+    if let Err(failure @ Failure::Invalid { .. }) = super::deployment::declared(catalog, pipeline) {
+        found.push(failure);
+    }
     if pipeline.run.is_some() {
         return found;
     }
@@ -66,7 +70,11 @@ pub fn predictable_failures(
                 );
                 found.push(Failure::invalid("gate.metric", reason));
             }
-            found.extend(dataset.and_then(|dataset| check_columns(catalog, &job, &algorithm, dataset).err()));
+            if let Some(dataset) = dataset
+                && !pipeline.champion_features
+            {
+                found.extend(check_columns(catalog, &job, &algorithm, dataset).err());
+            }
         }
     }
     found

@@ -1,6 +1,6 @@
 //! The gate: decides whether a candidate is shown to be sufficiently better than the champion. Pure.
 
-use covey_ml::comparison::{Criterion, Looks};
+use covey_ml::comparison::{Criterion, retests};
 use covey_ml::quality::{Metric, Sample};
 use covey_ml::{Error, Output};
 use covey_registry::comparison::record;
@@ -28,9 +28,10 @@ impl Decision {
 }
 
 /// Compares candidate and champion on the same rows. Without a champion the candidate wins. If the metric cannot be computed, the
-/// error gives the reason.
+/// error gives the reason. `look` counts the tests of this candidate, from 1.
 pub(super) fn decide(
     pipeline: &Pipeline,
+    look: u32,
     candidate: &ScoredRows,
     champion: Option<&ScoredRows>,
 ) -> Result<Decision, String> {
@@ -69,7 +70,7 @@ pub(super) fn decide(
     let criterion = Criterion {
         metric,
         tolerance: -pipeline.gate_margin,
-        looks: Looks::Once,
+        looks: retests::test_for(look),
         days_min: pipeline.gate_days_min.unwrap_or(0),
     };
     let result = criterion.paired(&new, &old).map_err(undefined)?;
@@ -133,6 +134,8 @@ pub(super) mod tests {
             paused: false,
             skip_faults: false,
             owner: None,
+            deployment: None,
+            champion_features: false,
         }
     }
 
@@ -151,7 +154,7 @@ pub(super) mod tests {
     }
 
     fn outcome(metric: &str, margin: f64, candidate: &ScoredRows, champion: &ScoredRows) -> Outcome {
-        let decision = decide(&pipeline(metric, margin), candidate, Some(champion)).unwrap();
+        let decision = decide(&pipeline(metric, margin), 1, candidate, Some(champion)).unwrap();
         let outcome = decision.comparison.as_ref().unwrap().outcome;
         assert_eq!(decision.promotes(), outcome == Outcome::Pass);
         outcome
@@ -194,16 +197,16 @@ pub(super) mod tests {
             outcome("ndcg", 0.0, &scored(Output::Number, 2_000, 20), &imported),
             Outcome::Pass
         );
-        let reason = decide(&pipeline("ndcg", 0.0), &imported, None).unwrap_err();
+        let reason = decide(&pipeline("ndcg", 0.0), 1, &imported, None).unwrap_err();
         assert!(reason.contains("no query column"), "{reason}");
     }
 
     #[test]
     fn the_first_candidate_wins_and_an_undefined_metric_is_an_error() {
         let rows = scored(Output::Probability, 8, 4);
-        let first = decide(&pipeline("auc", 0.5), &rows, None).unwrap();
+        let first = decide(&pipeline("auc", 0.5), 1, &rows, None).unwrap();
         assert_eq!((first.promotes(), first.evidence), (true, (0.75, 0.0)));
-        assert!(decide(&pipeline("rmse", 0.5), &rows, None).is_err());
+        assert!(decide(&pipeline("rmse", 0.5), 1, &rows, None).is_err());
     }
 
     #[test]
@@ -218,7 +221,7 @@ pub(super) mod tests {
     fn invalid_binary_labels_are_an_error() {
         let mut rows = scored(Output::Probability, 84, 4);
         rows.labels[0] = -1.0;
-        let reason = decide(&pipeline("precision", 0.0), &rows, None).unwrap_err();
+        let reason = decide(&pipeline("precision", 0.0), 1, &rows, None).unwrap_err();
         assert!(reason.contains("the label -1,"), "{reason}");
     }
 
@@ -228,11 +231,11 @@ pub(super) mod tests {
             labels: vec![0.0; 84],
             ..scored(Output::Probability, 84, 4)
         };
-        let reason = decide(&pipeline("auc", 0.0), &one_class, None).unwrap_err();
+        let reason = decide(&pipeline("auc", 0.0), 1, &one_class, None).unwrap_err();
         assert!(
             reason.contains("one class only: all its 84 rows have the label 0,"),
             "{reason}"
         );
-        assert!(decide(&pipeline("log_loss", 0.0), &one_class, None).is_ok());
+        assert!(decide(&pipeline("log_loss", 0.0), 1, &one_class, None).is_ok());
     }
 }

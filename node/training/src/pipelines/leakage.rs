@@ -9,42 +9,90 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::lineage::stored_manifest;
 use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::registry::ModelVersion;
 use covey_state::{Rejection, Timestamp};
 
 use crate::evaluate::span;
 
-/// The rows of `holdout` outside the time range of the champion's training set. These are all rows if that range is unknown,
-/// because the version was trained elsewhere or its training set was deleted.
+/// The rows of `holdout` outside the time range of the champion's training data. `None` if that range is unknown, because the
+/// version was imported without it or its training set was deleted.
 pub(super) async fn unseen_rows(
     context: &Context,
     caller: &Caller,
+    pipeline: &Pipeline,
     champion: &ModelVersion,
+    holdout: &DatasetManifest,
+) -> Result<Option<Range<u64>>, Failure> {
+    let Some((name, version)) = &champion.spec.lineage.dataset else {
+        let Some(until) = imported_training_end(context, caller, pipeline, champion).await? else {
+            return Ok(None);
+        };
+        let times = crate::column(context, holdout, holdout.spec.time_column()).await?;
+        return Ok(Some(rows_outside(
+            &times,
+            (i64::MIN, until.micros().saturating_sub(1)),
+        )));
+    };
+    match covey_datasets::dataset::manifest(context, caller, name, Some(*version)).await {
+        Ok(trained_on) => Ok(Some(
+            rows_outside_stored(context, champion, &trained_on, holdout).await?,
+        )),
+        Err(Failure::NotFound { .. }) => Ok(None),
+        Err(Failure::Rejected(Rejection::WrongState { .. })) => {
+            match stored_manifest(context, caller, name, *version).await? {
+                Some(erased) => Ok(Some(rows_outside_erased(context, &erased, holdout).await?)),
+                None => Ok(None),
+            }
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The declared end of an imported version's training data. Without one, a pipeline with a `deployment` assumes that the version has
+/// seen every training set with its features that existed at the import.
+async fn imported_training_end(
+    context: &Context,
+    caller: &Caller,
+    pipeline: &Pipeline,
+    champion: &ModelVersion,
+) -> Result<Option<Timestamp>, Failure> {
+    let declared = champion.spec.lineage.trained_until;
+    if declared.is_some() || pipeline.deployment.is_none() {
+        return Ok(declared);
+    }
+    let mut sets = covey_datasets::dataset::list(context, caller, &pipeline.dataset).await?;
+    sets.retain(|set| {
+        set.created_at <= champion.created_at
+            && Some(&set.spec.service) == champion.spec.service.as_ref()
+            && set.service_revision == champion.spec.service_revision
+    });
+    Ok(sets.iter().map(|set| possible_range(set).1).max())
+}
+
+/// The declared time range of a training set, up to its creation.
+fn possible_range(set: &DatasetManifest) -> (Timestamp, Timestamp) {
+    // A file spine declares no range.
+    let (from, until) = super::ranges::range(&set.spec).unwrap_or((Timestamp::MIN, set.created_at));
+    (from, until.min(set.created_at))
+}
+
+async fn rows_outside_stored(
+    context: &Context,
+    champion: &ModelVersion,
+    trained_on: &DatasetManifest,
     holdout: &DatasetManifest,
 ) -> Result<Range<u64>, Failure> {
     let all = 0..holdout.rows;
-    let Some((name, version)) = &champion.spec.lineage.dataset else {
-        return Ok(all);
-    };
-    let trained_on = match covey_datasets::dataset::manifest(context, caller, name, Some(*version)).await {
-        Err(Failure::NotFound { .. }) => return Ok(all),
-        Err(Failure::Rejected(Rejection::WrongState { .. })) => {
-            return match stored_manifest(context, caller, name, *version).await? {
-                Some(erased) => rows_outside_erased(context, &erased, holdout).await,
-                None => Ok(all),
-            };
-        }
-        trained_on => trained_on?,
-    };
     let (Some(training_span), Some(holdout_span)) =
-        (span(context, &trained_on).await?, span(context, holdout).await?)
+        (span(context, trained_on).await?, span(context, holdout).await?)
     else {
         return Ok(all);
     };
     if training_span.1 < holdout_span.0 || holdout_span.1 < training_span.0 {
         return Ok(all);
     }
-    let fitted = last_fitted_time(context, champion, &trained_on).await?;
+    let fitted = last_fitted_time(context, champion, trained_on).await?;
     let last = fitted.unwrap_or(training_span.1);
     let times = crate::column(context, holdout, holdout.spec.time_column()).await?;
     Ok(rows_outside(&times, (training_span.0, last)))
@@ -79,9 +127,8 @@ async fn rows_outside_erased(
     erased: &DatasetManifest,
     holdout: &DatasetManifest,
 ) -> Result<Range<u64>, Failure> {
-    // A file spine declares no range.
-    let (from, until) = super::ranges::range(&erased.spec).unwrap_or((Timestamp::MIN, erased.created_at));
-    let last = until.min(erased.created_at).micros().saturating_sub(1);
+    let (from, until) = possible_range(erased);
+    let last = until.micros().saturating_sub(1);
     let times = crate::column(context, holdout, holdout.spec.time_column()).await?;
     let rows = rows_outside(&times, (from.micros(), last));
     if rows.is_empty() && !times.is_empty() {

@@ -10,7 +10,7 @@ use covey_state::jobs::pipeline::Pipeline;
 use covey_state::time_span::format_time_span;
 
 /// The candidate's training set for a run as of `as_of`, with the same specification as the newest version of the pipeline's
-/// dataset. `deployment_maturity` is the label maturity of the deployment whose prediction log it reads, or 0.
+/// dataset. `deployment_maturity` is the label maturity that it inherits from a deployment, or 0.
 pub(super) fn training(
     pipeline: &Pipeline,
     newest: &DatasetSpec,
@@ -46,8 +46,14 @@ pub(super) fn holdout(pipeline: &Pipeline, training: &DatasetSpec) -> Result<Dat
     Ok(DatasetSpec {
         // The gate's metrics and their confidence bounds need all rows.
         sampling: None,
-        ..with_range(training, format!("{}-holdout", training.name), period)
+        ..with_range(training, pipeline.holdout_dataset(), period)
     })
+}
+
+/// An earlier holdout set with another end.
+pub(super) fn ending_at(holdout: &DatasetSpec, until: Timestamp) -> Result<DatasetSpec, Failure> {
+    let (from, _) = range(holdout)?;
+    Ok(with_range(holdout, holdout.name.clone(), (from, until)))
 }
 
 /// The declared time range of a dataset, without its end.

@@ -275,6 +275,9 @@ pub(super) struct PipelineDefinition {
     paused: bool,
     #[serde(default, deserialize_with = "empty_is_default")]
     skip_faults: bool,
+    deployment: Option<String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    champion_features: bool,
     predict: Option<PredictDefinition>,
 }
 
@@ -325,6 +328,8 @@ impl PipelineDefinition {
             cooldown_micros: self.cooldown.map_or(0, TimeSpan::micros),
             paused: self.paused,
             skip_faults: self.skip_faults,
+            deployment: self.deployment.unwrap_or_default(),
+            champion_features: self.champion_features,
             predict: self.predict.map(|predict| v1::pipeline::Predict {
                 deployment: predict.deployment,
                 entities: predict.entities.unwrap_or_default(),

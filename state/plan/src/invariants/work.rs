@@ -34,7 +34,7 @@ pub(super) fn job_epochs(view: &MemoryState) -> Result<(), String> {
     Ok(())
 }
 
-/// A pipeline's retained runs are numbered without gaps, and only the newest may be open.
+/// A pipeline's retained runs are numbered without gaps, and only retests and the newest run may be open.
 pub(super) fn one_open_pipeline_run(view: &MemoryState) -> Result<(), String> {
     let mut before: BTreeMap<&String, (u64, bool)> = BTreeMap::new();
     for (key, record) in view.entries() {
@@ -42,7 +42,7 @@ pub(super) fn one_open_pipeline_run(view: &MemoryState) -> Result<(), String> {
             continue;
         };
         let (last, ended) = before
-            .insert(name, (*number, run.stage.is_final()))
+            .insert(name, (*number, run.stage.is_final() || run.retest().is_some()))
             .unwrap_or((number - 1, true));
         ensure(*number == last + 1, || {
             format!("{name}: run {number} comes after run {last}")

@@ -1,7 +1,9 @@
 //! Handles retraining pipeline commands: declarations, starting runs and advancing them.
 //!
-//! Invariants: a pipeline has at most one open run; a run's stage only moves forward; open runs are indexed.
+//! Invariants: a pipeline has at most one open run, except that one more can wait behind a retest; a run's stage only moves
+//! forward; open runs are indexed.
 
+mod cooldown;
 mod predict;
 
 use std::ops::ControlFlow;
@@ -9,7 +11,7 @@ use std::ops::ControlFlow;
 use covey_state::id::Timestamp;
 use covey_state::jobs::custom_job::Network;
 use covey_state::jobs::pipeline::{
-    FinishGate, GateResult, LEGACY_GATE_METRICS, Pipeline, PipelineRun, Stage,
+    Cause, FinishGate, GateResult, LEGACY_GATE_METRICS, Pipeline, PipelineRun, Retest, Stage,
 };
 use covey_state::key::Key;
 use covey_state::machine::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
@@ -30,8 +32,6 @@ use crate::jobs::job;
 use crate::registry::{check_numbers, check_strings};
 use crate::serving::comparison;
 
-/// Maximum consecutive failed runs skipped when finding the run that starts the cooldown.
-const SKIPPED_FAILURES_MAX: usize = 100;
 /// The rank of [`Stage::Gate`].
 const GATE_RANK: u8 = 2;
 /// Maximum number of excluded features per pipeline.
@@ -87,18 +87,23 @@ pub(crate) fn start(
     pipeline: &Pipeline,
     trigger: &str,
     as_of: Timestamp,
+    cause: Option<Cause>,
 ) -> PlanResult {
     check(pipeline, draft.version)?;
     check_text("trigger", trigger)?;
     let name = &pipeline.name;
     let last = newest_run(draft, name)?;
-    if let Some(last) = &last {
-        check_ended(last)?;
-        if let Some(completed) = cooldown_run(draft, last)? {
-            check_cooled_down(&completed, pipeline, as_of)?;
+    let number = last.as_ref().map_or(0, |last| last.number) + 1;
+    if let Some(Cause::Retest(retest)) = cause {
+        last.iter().try_for_each(check_ended)?;
+        link_retest(draft, name, retest, number)?;
+    } else if let Some(last) = last {
+        // Retests start automatically, so they must not cost a user or an alert their run. It waits for the retest instead.
+        if last.retest().is_none() {
+            check_ended(&last)?;
         }
+        cooldown::check(draft, last, pipeline, as_of, cause)?;
     }
-    let number = last.map_or(0, |last| last.number) + 1;
     let run = PipelineRun {
         pipeline: pipeline.clone(),
         number,
@@ -110,6 +115,8 @@ pub(crate) fn start(
         gate: None,
         started_by: (draft.is_from_client && draft.version.supports(ClusterFeature::Approvals))
             .then(|| draft.by.to_owned()),
+        cause,
+        retested_by: None,
     };
     draft.put(Key::PipelineRun(name.clone(), number), run);
     draft.put(Key::OpenRun(name.clone(), number), Record::Marker);
@@ -201,21 +208,18 @@ fn newest_run(draft: &Draft<'_>, name: &str) -> Result<Option<PipelineRun>, Plan
     Ok(draft.get(&key_for(newest))?)
 }
 
-/// The run that starts the cooldown: since cluster version 2, the newest that did not fail. `None` if the last
-/// [`SKIPPED_FAILURES_MAX`] failed, or no older run is stored.
-fn cooldown_run(draft: &Draft<'_>, newest: &PipelineRun) -> Result<Option<PipelineRun>, PlanError> {
-    if draft.version.lacks(ClusterFeature::Schedules) {
-        return Ok(Some(newest.clone()));
+/// Links an undecided run to the new run `number`, which tests its candidate again. Each look can be taken only once.
+fn link_retest(draft: &mut Draft<'_>, name: &str, retest: Retest, number: u64) -> Result<(), PlanError> {
+    let key = Key::PipelineRun(name.to_owned(), retest.of);
+    let full_name = format!("{name}/{}", retest.of);
+    let mut earlier: PipelineRun = draft.require(&key, "pipeline run", &full_name)?;
+    if earlier.next_retest() != Some(retest) {
+        let state = "decided or already retested";
+        return Err(wrong_state("pipeline run", &full_name, state, "start a new run").into());
     }
-    let mut run = Some(newest.clone());
-    for _ in 0..SKIPPED_FAILURES_MAX {
-        let Some(failed) = run.take_if(|run| matches!(run.stage, Stage::Failed { .. })) else {
-            return Ok(run);
-        };
-        let before = Key::PipelineRun(failed.pipeline.name, failed.number - 1);
-        run = draft.get(&before)?;
-    }
-    Ok(None)
+    earlier.retested_by = Some(number);
+    draft.put(key, earlier);
+    Ok(())
 }
 
 fn check_ended(last: &PipelineRun) -> Result<(), Rejection> {
@@ -225,16 +229,6 @@ fn check_ended(last: &PipelineRun) -> Result<(), Rejection> {
     let state = format!("at stage {} of run {}", stage_name(&last.stage), last.number);
     let hint = "wait until the run has ended";
     Err(wrong_state("pipeline", &last.pipeline.name, state, hint))
-}
-
-fn check_cooled_down(last: &PipelineRun, pipeline: &Pipeline, as_of: Timestamp) -> Result<(), Rejection> {
-    let next = last.as_of.plus_micros(pipeline.cooldown_micros);
-    if as_of < next {
-        let state = format!("cooling down after run {}", last.number);
-        let hint = format!("the next run may be as of {}us or later", next.micros());
-        return Err(wrong_state("pipeline", &pipeline.name, state, hint));
-    }
-    Ok(())
 }
 
 fn check_stage(stage: &Stage) -> Result<(), Rejection> {
@@ -303,6 +297,9 @@ fn check_retraining(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), 
     check_object_name(version, "model", &pipeline.model)?;
     check_name("alias", &pipeline.alias)?;
     check_object_name(version, "dataset", &pipeline.dataset)?;
+    if let Some(deployment) = &pipeline.deployment {
+        check_object_name(version, "deployment", deployment)?;
+    }
     if let Some(program) = &pipeline.run {
         let has_no_settings = pipeline.parameters.is_empty() && pipeline.text_parameters.is_empty();
         let is_exclusive = pipeline.algorithm.is_empty() && has_no_settings && pipeline.exclude.is_empty();

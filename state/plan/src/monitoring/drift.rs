@@ -345,9 +345,17 @@ fn put_alert(
             )
         },
     )?;
-    if existing.is_none() {
-        let at = draft.now;
-        draft.put(key, Alert { at, ..alert.clone() });
+    match existing {
+        None => {
+            let at = draft.now;
+            draft.put(key, Alert { at, ..alert.clone() });
+        }
+        // Late rows reopen a window, which can then start the run that it had skipped.
+        Some(mut existing) if existing.run().is_none() && alert.run().is_some() => {
+            existing.action.clone_from(&alert.action);
+            draft.put(key, existing);
+        }
+        Some(_) => {}
     }
     Ok(())
 }

@@ -262,6 +262,7 @@ pub(crate) fn report_fault() -> Command {
     }
     let version = samples::version_id(1);
     let alert = Some(Alert {
+        action: None,
         monitor: "fraud-drift".to_owned(),
         version: version.clone(),
         window: START,

@@ -6,6 +6,7 @@
 mod comparisons;
 mod stored_streams;
 mod version_4;
+mod version_5;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -93,6 +94,7 @@ fn current_encodings() -> Lines {
         }
     }
     lines.extend(version_4::encodings());
+    lines.extend(version_5::encodings());
     lines
 }
 
@@ -157,7 +159,7 @@ fn bytes_from_past_releases_round_trip() {
         assert_eq!(reencoded, *written, "{category} {kind}, format {format}");
     }
     // A round trip alone would not notice two fields or variants that swap their numbers.
-    for (key, bytes) in version_4::encodings() {
+    for (key, bytes) in version_4::encodings().into_iter().chain(version_5::encodings()) {
         assert_eq!(stored.get(&key), Some(&bytes), "{key:?}");
     }
     let missing: Vec<_> = now.keys().filter(|key| !stored.contains_key(*key)).collect();

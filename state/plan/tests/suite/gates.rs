@@ -21,6 +21,7 @@ fn insufficient_evidence_is_recorded_and_cannot_promote() {
     let mut world = TestGroup::after([samples::start_pipeline(0), at_gate]);
     let result = GateResult {
         champion: 1,
+        holdout: None,
         comparison: Comparison {
             outcome: Outcome::Insufficient,
             ..Comparison::unavailable("auc", 24, "it needs more labels")

@@ -370,7 +370,7 @@ fn drift() -> impl Strategy<Value = Command> {
         2 => (version(), window(), 0u64..9, any::<bool>(), prop::option::weighted(0.2, Just(true))).prop_map(move |(version, window, rows, alerts, preliminary)| {
             let report = DriftReport { rows, scores: Vec::new(), drifted: alerts, scored_at: START, preliminary, details: None };
             let monitor = "fraud-drift".to_owned();
-            let alert = Alert { monitor, version: version.clone(), window, features: Vec::new(), at: START, segments: Vec::new(), faults: Vec::new() };
+            let alert = Alert { monitor, version: version.clone(), window, features: Vec::new(), at: START, segments: Vec::new(), faults: Vec::new(), action: None };
             let alert = alerts.then_some(alert);
             Command::ReportDrift { deployment: deployment(), version, window, report, alert }
         }),

@@ -41,10 +41,21 @@ const RELEASED_NAMES: [(&str, &str); 6] = [
     ("responded_at", "answered_at"),
 ];
 
+/// The fields of later cluster versions, when they are unset. The golden files of version 4 do not have them.
+const UNSET_LATER_FIELDS: [&str; 4] = [
+    ", deployment: None, champion_features: false",
+    ", cause: None, retested_by: None",
+    ", action: None",
+    ", trained_until: None",
+];
+
 /// `Debug` output as the golden files have it.
 pub(crate) fn with_released_names(text: &str) -> String {
     let rename = |text: String, (now, released): &(&str, &str)| text.replace(now, released);
-    RELEASED_NAMES.iter().fold(text.to_owned(), rename)
+    let renamed = RELEASED_NAMES.iter().fold(text.to_owned(), rename);
+    UNSET_LATER_FIELDS
+        .iter()
+        .fold(renamed, |text, field| text.replace(field, ""))
 }
 
 /// Makes the node that a command adds run [`RELEASE`].
@@ -321,6 +332,7 @@ fn drift_is_counted_scored_and_labelled() {
         at: START,
         segments: Vec::new(),
         faults: Vec::new(),
+        action: None,
     };
     let report = |rows| Command::ReportDrift {
         deployment: deployment(),

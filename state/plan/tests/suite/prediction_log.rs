@@ -249,6 +249,7 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
             at: START,
             segments: Vec::new(),
             faults: Vec::new(),
+            action: None,
         }),
     };
     let mut world = TestGroup::after([flush(1), drift_report(5, Some(true), false)]);

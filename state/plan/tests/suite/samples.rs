@@ -369,6 +369,8 @@ pub(crate) fn pipeline() -> Pipeline {
         predict: None,
         paused: false,
         skip_faults: false,
+        deployment: None,
+        champion_features: false,
         owner: None,
         text_parameters: BTreeMap::new(),
         schedule: None,
@@ -382,5 +384,6 @@ pub(crate) fn start_pipeline(minutes: i64) -> Command {
         pipeline: pipeline(),
         trigger: "by hand".to_owned(),
         as_of,
+        cause: None,
     }
 }

@@ -146,6 +146,9 @@ impl Dependent for Pipeline {
             Edge::new(Write, DATASET, &self.dataset),
             Edge::new(Alter, MODEL, &self.model),
         ];
+        if let Some(deployment) = &self.deployment {
+            edges.push(Edge::new(Read, DEPLOYMENT, deployment));
+        }
         if let Some(predict) = &self.predict {
             edges.push(Edge::new(Predict, DEPLOYMENT, &predict.deployment));
             edges.extend(predict.input.edges());

@@ -35,7 +35,7 @@ pub struct PinnedInputs {
     /// The columns to mask, if the set has them.
     #[n(5)]
     pub masked: Vec<String>,
-    /// The label policy and maturity cutoff for examples from a prediction log, if a policy applies.
+    /// The label policy and maturity cutoff for the examples, if a policy applies.
     #[n(6)]
     pub labels: Option<LabelRule>,
     /// The rows per part that the user requested; `None` lets the planner choose.

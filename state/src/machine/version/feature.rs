@@ -187,4 +187,9 @@ features! {
         /// Declarations that expect a schema version.
         ViewPreconditions,
     }
+    V5: {
+        /// Causes of pipeline runs, retests, the actions of drift alerts, pipelines that follow a deployment, and the training
+        /// periods of imported models.
+        RetrainingLoop,
+    }
 }

@@ -43,6 +43,8 @@ pub(super) fn check(
                 && pipeline.gate_days_min.is_none(),
         ),
         ("label_maturity", pipeline.label_maturity_micros.is_none()),
+        ("deployment", pipeline.deployment.is_none()),
+        ("champion_features", !pipeline.champion_features),
     ];
     unset.into_iter().try_for_each(|(field, is_unset)| {
         ensure(is_unset, field, || {

@@ -174,7 +174,7 @@ fn commands() -> Vec<(String, Command)> {
         ("Alert.Put.EstimatedQuality", Command::Alert(AlertCommand::Put(AlertRule { watch: AlertSignal::EstimatedQuality, ..alerts::rule() }))),
         ("PutPipeline.owner", Command::PutPipeline(owned.clone())),
         ("PutPipeline.secret", Command::PutPipeline(Pipeline { predict, ..samples::pipeline() })),
-        ("StartPipeline.owner", Command::StartPipeline { pipeline: owned, trigger: "by hand".to_owned(), as_of: START }),
+        ("StartPipeline.owner", Command::StartPipeline { pipeline: owned, cause: None, trigger: "by hand".to_owned(), as_of: START }),
         ("Owner.TransferTokens", Command::Owner(OwnerCommand::TransferTokens("job-1".to_owned(), user("ada")))),
     ];
     let kinds = [WorkKind::Pipeline, WorkKind::BackupSchedule, WorkKind::Source, WorkKind::Job, WorkKind::Deployment];
