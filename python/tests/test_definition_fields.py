@@ -79,7 +79,7 @@ EFFECTIVE = {
     "Program": "command image environment files memory_bytes processors time_micros network role",
     "Pipeline": (
         "name model alias holdout_micros gate_margin cooldown_micros schedule run label_maturity_micros "
-        "gate_days_min predict paused skip_faults"
+        "gate_days_min predict paused skip_faults deployment champion_features"
     ),
     "Pipeline.Schedule": "cron time_zone",
     "Pipeline.Predict": "entities grid into",

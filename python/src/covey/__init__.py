@@ -94,6 +94,7 @@ from .errors import (
 from .expressions.endpoint import Endpoint
 from .expressions.events import Events
 from .expressions.expression import Expression, horizon, prediction, reasons, target_date, target_time, when
+from .expressions.loop import Retrain
 from .expressions.model import FittedModel
 from .expressions.retraining import Retrained
 from .expressions.table import Table
@@ -298,6 +299,7 @@ __all__ = [
     "Quality",
     "Quota",
     "Removed",
+    "Retrain",
     "Retrained",
     "Retrieval",
     "Role",

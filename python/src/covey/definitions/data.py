@@ -303,6 +303,8 @@ class Pipeline(Normalized):
     predict: Predict | None = None
     paused: bool = False
     skip_faults: bool = False
+    deployment: DeploymentName | None = None
+    champion_features: bool = False
 
     def wire(self) -> monitoring.Pipeline:
         """Converts this definition to its protobuf message."""
@@ -314,6 +316,8 @@ class Pipeline(Normalized):
             predict=self.predict.wire() if self.predict else None,
             paused=self.paused,
             skip_faults=self.skip_faults,
+            deployment=self.deployment or "",
+            champion_features=self.champion_features,
             model=self.model or "",
             alias=self.alias or "",
             dataset=self.dataset or "",

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from ..catalog.objects import Kind
 from ..errors import NotFoundError, StateError
+from . import loop
 from .declaring import Catalog, annotated
 
 if TYPE_CHECKING:
@@ -21,6 +22,8 @@ def delete_endpoint(client: Client, name: str) -> None:
     forecasts = [it for it in own if it == f"{name}_forecasts"]
     _delete(client, "monitor", [it["name"] for it in client.list("monitor") if it["deployment"] == name])
     _delete(client, "pipeline", [f"{name}_retrain", *forecasts])
+    if automatic := loop.stored(client, name):
+        _delete(client, "pipeline", [automatic.name])
     _delete(client, "deployment", [name])
     _delete(client, "dataset", forecasts)
     _delete(client, "service", own)

@@ -16,7 +16,7 @@ from ..values.durations import Duration
 from ..wire import definitions_pb2 as wire
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import serving_pb2 as serving
-from . import forecasts
+from . import forecasts, loop
 from .compiler import Compiled, Compiler
 from .decisions import Decisions
 from .declaring import Catalog, annotation, apply, declare, name_in_use, run
@@ -48,6 +48,7 @@ def deploy(
     schedule: str | None,
     *,
     force: bool,
+    retrain: bool | str | loop.Retrain | None = None,
 ) -> None:
     """See `FittedModel.deploy`. The alias moves last, so a rejected argument does not change the version."""
     client, target = model.data.client, model.data.target
@@ -80,7 +81,9 @@ def deploy(
         replaced += ["outputs", "retrieval", "rules_service", "rules_revision"] if decisions.is_given else []
         spec = _updated(stored.spec, spec, replaced)
     _set_quantiles(spec, model)
-    definitions = [wire.Definition(deployment=spec), *_monitor(client, spec, monitor)]
+    definitions = [wire.Definition(deployment=spec), *_monitor(client, spec, monitor, retrain)]
+    if retraining := loop.parse(retrain):
+        definitions.append(wire.Definition(pipeline=loop.declare(model, spec, retraining)))
     if schedule is not None:
         definitions.append(forecasts.declare_schedule(model, name, schedule))
     if model.quantiles:
@@ -92,6 +95,7 @@ def deploy(
         _switch(model, stored, force=force)
     else:
         wait_until_serving(client, name, model.version)
+    _update_loop(client, name, retrain)
 
 
 def wait_until_serving(client: Client, name: str, version: int) -> None:
@@ -126,6 +130,19 @@ def _apply(
         if previous and stored and (_stored(client, stored.spec.name) or stored).revision == stored.revision:
             apply(client, [wire.Definition(feature_service=previous)])
         raise
+
+
+def _update_loop(client: Client, name: str, retrain: bool | str | loop.Retrain | None) -> None:
+    """Removes the automatic pipeline, or makes it follow the version that the deployment ends up with."""
+    pipeline = loop.stored(client, name)
+    if pipeline is None:
+        return
+    if retrain is not None and not retrain:
+        client.delete("pipeline", pipeline.name)
+        return
+    rollout = run(client, find_deployment(name)).rollout
+    aliased = run(client, find_version(pipeline.model, None, pipeline.alias)).number
+    loop.follow(client, name, rollout.stable if rollout.refused == aliased else aliased)
 
 
 def _stored(client: Client, name: str) -> serving.Deployment | None:
@@ -167,17 +184,39 @@ def _set_quantiles(spec: serving.DeploymentSpec, model: FittedModel) -> None:
 
 
 def _monitor(
-    client: Client, spec: serving.DeploymentSpec, given: Duration | Mapping[str, Any] | None
+    client: Client,
+    spec: serving.DeploymentSpec,
+    given: Duration | Mapping[str, Any] | None,
+    retrain: bool | str | loop.Retrain | None,
 ) -> list[wire.Definition]:
-    existing = monitors(client, spec.name)
+    existing = next(iter(monitors(client, spec.name)), None)
     if existing and given is None:
-        return []
-    fields: dict[str, Any] = {"name": existing[0].name if existing else spec.name, "window": "1d"}
+        monitor = deepcopy(existing)
+    else:
+        monitor = _new_monitor(existing.name if existing else spec.name, spec, given)
+    own = loop.pipeline_name(spec.name)
+    settings = loop.parse(retrain)
+    if settings and settings.on_drift:
+        if monitor.pipeline not in ("", own):
+            reason = f"`retrain` needs monitor `{monitor.name}`, which starts pipeline `{monitor.pipeline}`"
+            raise InvalidError(reason, "pass a `monitor` without a pipeline, or only a schedule as `retrain`")
+        monitor.pipeline = own
+    elif retrain is not None and monitor.pipeline == own:
+        monitor.pipeline = ""
+    elif retrain is None and existing and existing.pipeline == own:
+        monitor.pipeline = monitor.pipeline or own
+    return [] if monitor == existing else [wire.Definition(monitor=monitor)]
+
+
+def _new_monitor(
+    name: str, spec: serving.DeploymentSpec, given: Duration | Mapping[str, Any] | None
+) -> monitoring.Monitor:
+    fields: dict[str, Any] = {"name": name, "window": "1d"}
     fields |= given if isinstance(given, Mapping) else {} if given is None else {"window": given}
     if spec.HasField("retrieval"):
         # A ranker selects its own impressions, so they always differ from its training rows.
         fields.setdefault("reference", DriftReference(previous=fields["window"]))
-    return [wire.Definition(monitor=Monitor(deployment=spec.name, **fields).wire())]
+    return Monitor(deployment=spec.name, **fields).wire()
 
 
 def _switch(model: FittedModel, stored: serving.Deployment, *, force: bool) -> None:

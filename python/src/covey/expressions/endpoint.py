@@ -18,12 +18,13 @@ from ..errors import InvalidError, StateError
 from ..frame import Frame
 from ..observability.labeling import Labelled
 from ..offline import datasets
+from ..offline.pipelines import runs_of
 from ..registry.versions import find_version
 from ..transport import api, effects
 from ..values.durations import Duration, Timestamp, timestamp_micros
 from ..wire import definitions_pb2 as wire
 from ..wire import features_pb2, monitoring_pb2, registry_pb2, serving_pb2
-from . import deletion, deploying, export, forecasts, labeling, retraining, scoring, versions, yaml_text
+from . import deletion, deploying, export, forecasts, labeling, loop, retraining, scoring, versions, yaml_text
 from .compiler import Compiled, Target
 from .declaring import Catalog, annotated, run
 from .events import Events
@@ -150,13 +151,23 @@ class Endpoint:
         """
         result = retraining.retrain(self, features, algorithm, parameters or {}, holdout, gate)
         self.remember(result.candidate)
+        if result.promoted:
+            loop.follow(self.client, self.name, result.candidate.version)
         return result
+
+    def runs(self) -> Frame:
+        """The runs of the pipelines that retrain this endpoint, newest first; see `Client.pipeline_runs`."""
+        spec = self.deployment().spec
+        pipelines = self.client.list("pipeline")
+        names = [it["name"] for it in pipelines if it["model"] == spec.model and it["alias"] == spec.alias]
+        return run(self.client, runs_of(names))
 
     @checked
     def rollback(self, to: int | None = None) -> int:
         """Serves the previous version, or this one, and returns its number. Repeating it changes nothing."""
         version = self.client.rollback(self.name, to=to)
         deploying.wait_until_serving(self.client, self.name, version)
+        loop.follow(self.client, self.name, version)
         return version
 
     def drift(self, **options: Any) -> Frame:
@@ -186,6 +197,8 @@ class Endpoint:
         for pipeline in (it for it in listed.pipelines if it.name == f"{self.name}_forecasts"):
             grid = run(client, datasets.find(pipeline.predict.grid, None)).spec
             definitions += [wire.Definition(dataset=grid), wire.Definition(pipeline=pipeline)]
+        if automatic := loop.stored(client, self.name):
+            definitions.append(wire.Definition(pipeline=automatic))
         return yaml_text.to_yaml(definitions)
 
     def delete(self) -> None:

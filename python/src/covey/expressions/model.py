@@ -15,6 +15,7 @@ from .columns import Neighbors
 from .decisions import Decisions
 from .declaring import run
 from .expression import Expression
+from .loop import Retrain
 from .names import checked_name
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ class FittedModel(Logged):
         exclude: Expression | Sequence[Expression] | None = None,
         monitor: Duration | Mapping[str, Any] | None = None,
         schedule: str | None = None,
+        retrain: bool | str | Retrain | None = None,
         force: bool = False,
         **settings: Any,
     ) -> Endpoint:
@@ -71,7 +73,10 @@ class FittedModel(Logged):
             exclude: Lists of items that are never recommended, such as `last_n`.
             monitor: The drift window, which is `1d` at first, or fields of `covey.Monitor`.
             schedule: For a forecast, a cron schedule on which it is written to the view `NAME_forecasts`.
-            force: Whether to serve this version even if `retrain` has replaced it or it was rolled back.
+            retrain: True retrains on drift and every week, and serves a candidate that is shown to be better.
+                `"drift"` or a cron schedule selects one trigger, and a `covey.Retrain` has all settings.
+                False turns it off.
+            force: Whether to serve this version even if retraining has replaced it or it was rolled back.
             settings: Fields of `covey.Deployment`, such as `labels`, `replicas` and `rollout`.
         """
         # An endpoint retrains models, so it imports this module.
@@ -79,7 +84,7 @@ class FittedModel(Logged):
 
         name = checked_name(self.model if name is None else name)
         decisions = Decisions(rules, outputs, item, candidates, where, exclude)
-        deploying.deploy(self, name, decisions, settings, monitor, schedule, force=force)
+        deploying.deploy(self, name, decisions, settings, monitor, schedule, force=force, retrain=retrain)
         endpoint = Endpoint(self.data.client, name)
         endpoint.remember(self)
         return endpoint

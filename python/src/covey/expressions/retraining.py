@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
@@ -12,12 +11,12 @@ import numpy as np
 import pyarrow.compute as pc
 
 from ..definitions import Gate, Pipeline
-from ..errors import NotFoundError, StateError
+from ..errors import StateError
 from ..presentation.display import Card
 from ..values.durations import Duration, duration_micros
 from ..wire import features_pb2 as wire
 from ..wire import registry_pb2, serving_pb2
-from . import building, forecasts, labeling, versions
+from . import building, forecasts, labeling, legacy, loop, recipes, versions
 from .declaring import name_in_use
 from .expression import Expression
 from .model import FittedModel
@@ -28,8 +27,6 @@ if TYPE_CHECKING:
     from .endpoint import Endpoint
 
 _RANKING: Parameters = {"objective": "lambdarank", "group_column": "request_id"}
-# The prefix of the metrics that hold the hyperparameters which a search has chosen.
-_CHOSEN = "chosen:"
 
 
 @dataclass(frozen=True)
@@ -64,9 +61,9 @@ def retrain(
     if not spec.alias:
         reason = f"`{spec.name}` pins its versions, as a model with `quantiles` does, so it has no gate"
         raise StateError(reason, "train a new model, compare it with `backtest`, and deploy it")
-    if deployment.rollout.candidate:
-        reason = f"version {deployment.rollout.candidate} is being rolled out to `{spec.name}`"
-        raise StateError(reason, "wait for the rollout, or end it with `Client.rollout`")
+    is_legacy = not loop.is_supported(endpoint.client)
+    if is_legacy:
+        legacy.check_no_rollout(deployment)
     seen = endpoint.training_set().spec.spine
     data = _current_data(endpoint, spec, seen, features)
     algorithm, parameters = _settings(data, champion, algorithm, parameters)
@@ -75,10 +72,9 @@ def retrain(
     times = np.sort(versions.micros(data[data.timestamp]))
     end = time_range(data.spec.spine)[1] if data.target.grid else int(times[-1]) + 1
     cutoff = int(times[int(len(times) * (1 - HOLDOUT_FRACTION))]) if held_out is None else end - held_out
-    if not champion.spec.lineage.dataset:
-        # The gate does not know which examples an imported model has seen.
-        cutoff = max(cutoff, time_range(seen)[1])
-        if cutoff > times[-1]:
+    if is_legacy:
+        cutoff = legacy.unseen_cutoff(champion, cutoff, time_range(seen)[1])
+        if cutoff > times[-1] and not champion.spec.lineage.dataset:
             candidate = data.fit(
                 spec.model, {"holdout_fraction": HOLDOUT_FRACTION, **parameters}, algorithm=algorithm
             )
@@ -96,9 +92,10 @@ def retrain(
         gate=gate,
         cooldown="0s",
         skip_faults=True,
+        deployment=None if is_legacy else spec.name,
     )
-    # A pipeline on a prediction log moves its periods back by the maturity.
-    as_of = end + (spec.labels.maturity_micros if spec.HasField("retrieval") else 0)
+    # A pipeline with a deployment, or on its prediction log, moves its periods back by the maturity.
+    as_of = end + (spec.labels.maturity_micros if pipeline.deployment or spec.HasField("retrieval") else 0)
     return _result(data, spec.model, gate, _run(data, deployment, champion.number, pipeline, as_of))
 
 
@@ -141,12 +138,7 @@ def _settings(
     """The candidate's algorithm and hyperparameters."""
     inherited: dict[str, Any] = {}
     if champion.spec.lineage.job and algorithm in (None, champion.spec.algorithm):
-        with contextlib.suppress(NotFoundError):
-            job = data.client.get("job", champion.spec.lineage.job)
-            inherited = job["parameters"] | job["text_parameters"]
-        metrics = champion.spec.metrics.items()
-        inherited |= {name.removeprefix(_CHOSEN): it for name, it in metrics if name.startswith(_CHOSEN)}
-        inherited.pop("holdout_fraction", None)
+        inherited = recipes.parameters_of(data.client, champion)
     if algorithm is None and data.spec.spine.HasField("served") and "group_column" not in inherited:
         algorithm, inherited = "gradient_boosting_regression", dict(_RANKING)
     default = champion.spec.algorithm if champion.spec.lineage.job else data.default_algorithm
@@ -154,11 +146,8 @@ def _settings(
 
 
 def _metric(data: TrainingData, algorithm: str, parameters: Parameters) -> str:
-    default = "regression" if algorithm in ("linear_regression", "gradient_boosting_regression") else "binary"
-    objective = parameters.get("objective", default)
-    if objective in ("binary", "multiclass"):
-        return "auc" if len(pc.unique(data[str(data.label)])) <= 2 else "log_loss"
-    return {"lambdarank": "ndcg_at_10", "regression_l1": "mae"}.get(str(objective), "rmse")
+    metric = recipes.metric_for(algorithm, parameters)
+    return "auc" if metric == "log_loss" and len(pc.unique(data[str(data.label)])) <= 2 else metric
 
 
 def _run(
@@ -175,15 +164,15 @@ def _run(
         if (
             trigger in run["trigger"]
             and run["comparison"]
+            and not deployment.rollout.candidate
             and champion in (run["champion"], run["candidate"])
         ):
             if run["stage"] == "promoted" and champion != run["candidate"]:
                 reason = f"version {run['candidate']} passed on the same data, and was taken out of service"
                 run["comparison"] |= {"outcome": "rolled_back", "reason": reason}
             return run
-    if deployment.rollout.refused:
-        # The gate compares with the alias, which a rollback does not move.
-        client.set_alias(spec.model, spec.alias, champion, reason="rollback")
+    if not pipeline.deployment:
+        legacy.restore_alias(client, deployment, champion)
     number = client.start_pipeline(name, as_of=np.datetime64(as_of, "us"), reason=trigger)["number"]
     try:
         return client.wait_for_pipeline(name, number)

@@ -25,6 +25,7 @@ from .compiler import Compiled, Target
 from .declaring import Catalog, declare, name_in_use, run
 from .model import FittedModel
 from .names import digest, stored_name
+from .versions import micros
 
 if TYPE_CHECKING:
     import pandas
@@ -64,6 +65,13 @@ class TrainingData(TrainingSet):
     def y(self) -> pandas.Series[Any]:
         """The labels."""
         return Frame(self.arrow.select([self._label()])).to_pandas()[self._label()]
+
+    @property
+    def until_micros(self) -> int:
+        """The exclusive end of the period that the labels describe."""
+        if self.spec.spine.HasField("grid"):
+            return self.spec.spine.grid.until_micros
+        return int(micros(self[self.timestamp]).max()) + 1
 
     @property
     def default_algorithm(self) -> str:

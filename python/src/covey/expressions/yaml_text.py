@@ -97,6 +97,14 @@ def _job(fields: Fields, _: Fields) -> None:
     fields["parameters"] = fields.get("parameters", {}) | fields.pop("text_parameters", {})
 
 
+def _pipeline(fields: Fields, record: Fields) -> None:
+    if "predict" not in fields:
+        _job(fields, record)
+        names = [it for it in fields if it.startswith("gate_")]
+        fields["gate"] = {it.removeprefix("gate_"): fields.pop(it) for it in names}
+        fields.setdefault("cooldown", "0s")
+
+
 def _deployment(fields: Fields, _: Fields) -> None:
     if scaling := fields.pop("scaling", None):
         target = {it: scaling.pop(it) for it in ("in_flight", "processor") if it in scaling}
@@ -120,6 +128,7 @@ _ADJUSTMENTS: dict[str, Callable[[Fields, Fields], None]] = {
     "GridSpine": _grid_spine,
     "JobSpec": _job,
     "DeploymentSpec": _deployment,
+    "Pipeline": _pipeline,
     "Monitor": _monitor,
 }
 

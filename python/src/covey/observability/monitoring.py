@@ -55,6 +55,8 @@ _ALERT_COLUMNS = pa.schema(
         ("segments", pa.list_(pa.string())),
         ("raised_at", TIMESTAMP),
         ("faults", pa.list_(pa.string())),
+        ("run", pa.int64()),
+        ("skip_reason", pa.string()),
     ]
 )
 _BIN_COLUMNS = pa.schema(
@@ -153,6 +155,8 @@ def drift_alerts(
 ) -> Plan[Frame]:
     """Returns a deployment's drift alerts with their features and segments, oldest first.
 
+    Each has the pipeline `run` that it started, or a `skip_reason`.
+
     Args:
         deployment: The deployment name.
         segment: A segment that the alerts must name, such as `country=DE`.
@@ -171,6 +175,8 @@ def drift_alerts(
             "segments": [each.segment for each in alert.segments],
             "raised_at": alert.at_micros,
             "faults": list(alert.faults),
+            "run": alert.run or None,
+            "skip_reason": alert.skip_reason or None,
         }
         for alert in reply.alerts
     ]

@@ -20,7 +20,9 @@ _COLUMNS = [field.name.removesuffix("_micros") for field in monitoring.PipelineR
 _POLL_SECONDS = 0.2
 
 
-def start_pipeline(name: PipelineName, *, as_of: Timestamp | None = None, reason: str = "") -> Plan[Record]:
+def start_pipeline(
+    name: PipelineName, *, as_of: Timestamp | None = None, reason: str = "", retest: bool = False
+) -> Plan[Record]:
     """Starts a pipeline run and returns it without waiting.
 
     Raises `StateError` while another run is in progress, or during the cooldown.
@@ -29,9 +31,11 @@ def start_pipeline(name: PipelineName, *, as_of: Timestamp | None = None, reason
         name: The pipeline name.
         as_of: The event time at which the new training data ends, or of the predictions. Defaults to now.
         reason: The reason to record as the run's `trigger`.
+        retest: Whether to train nothing, and test the newest undecided candidate that has enough new labels.
+            Raises `StateError` if there is none.
     """
     micros = 0 if as_of is None else timestamp_micros("as_of", as_of)
-    request = monitoring.StartPipelineRequest(name=name, as_of_micros=micros, reason=reason)
+    request = monitoring.StartPipelineRequest(name=name, as_of_micros=micros, reason=reason, retest=retest)
     return _record((yield from effects.call(api.START_PIPELINE, request)))
 
 
@@ -41,6 +45,15 @@ def pipeline_runs(name: PipelineName | None = None) -> Plan[Frame]:
     if name and not runs:
         # Reports a misspelled name.
         yield from objects.get("pipeline", name)
+    return to_frame([_record(each) for each in runs], _COLUMNS)
+
+
+def runs_of(names: list[str]) -> Plan[Frame]:
+    """The runs of these pipelines, newest first."""
+    runs: list[monitoring.PipelineRun] = []
+    for name in names:
+        runs += yield from _runs(name)
+    runs.sort(key=lambda each: each.started_at_micros, reverse=True)
     return to_frame([_record(each) for each in runs], _COLUMNS)
 
 

@@ -22,7 +22,7 @@ from ..runtime.options import SETTINGS, WorkerOptions
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import arguments, conversion
-from ..values.durations import Duration
+from ..values.durations import Duration, Timestamp, timestamp_micros
 from ..values.tables import Rows, to_parquet
 from ..wire import features_pb2 as features
 from ..wire import registry_pb2 as registry
@@ -86,6 +86,7 @@ def log_model(
     masked_inputs: arguments.Names = (),
     example: Rows | None = None,
     event_times: Any = None,
+    trained_until: Timestamp | None = None,
     method: str | None = None,
     classes: Iterable[object] = (),
     vector: bool = False,
@@ -122,6 +123,8 @@ def log_model(
             them are stored with the version.
         event_times: A timestamp per example row, from which drift monitoring measures how much ordinary
             windows differ. Defaults to those of `data`, or to the example's `event_time` column.
+        trained_until: The exclusive end of the training data, in event time. Pipeline gates do not score the
+            version on earlier rows. Defaults to the end of `data`.
         method: The method to serve. Defaults to `predict_proba`, or else `predict`.
         classes: The class names of a model that has no `classes_`.
         vector: Whether the outputs are one vector, `embedding`. This requires the Python runtime.
@@ -188,6 +191,7 @@ def log_model(
         warn(note)
     request = _request(name, (service, service_revision), recorded.names, alias)
     request.masked_inputs.extend(arguments.names("masked_inputs", masked_inputs))
+    _set_training_end(request, trained_until, data)
     if is_typed:
         request.typed_signature.CopyFrom(recorded.typed_signature())
     yield from _upload_expected(recorded, request)
@@ -199,6 +203,15 @@ def log_model(
     if alias:
         yield from aliases.wait_until_served(name, alias, result.version)
     return result if data is None else data.imported(result)
+
+
+def _set_training_end(
+    request: registry.ImportModelRequest, given: Timestamp | None, data: TrainingData | None
+) -> None:
+    if given is not None:
+        request.trained_until_micros = timestamp_micros("trained_until", given)
+    elif data is not None:
+        request.trained_until_micros = data.until_micros
 
 
 def _warn_about(result: Logged, worker: WorkerOptions) -> None:
