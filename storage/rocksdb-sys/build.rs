@@ -1,7 +1,7 @@
 //! Links RocksDB and generates its bindings.
 //!
-//! Development builds use a prebuilt shared library if one is installed. Release builds always compile the sources, because the prebuilt
-//! library needs its own C++ runtime and has no hardware CRC-32C.
+//! Development and tuning builds use a prebuilt shared library if one is installed. Release builds always compile the sources, because the
+//! prebuilt library needs its own C++ runtime and has no hardware CRC-32C.
 //!
 //! The sources come from the upstream `librocksdb-sys` package. Upstream compiles 340 files separately; compiling them in groups
 //! (a unity build) takes a quarter of the time. The library is always optimized, and all profiles share one copy.
@@ -53,7 +53,7 @@ fn main() -> Result<()> {
     };
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let root = library_root(&out_dir);
-    let headers = match prebuilt_prefix(&root)? {
+    let headers = match prebuilt_prefix(&root, &out_dir)? {
         Some(prefix) => link_prebuilt(&prefix),
         None => link_compiled(&root, &[FLAGS, os_flags].concat())?,
     };
@@ -76,7 +76,7 @@ fn library_root(out_dir: &Path) -> PathBuf {
 }
 
 /// Returns the prefix in which `deploy/prerequisites.sh` installed this version, if this build may use it.
-fn prebuilt_prefix(root: &Path) -> Result<Option<PathBuf>> {
+fn prebuilt_prefix(root: &Path, out_dir: &Path) -> Result<Option<PathBuf>> {
     println!("cargo::rerun-if-env-changed=COVEY_ROCKSDB");
     println!("cargo::rerun-if-env-changed=RUSTC_WRAPPER");
     match env::var("COVEY_ROCKSDB").unwrap_or_default().as_str() {
@@ -91,7 +91,10 @@ fn prebuilt_prefix(root: &Path) -> Result<Option<PathBuf>> {
     let library = prefix.join(format!("lib/librocksdb.so.{version}"));
     // A build script cannot set the run-time search path of its dependents, so the workspace's compiler wrapper does.
     let has_wrapper = env::var("RUSTC_WRAPPER").is_ok_and(|path| path.ends_with(".cargo/rustc.sh"));
-    if env::var("PROFILE")? != "debug" || !has_wrapper || !library.exists() {
+    // `PROFILE` names only the profile that a custom one inherits from.
+    let is_tuning = out_dir.starts_with(root.with_file_name("tuning"));
+    let is_release = env::var("PROFILE")? != "debug" && !is_tuning;
+    if is_release || !has_wrapper || !library.exists() {
         return Ok(None);
     }
     println!("cargo::rerun-if-changed={}", library.display());

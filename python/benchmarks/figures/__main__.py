@@ -21,8 +21,10 @@ def record(options: argparse.Namespace, directory: Path) -> list[str]:
     if unknown := [name for name in options.names if name not in BENCHMARKS]:
         raise FiguresError(f"unknown benchmark `{unknown[0]}`; expected one of: {', '.join(BENCHMARKS)}")
     build, recorded = Build.of(options.binary, options.commit), results.load(directory)
-    if other := next((each.build for each in recorded.values() if each.build != build), None):
-        raise FiguresError(f"{directory} has results of {other}; delete them to record {build}")
+    others = results.timed_builds(recorded) - {build}
+    if others and not results.UNTIMED.issuperset(options.names or BENCHMARKS):
+        raise FiguresError(f"{directory} has results of {others.pop()}; delete them to record {build}")
+    recorded = {name: result for name, result in recorded.items() if result.build == build}
     templates, deadline, failed = tables.templates(ROOT), time.monotonic() + 60 * options.minutes, []
     for name in options.names or BENCHMARKS:
         benchmark = BENCHMARKS[name]

@@ -1,4 +1,4 @@
-"""Recorded results: one JSON file per benchmark, all from one build on one kind of CPU."""
+"""Recorded results: one JSON file per benchmark. All timed ones are from one build on one kind of CPU."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import os
 import re
 from dataclasses import asdict, dataclass
 from pathlib import Path
+
+# Benchmarks of decisions. Their results depend on neither the CPU nor the compiler's options.
+UNTIMED = frozenset({"retraining"})
 
 
 class FiguresError(Exception):
@@ -54,15 +57,20 @@ class Result:
 
 
 def load(directory: Path) -> dict[str, Result]:
-    """The results by benchmark. Rejects results of different builds."""
+    """The results by benchmark. Rejects timed results of different builds."""
     results = {}
     for file in sorted(directory.glob("*.json")):
         fields = json.loads(file.read_text())
         results[file.stem] = Result(**fields | {"build": Build(**fields["build"])})
-    if len({result.build for result in results.values()}) > 1:
+    if len(timed_builds(results)) > 1:
         builds = "".join(f"\n  {name}: {result.build}" for name, result in results.items())
         raise FiguresError(f"{directory} has results of different builds; delete the earlier ones:{builds}")
     return results
+
+
+def timed_builds(results: dict[str, Result]) -> set[Build]:
+    """The builds of the results that measure speed or memory."""
+    return {result.build for name, result in results.items() if name not in UNTIMED}
 
 
 def numbers(report: object, *path: str) -> dict[str, float]:

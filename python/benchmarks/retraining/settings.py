@@ -26,6 +26,7 @@ def pipeline(scenario: Scenario) -> covey.Pipeline:
         gate=covey.Gate("log_loss"),
         label_maturity=f"{scenario.label_delay_days}d",
         cooldown="0s",
+        deployment=scenario.name,
         skip_faults=True,
     )
 
