@@ -93,3 +93,14 @@ def test_the_setting_is_kept_changed_exported_and_removed(orders, tmp_path):
     assert state() == ([("logistic_regression", None)], True)
     endpoint.delete()
     assert not len(client.list("pipeline"))
+
+
+def test_a_recreated_endpoint_retrains_on_the_same_traffic_again(orders):
+    model = train(orders)
+    orders.client.events("orders", history(), id="id", time="ts")
+    for number in (1, 2):
+        endpoint = model.deploy("returns", retrain=covey.Retrain(cooldown="30d"), monitor="14d")
+        endpoint.score(history()[2 * WEEK :].reset_index(drop=True))
+        endpoint.drift()
+        assert orders.client.wait_for_pipeline("returns_auto", number)["stage"] == "promoted"
+        endpoint.delete()

@@ -101,11 +101,17 @@ impl Conditions<'_> {
         by_visits.max(self.assignment.min(rows as f64)).max(1.0)
     }
 
-    /// Clears the findings that do not matter to the model.
-    fn weigh(&self, mut drift: FeatureDrift) -> FeatureDrift {
+    fn is_used(&self, drift: &FeatureDrift) -> bool {
+        let reliance = self.reliance.and_then(|known| known.get(&drift.feature));
+        reliance.is_none_or(|reliance| *reliance >= USED_RELIANCE)
+    }
+
+    /// Clears the findings that do not matter to the model. Reliance is measured within the training range, but a linear model
+    /// extrapolates. So far values still count if the prediction has drifted and no used input explains that.
+    fn weigh(&self, mut drift: FeatureDrift, is_unexplained: bool) -> FeatureDrift {
         if let Some(reliance) = self.reliance.and_then(|known| known.get(&drift.feature)) {
             drift.fault = drift.fault.filter(|_| *reliance >= USED_RELIANCE);
-            drift.has_far_values &= *reliance >= USED_RELIANCE;
+            drift.has_far_values &= *reliance >= USED_RELIANCE || is_unexplained;
             drift.is_large_shift &= *reliance >= IMPORTANT_RELIANCE;
         }
         drift
@@ -245,10 +251,18 @@ pub fn assess(
     let scored = monitored
         .iter()
         .filter_map(|feature| most_changed(feature, &inputs, rule, conditions.noise));
-    let mut features: Vec<FeatureDrift> = scored.map(|(_, drift)| conditions.weigh(drift)).collect();
+    let scored: Vec<FeatureDrift> = scored.map(|(_, drift)| drift).collect();
     rule.weight = prediction_weight;
     rule.range = conditions.noise.and_then(|noise| noise.range(inputs.len()));
     let (prediction, is_held_out) = score_prediction(profile, reference, counts, &outputs, rule);
+    let is_unexplained = prediction.drifted
+        && !scored
+            .iter()
+            .any(|drift| drift.drifted && conditions.is_used(drift));
+    let mut features: Vec<FeatureDrift> = scored
+        .into_iter()
+        .map(|drift| conditions.weigh(drift, is_unexplained))
+        .collect();
     let drifted = features.iter().filter(|drift| drift.drifted).count();
     let drifted_share = drifted as f64 / features.len().max(1) as f64;
     let alarming = |drift: &&FeatureDrift| drift.drifted && thresholds.watched.contains(&drift.feature);

@@ -138,6 +138,31 @@ fn a_broken_or_far_shifted_input_alerts_only_if_the_model_uses_it() {
 }
 
 #[test]
+fn far_values_of_a_weak_input_are_a_fault_if_they_move_the_predictions() {
+    let random = &mut Random(73);
+    let profile = profile(random);
+    let mut columns = day(0, random);
+    for amount in &mut columns[1] {
+        *amount *= 1_000.0;
+    }
+    let inputs = columns[0].iter().zip(&columns[1]);
+    let scores: Vec<f64> = inputs
+        .map(|(temperature, amount)| temperature + 0.003 * amount)
+        .collect();
+    let mut window = ProfileCounts::zero(&profile);
+    window.observe(&profile, &frame(columns), &scores).unwrap();
+    let weak = BTreeMap::from([(NAMES[1].to_owned(), 0.01)]);
+    let conditions = Conditions {
+        reliance: Some(&weak),
+        ..measured(&profile)
+    };
+    assert_eq!(
+        report(&profile, &window, conditions).features[1].fault,
+        Some(Fault::UnitChange)
+    );
+}
+
+#[test]
 fn a_model_relies_only_on_the_inputs_that_it_reads() {
     let predict = |rows: &Frame| {
         Some(

@@ -42,12 +42,15 @@ pub(crate) async fn act_on(
         return skipped("inputs are broken, and the pipeline has `skip_faults`");
     }
     let as_of = alert.window.plus_micros(window_micros);
-    let identity = format!(
+    let mut identity = format!(
         "alert {}/{}/{}",
         monitor.name,
         alert.version,
         alert.window.micros()
     );
+    if let Some(incarnation) = catalog.pipelines.get(pipeline).and_then(|it| it.incarnation) {
+        identity += &format!("/{}", incarnation.micros());
+    }
     let caller = pipeline_trigger::deterministic_caller(&identity, "drift")
         .on_behalf_of("drift", format!("monitor {}", monitor.name));
     let trigger = format!(

@@ -112,7 +112,7 @@ async fn start_scheduled(
         .into_iter()
         .find(|run| run.retest().is_none());
     let number = match newest {
-        Some(run) if run.as_of >= due => return Ok(true),
+        Some(run) if covers(&run, due) => return Ok(true),
         Some(run) if !run.stage.is_final() => return Ok(false),
         newest => newest.map_or(0, |run| run.number),
     };
@@ -130,6 +130,12 @@ async fn start_scheduled(
         }
         Err(failure) => Err(failure),
     }
+}
+
+/// Whether a run replaces the one that is scheduled for `due`. Retraining as of a future time has not seen the rows until then.
+fn covers(run: &PipelineRun, due: Timestamp) -> bool {
+    let is_ahead = run.cause == Some(Cause::User) && run.pipeline.predict.is_none() && run.started_at < due;
+    run.as_of >= due && !is_ahead
 }
 
 /// The runs of a pipeline, newest first; those of all pipelines if the name is empty.

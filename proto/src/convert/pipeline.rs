@@ -40,6 +40,7 @@ impl TryFrom<v1::Pipeline> for Pipeline {
             paused: pipeline.paused,
             skip_faults: pipeline.skip_faults,
             owner: None,
+            incarnation: None,
             deployment: Some(pipeline.deployment).filter(|name| !name.is_empty()),
             champion_features: pipeline.champion_features,
         })
@@ -265,6 +266,7 @@ mod tests {
             skip_faults: lookback_micros.is_some(),
             deployment: lookback_micros.map(|_| "live".to_owned()),
             champion_features: lookback_micros.is_some(),
+            incarnation: None,
             owner: None,
         }
     }

@@ -123,6 +123,10 @@ pub struct Pipeline {
     #[cbor(skip_if = "std::ops::Not::not")]
     #[serde(skip)]
     pub champion_features: bool,
+    /// When it was created, if that was with a `deployment`. It tells its runs from those of a deleted pipeline of the same name.
+    #[n(24)]
+    #[serde(skip)]
+    pub incarnation: Option<Timestamp>,
 }
 
 /// A batch prediction whose result is written to a view.
@@ -170,7 +174,7 @@ impl Pipeline {
         let Self {
             name: _, model: _, alias: _, dataset: _, lookback_micros: _, algorithm: _, parameters: _, seed: _, exclude: _, holdout_micros: _,
             gate_metric, gate_margin: _, gate_days_min, cooldown_micros: _, text_parameters, schedule, run, label_maturity_micros, predict, paused, skip_faults, owner,
-            deployment, champion_features,
+            deployment, champion_features, incarnation,
         } = self;
         needs([
             (Feature::ClusteredComparisons, gate_days_min.is_some()),
@@ -181,7 +185,7 @@ impl Pipeline {
             (Feature::LabelPolicies, label_maturity_micros.is_some()),
             (Feature::Projects, run.iter().any(|it| it.project.is_some())),
             (Feature::ScheduledPredictions, predict.is_some() || *paused || !LEGACY_GATE_METRICS.contains(&gate_metric.as_str())),
-            (Feature::RetrainingLoop, deployment.is_some() || *champion_features),
+            (Feature::RetrainingLoop, deployment.is_some() || *champion_features || incarnation.is_some()),
             (Feature::Owners, owner.is_some() || self.owner().is_some_and(|it| it.secret().is_some())),
         ])
     }

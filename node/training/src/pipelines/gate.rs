@@ -136,6 +136,7 @@ pub(super) mod tests {
             owner: None,
             deployment: None,
             champion_features: false,
+            incarnation: None,
         }
     }
 

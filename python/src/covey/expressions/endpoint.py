@@ -156,10 +156,14 @@ class Endpoint:
         return result
 
     def runs(self) -> Frame:
-        """The runs of the pipelines that retrain this endpoint, newest first; see `Client.pipeline_runs`."""
+        """The runs of the pipelines that retrain this endpoint, newest first, each with its `reason`."""
         spec = self.deployment().spec
         pipelines = self.client.list("pipeline")
         names = [it["name"] for it in pipelines if it["model"] == spec.model and it["alias"] == spec.alias]
+        automatic = loop.pipeline_name(self.name)
+        # The runs of a removed pipeline remain.
+        if all(it["name"] != automatic for it in pipelines):
+            names.append(automatic)
         return run(self.client, runs_of(names))
 
     @checked

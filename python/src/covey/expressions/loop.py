@@ -121,6 +121,8 @@ def declare(model: FittedModel, spec: serving_pb2.DeploymentSpec, settings: Retr
         skip_faults=True,
     ).wire()
     _set_recipe(data.client, pipeline, run(data.client, find_version(model.model, model.version, None)))
+    if settings.schedule and (existing := stored(data.client, spec.name)):
+        pipeline.paused = existing.paused
     if settings.gate:
         pipeline.gate_metric = settings.gate.metric
     return pipeline

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 
@@ -17,6 +18,18 @@ from ..values.durations import Duration, Timestamp, duration_seconds, timestamp_
 from ..wire import monitoring_pb2 as monitoring
 
 _COLUMNS = [field.name.removesuffix("_micros") for field in monitoring.PipelineRun.DESCRIPTOR.fields]
+_SUMMARY = [
+    "pipeline",
+    "number",
+    "cause",
+    "as_of",
+    "stage",
+    "candidate",
+    "champion",
+    "candidate_metric",
+    "champion_metric",
+    "reason",
+]
 _POLL_SECONDS = 0.2
 
 
@@ -49,12 +62,14 @@ def pipeline_runs(name: PipelineName | None = None) -> Plan[Frame]:
 
 
 def runs_of(names: list[str]) -> Plan[Frame]:
-    """The runs of these pipelines, newest first."""
+    """A summary of the runs of those pipelines that the caller may read, newest first."""
     runs: list[monitoring.PipelineRun] = []
     for name in names:
-        runs += yield from _runs(name)
+        with contextlib.suppress(PermissionDeniedError):
+            runs += yield from _runs(name)
     runs.sort(key=lambda each: each.started_at_micros, reverse=True)
-    return to_frame([_record(each) for each in runs], _COLUMNS)
+    records = [_record(each) | {"reason": each.comparison.reason or each.reason} for each in runs]
+    return to_frame([{name: each[name] for name in _SUMMARY} for each in records], _SUMMARY)
 
 
 def wait_for_pipeline(

@@ -52,6 +52,10 @@ pub(crate) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
         (None, Some(existing)) if existing.predict.is_none() => existing.owner.clone(),
         (None, _) => draft.owner.cloned(),
     };
+    pipeline.incarnation = match &existing {
+        Some(existing) => existing.incarnation,
+        None => pipeline.deployment.is_some().then_some(draft.now),
+    };
     if existing.as_ref() != Some(&pipeline) {
         draft.put(key, pipeline);
     }

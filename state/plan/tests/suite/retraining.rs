@@ -6,7 +6,7 @@ use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, Command, Timestamp};
 
 use crate::suite::samples;
-use crate::suite::world::TestGroup;
+use crate::suite::world::{START, TestGroup};
 
 const HOLDOUT: Holdout = Holdout {
     version: 1,
@@ -145,4 +145,21 @@ fn one_run_can_wait_behind_a_retest() {
             .rejection(start(40, Cause::User))
             .contains("at stage dataset of run 3")
     );
+}
+
+#[test]
+fn a_run_as_of_the_future_does_not_stop_the_schedule() {
+    let today = START.micros() / DAY;
+    let commands = [start(today + 100, Cause::User)]
+        .into_iter()
+        .chain(finish(1, None));
+    let mut world = TestGroup::after(commands);
+    assert!(
+        world
+            .rejection(start(today + 13, Cause::Schedule))
+            .contains("cooling down")
+    );
+    world
+        .execute(start(today + 15, Cause::Schedule))
+        .expect("the cooldown counts from the run's start");
 }

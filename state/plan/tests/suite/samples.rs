@@ -371,6 +371,7 @@ pub(crate) fn pipeline() -> Pipeline {
         skip_faults: false,
         deployment: None,
         champion_features: false,
+        incarnation: None,
         owner: None,
         text_parameters: BTreeMap::new(),
         schedule: None,

@@ -123,9 +123,17 @@ impl RunExecutor {
     ) -> Result<Step, Failure> {
         let caller = self.caller(run, "hold-out set");
         let access = RunAccess::authorize(&self.authorizer, &run.pipeline, Some(&spec)).await?;
-        let (holdout, warnings) = self
+        let (holdout, warnings) = match self
             .build_set(&run.pipeline, &access, caller, spec, revision)
-            .await?;
+            .await
+        {
+            Err(failure) if matches!(&failure, Failure::Invalid { field, .. } if field == "spine") => {
+                return Ok(failed_step(&format!(
+                    "{failure}; this concerns the holdout period, so set `label_maturity` if labels arrive late"
+                )));
+            }
+            built => built?,
+        };
         // Both versions are compared on the same sample, and a feature that is not logged cannot favor the candidate.
         let harmless = [SAMPLED_LOG_WARNING, UNLOGGED_WARNING];
         let warning = warnings

@@ -56,6 +56,13 @@ fn is_exempt(last: &PipelineRun, pipeline: &Pipeline, as_of: Timestamp, cause: C
     if pipeline.predict.is_some() {
         return false;
     }
+    if last.pipeline.incarnation != pipeline.incarnation {
+        return true;
+    }
+    // A run as of a future time has seen no later rows than one as of its start.
+    if cause != Cause::User && as_of >= last.started_at.plus_micros(pipeline.cooldown_micros) {
+        return true;
+    }
     let causes = last.cause.into_iter().chain([cause]);
     let first_missed_drift = causes
         .filter_map(Cause::drift_start)

@@ -59,6 +59,13 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("FinishGate.holdout", finish),
         ("PutPipeline.champion_features", Command::PutPipeline(inheriting)),
         ("PutPipeline.deployment", Command::PutPipeline(following)),
+        (
+            "PutPipeline.incarnation",
+            Command::PutPipeline(Pipeline {
+                incarnation: Some(START),
+                ..samples::pipeline()
+            }),
+        ),
         ("ReportDrift.run", alert(Ok(1))),
         (
             "ReportDrift.skipped",
