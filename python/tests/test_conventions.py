@@ -191,15 +191,25 @@ def test_a_replay_does_not_infer_a_unit_from_the_dead_letters(tmp_path: Path) ->
         assert by_user(node, name, "born") == {"a": date(1970, 1, 27), "b": date(1990, 5, 1)}
 
 
-def test_feast_rejects_event_times_in_two_units(node: Node) -> None:
-    name, seconds = view(node, level="int64"), int(DAY.timestamp())
-    rows = {"user": ["a", "b", "c"], "level": [1, 2, 3], "event_timestamp": [seconds * 1000] * 2 + [seconds]}
-    assert node.client.node
-    with closing(HTTPConnection(node.client.node.endpoint, timeout=60)) as connection:
-        body = json.dumps({"feature_view_name": name, "df": rows})
-        connection.request("POST", "/write-to-online-store", body, {"Content-Type": "application/json"})
-        assert f"has {seconds} among numbers that are not seconds" in connection.getresponse().read().decode()
+def test_feast_accepts_event_times_in_two_units_only_if_they_are_recent(node: Node) -> None:
+    name = view(node, level="int64")
+
+    def write(seconds: int) -> str:
+        rows = {
+            "user": ["a", "b", "c"],
+            "level": [1, 2, 3],
+            "event_timestamp": [seconds * 1000] * 2 + [seconds],
+        }
+        assert node.client.node
+        with closing(HTTPConnection(node.client.node.endpoint, timeout=60)) as connection:
+            body = json.dumps({"feature_view_name": name, "df": rows})
+            connection.request("POST", "/write-to-online-store", body, {"Content-Type": "application/json"})
+            return connection.getresponse().read().decode()
+
+    assert "has 631152000 among numbers that are not seconds" in write(631_152_000)
     assert node.rows(name).num_rows == 0
+    write(int(DAY.timestamp()))
+    assert by_user(node, name, "event_time") == dict.fromkeys("abc", DAY)
 
 
 def test_each_column_has_its_own_format_and_unit_and_naive_times_have_a_zone(node: Node) -> None:
@@ -341,12 +351,14 @@ def test_prediction_inputs_are_converted_like_stored_values(node: Node) -> None:
     rows = {"amount": [0.35, np.inf]}
     with pytest.raises(covey.InvalidError, match="column `amount` of row 1: `inf`"):
         node.client.predict("triple", rows)
-    for found in (
-        node.client.predict("triple", rows, row_by_row=True),
-        node.client.predict_all("triple", rows),
-    ):
-        assert pa.table(found)["prediction"].to_pylist() == [expected[0], None]
-        assert "`inf` is no finite number" in pa.table(found)["reason"][1].as_py()
+    found = pa.table(node.client.predict("triple", rows, row_by_row=True))
+    assert found["prediction"].to_pylist() == [expected[0], None]
+    assert "`inf` is no finite number" in found["reason"][1].as_py()
+    with pytest.warns(UserWarning, match="`amount`: infinite numbers are read as missing"):
+        found = pa.table(node.client.predict_all("triple", rows))
+    missing = pa.table(node.client.predict_all("triple", {"amount": [0.35, None]}))
+    assert found["prediction"].to_pylist() == [expected[0], None]
+    assert found["reason"] == missing["reason"]
 
 
 def test_the_casts_for_older_nodes_are_exact() -> None:

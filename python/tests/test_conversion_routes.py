@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import subprocess
 from collections.abc import Iterator
@@ -78,6 +79,11 @@ def sparse_table(chosen: list[Column], random: Random) -> tuple[pa.Table, list[t
     return pa.table({"row": range(len(cells)), "event_time": [DAY] * len(cells), **arrays}), cells
 
 
+def in_a_file(cells: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
+    """The cells as they are read from a file, where infinity is missing."""
+    return [(name, None if isinstance(it, float) and math.isinf(it) else it) for name, it in cells]
+
+
 def assert_stored(rows: pa.Table, cells: list[tuple[str, Any]], target: str, route: str) -> None:
     """Checks the rows of a view, or its features with the row numbers."""
     values = {name.rpartition("__")[2]: plain_values(rows[name]) for name in rows.column_names}
@@ -97,10 +103,12 @@ def test_all_routes_store_and_reject_the_same_values(node: Node, target: str) ->
     views = {route: declare(node, route, [it.name for it in chosen], target) for route in WRITERS}
     for route, write in WRITERS.items():
         write(node, views[route], table)
-        assert_stored(node.rows(views[route]), cells, target, route)
+        expected = in_a_file(cells) if route in ("file", "source") else cells
+        assert_stored(node.rows(views[route]), expected, target, route)
     # Another route recognizes each stored row.
     view = views["python"]
     WRITERS["file"](node, view, table)
+    cells = in_a_file(cells)
     rows = node.rows(view)
     assert_stored(rows, cells, target, "a repetition")
     node.client.apply(covey.FeatureService(name=view, views=[covey.Selection(view)]))
@@ -145,7 +153,7 @@ def test_tables_store_and_reject_the_same_values(node: Node, kind: str, target: 
     script = Path(__file__).with_name("values") / "tables.py"
     subprocess.run([python(), "-P", script, kind, tmp_path / "rows.arrow", node.directory / view], check=True)
     node.ingest(view, str(node.directory / view), table.num_rows)
-    assert_stored(node.rows(view), cells, target, kind)
+    assert_stored(node.rows(view), in_a_file(cells), target, kind)
 
 
 @pytest.mark.parametrize("target", ["int64", "string"])

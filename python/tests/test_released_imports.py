@@ -9,6 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pyarrow as pa
 import pytest
 from test_releases import RECORDED, WITHOUT_PACKAGE
 
@@ -18,8 +19,6 @@ from covey.features import store
 LISTS = Path(__file__).with_name("released")
 # Oldest first. A module must have the names that it had in its latest release.
 RELEASES = ("338050b", "b8b6233", "764dcd1")
-# Undocumented helpers of a module's latest release that have been replaced, or are now in another module.
-REMOVED = {"covey.tables": {"cast_table"}}
 # The modules that cannot be imported without an optional library.
 LIBRARIES = {"covey.feast": "feast", "covey.spark.source": "pyspark"}
 # The top-level modules that `import covey` did not load in any release.
@@ -35,7 +34,7 @@ LAZY = {
 
 def released_names() -> dict[str, set[str]]:
     lines = (line for release in RELEASES for line in (LISTS / f"{release}.txt").read_text().splitlines())
-    return {module: set(names) - REMOVED.get(module, set()) for module, *names in map(str.split, lines)}
+    return {module: set(names) for module, *names in map(str.split, lines)}
 
 
 RELEASED = released_names()
@@ -56,7 +55,7 @@ def test_a_released_module_has_its_released_names(name: str) -> None:
         if name.startswith(prefix):
             pytest.importorskip(library)
     module = importlib.import_module(name)
-    assert RELEASED[name] - set(dir(module)) == set()
+    assert {it for it in RELEASED[name] if not hasattr(module, it)} == set()
     assert module is sys.modules[module.__name__]
     assert module.__spec__
     assert module.__spec__.name == module.__name__
@@ -68,6 +67,24 @@ def test_definitions_remain_in_the_modules_that_their_pickles_name(release: str)
         if module.startswith("covey.definitions"):
             for name in set(names) & set(covey.__all__):
                 assert getattr(importlib.import_module(module), name) is getattr(covey, name)
+
+
+def test_moved_functions_work_under_their_released_names() -> None:
+    from covey.importing.mlflow_models import method
+    from covey.importing.outputs import describe_vector
+    from covey.importing.predictor import to_array
+    from covey.runtime.environment import merge
+    from covey.runtime.options import parse_requirement
+    from covey.runtime.pickling import pins
+    from covey.tables import cast_table
+
+    assert cast_table(pa.table({"a": [1]}), {"a": pa.float64()})["a"].type == pa.float64()
+    assert to_array([1, 2], 2).tolist() == [[1], [2]]
+    assert merge(["a==1", "b"], ["A==2"]) == ["b", "A==2"]
+    assert parse_requirement("a>=1").name == "a"
+    assert pins(["pyarrow"]) == [f"pyarrow=={pa.__version__}"]
+    assert callable(method)
+    assert callable(describe_vector)
 
 
 def test_released_modules_are_attributes_of_the_package() -> None:

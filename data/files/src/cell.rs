@@ -5,7 +5,7 @@
 use covey_values::{DataType, Value};
 use serde_json::Value as Json;
 
-use super::cell_parser::{CellParser, ColumnParser};
+use super::cell_parser::{CellParser, ColumnParser, INFINITY_IS_MISSING, Origin};
 use super::conventions::{Conventions, Decimal, Notation, Unit, item_notation};
 use super::missing::is_missing;
 use super::number::NumberShape;
@@ -110,12 +110,13 @@ pub fn value_from_json(json: &Json, target: Option<DataType>) -> Result<Value, S
 
 /// Converts a column of JSON values, by the conventions that it shows as a whole. `unit` sets that of numeric timestamps.
 pub fn column_from_json(
+    name: &str,
     column: &[Json],
     target: Option<DataType>,
     unit: Option<TimestampUnit>,
 ) -> Vec<Result<Value, String>> {
     let convert = |parser: &mut CellParser| {
-        let mut parser = parser.column("");
+        let mut parser = parser.column(name);
         column
             .iter()
             .map(|json| from_json(json, target, &mut parser))
@@ -219,9 +220,13 @@ pub(crate) fn convert(
     match (value, target) {
         (Value::Null, _) => Ok(Value::Null),
         (Value::Float64(number), _) if number.is_nan() => Ok(Value::Null),
-        (Value::Float64(number), _) if number.is_infinite() => {
-            reject("is no finite number; replace it, or leave it empty for null")
-        }
+        (Value::Float64(number), _) if number.is_infinite() => match parser.origin() {
+            Origin::Request => reject("is no finite number; replace it, or leave it empty for null"),
+            Origin::File | Origin::Messages => {
+                parser.report(INFINITY_IS_MISSING);
+                Ok(Value::Null)
+            }
+        },
         (Value::Int32(_), DataType::Int32) => Ok(value.clone()),
         (Value::Int32(number), _) => convert(&Value::Int64((*number).into()), Some(target), parser),
         (Value::Float32(number), _) => convert(&Value::Float64((*number).into()), Some(target), parser),

@@ -4,6 +4,8 @@
 //! In a file, the first ambiguous cell triggers a survey,
 //! which is a second pass over the whole file. Earlier cells were unambiguous, so the result is the same as if the survey had come
 //! first, and a file without ambiguous cells is read once.
+//!
+//! Row times, which are event and created times, often come from several producers. Each recent one is read in its own unit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +15,27 @@ use covey_values::{DataType, Value};
 use crate::conventions::{Ambiguity, Conventions, Dates, Decimal, Notation, Survey, Unit, notation};
 use crate::missing::is_missing;
 use crate::options::{DateOrder, DecimalSeparator, FormatOptions, TimestampUnit};
-use crate::timestamp::UnitVotes;
+use crate::row_filter::{CREATED_TIME, EVENT_TIME};
+use crate::timestamp::{Number, UnitVotes};
 use crate::{FileReadError, cell, sequence};
 
 const CONTRADICTED: &str = "a later batch contradicts the convention that earlier values were stored by, so they may be wrong; \
     set `decimal_separator`, `date_order` or `timestamp_unit`, and write them again";
+const OWN_UNITS: &str = "numbers that fall in the years 2000 to 2099 in some unit are each read in that unit; \
+    set `timestamp_unit` to read all in one";
+/// The note about a column with an infinite number.
+pub(crate) const INFINITY_IS_MISSING: &str = "infinite numbers are read as missing";
+
+/// Where cells come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A request or a query result, in which infinity is rejected.
+    Request,
+    /// A file, in which infinity is missing.
+    File,
+    /// Messages, which are parsed before the rest of their batch is known. Infinity is missing.
+    Messages,
+}
 
 /// Reads the file again with [`CellParser::surveying`].
 pub(crate) type Surveyor = Arc<dyn Fn() -> Result<Survey, FileReadError> + Send + Sync>;
@@ -30,6 +48,9 @@ pub(crate) struct CellParser {
     given: BTreeMap<String, Conventions>,
     survey: Survey,
     phase: Phase,
+    pub(crate) origin: Origin,
+    /// A column that has event times under another name.
+    pub(crate) row_time: Option<String>,
     /// The conventions of the columns that had an ambiguous cell, and their notation.
     decided: BTreeMap<String, (Conventions, Notation)>,
     /// The columns with a number or date that would be read differently on its own.
@@ -62,6 +83,8 @@ impl CellParser {
             given: BTreeMap::new(),
             survey: Survey::default(),
             phase: Phase::Reading,
+            origin: Origin::Request,
+            row_time: None,
             decided: BTreeMap::new(),
             dependent: BTreeSet::new(),
             reports: BTreeMap::new(),
@@ -75,6 +98,7 @@ impl CellParser {
         let given = given.map(|(name, own)| (name.clone(), base.with_column_options(own)));
         Self {
             given: given.collect(),
+            row_time: options.row_time.clone(),
             ..Self::uniform(base)
         }
     }
@@ -82,6 +106,7 @@ impl CellParser {
     pub(crate) fn for_file(options: &FormatOptions, surveyor: Surveyor) -> Self {
         Self {
             phase: Phase::Pending(surveyor),
+            origin: Origin::File,
             ..Self::new(&Conventions::UNKNOWN, options)
         }
     }
@@ -96,7 +121,11 @@ impl CellParser {
 
     /// Starts from evidence that another parser has collected.
     pub(crate) fn with_survey(self, survey: Survey) -> Self {
-        Self { survey, ..self }
+        Self {
+            row_time: survey.row_time.clone(),
+            survey,
+            ..self
+        }
     }
 
     /// The evidence so far.
@@ -116,7 +145,7 @@ impl CellParser {
         let mut decided = std::mem::take(&mut self.decided);
         decided.retain(|column, (conventions, notation)| {
             let shown = self.survey.conventions(column, self.given(column));
-            if conventions.revise(&shown, self.survey.votes(column), *notation) {
+            if conventions.revise(&shown, self.shared_votes(column), *notation) {
                 self.column(column).report(CONTRADICTED);
             }
             *notation == Notation::Number || matches!(conventions.unit, Unit::Shown(_) | Unit::Doubted(_))
@@ -151,9 +180,24 @@ impl CellParser {
             self.survey.observe(column, text, target);
             return Ok(Value::Null);
         }
+        // Avro and Protobuf messages arrive as JSON, which has only strings for infinity.
+        if self.origin == Origin::Messages
+            && matches!(text, "inf" | "-inf")
+            && notation(target) == Notation::Number
+        {
+            self.column(column).report(INFINITY_IS_MISSING);
+            return Ok(Value::Null);
+        }
         let Some(ambiguity) = Ambiguity::of(text, target) else {
             return cell::parse_with(text, target, self.given(column));
         };
+        if ambiguity == Ambiguity::Unit
+            && let Some(unit) = self.own_unit(column, text)
+        {
+            let mut conventions = self.given(column).clone();
+            conventions.unit = Unit::Given(unit);
+            return cell::parse_with(text, target, &conventions);
+        }
         let conventions = if self.given(column).settle(ambiguity) {
             self.given(column)
         } else {
@@ -229,7 +273,7 @@ impl CellParser {
     /// A sentence for each choice that was made. They contain no values.
     pub(crate) fn notes(&self) -> Vec<String> {
         let inferred = self.decided.iter().flat_map(|(column, (conventions, notation))| {
-            let choices = describe(conventions, *notation, self.survey.votes(column));
+            let choices = describe(conventions, *notation, self.shared_votes(column));
             choices.into_iter().map(move |choice| (column, choice))
         });
         let reports = self.reports.iter();
@@ -244,7 +288,44 @@ impl CellParser {
         self.given.get(column).unwrap_or(&self.base)
     }
 
-    fn decide(&mut self, column: &str, notation: Notation) -> &Conventions {
+    fn is_row_time(&self, column: &str) -> bool {
+        column == EVENT_TIME || column == CREATED_TIME || self.row_time.as_deref() == Some(column)
+    }
+
+    /// Whether each recent number of a column is read in its own unit.
+    fn has_own_units(&self, column: &str) -> bool {
+        self.is_row_time(column)
+            && (self.origin == Origin::Messages || !self.survey.votes(column).may_be_historical())
+    }
+
+    /// The votes of the numbers that are read in the unit of their column.
+    fn shared_votes(&self, column: &str) -> UnitVotes {
+        let votes = self.survey.votes(column);
+        if self.has_own_units(column) { votes.without_recent() } else { votes }
+    }
+
+    /// The unit of a recent row time, unless options or the rest of its column decide it.
+    fn own_unit(&mut self, column: &str, text: &str) -> Option<TimestampUnit> {
+        if !self.is_row_time(column) || self.given(column).settle(Ambiguity::Unit) {
+            return None;
+        }
+        let own = Number::new(text)?.recent_unit()?;
+        let shared = self.decide(column, Notation::Time).unit;
+        if !self.has_own_units(column) {
+            return None;
+        }
+        if self.origin == Origin::Messages {
+            // A batch surveys only the cells that it could not read.
+            self.survey.observe(column, text, Some(DataType::Timestamp));
+        }
+        if shared != Unit::Shown(own) && shared != Unit::Doubted(own) {
+            self.column(column).report(OWN_UNITS);
+        }
+        Some(own)
+    }
+
+    /// The conventions of a column. The evidence so far decides them, if none has yet.
+    pub(crate) fn decide(&mut self, column: &str, notation: Notation) -> &Conventions {
         if let Phase::Pending(surveyor) = &self.phase {
             (self.survey, self.phase) = match surveyor() {
                 Ok(survey) => (survey, Phase::Reading),
@@ -279,6 +360,11 @@ impl ColumnParser<'_> {
     /// The conventions that options set.
     pub(crate) fn given(&self) -> &Conventions {
         self.parser.given(self.name)
+    }
+
+    /// Where the cells come from.
+    pub(crate) const fn origin(&self) -> Origin {
+        self.parser.origin
     }
 
     /// Adds a note.

@@ -14,7 +14,7 @@ use parquet::file::statistics::Statistics;
 use crate::array::reading::{self, Cell};
 use crate::array::type_choice::{check_type, request_type};
 use crate::batch::BadCell;
-use crate::cell_parser::CellParser;
+use crate::cell_parser::{CellParser, INFINITY_IS_MISSING, Origin};
 use crate::conventions::{Conventions, Notation, Survey, item_notation};
 use crate::options::{FormatOptions, ValueOptions};
 
@@ -82,6 +82,7 @@ impl Converter {
         columns: impl Iterator<Item = (&'a str, usize, Option<DataType>)>,
     ) -> Result<Self, String> {
         let mut converter = Self::new(head.schema())?;
+        converter.parser.origin = Origin::File;
         let times = columns.filter(|(.., target)| item_notation(*target) == Notation::Time);
         for (name, position, _) in times.filter(|_| !converter.is_surveyed) {
             let schema = head.parquet_schema();
@@ -97,6 +98,11 @@ impl Converter {
             }
         }
         Ok(converter)
+    }
+
+    /// Reads the column `name` by the rules for event times.
+    pub fn set_row_time(&mut self, name: &str) {
+        self.parser.row_time = Some(name.to_owned());
     }
 
     /// The options in the metadata.
@@ -191,6 +197,13 @@ impl Converter {
                 "schema metadata that begins with `{PREFIX}` is ignored, except {options}"
             ));
         }
+        notes
+    }
+
+    /// The [notes](Self::notes) about infinite numbers that were read as missing.
+    pub fn infinity_notes(&self) -> Vec<String> {
+        let mut notes = self.parser.notes();
+        notes.retain(|note| note.ends_with(INFINITY_IS_MISSING));
         notes
     }
 }

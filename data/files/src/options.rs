@@ -174,6 +174,8 @@ impl ValueOptions {
 /// How a file is written. Each option that is not set is detected from the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FormatOptions {
+    /// A column that has event times under another name, such as the time of a spine. No option sets it.
+    pub row_time: Option<String>,
     pub format: Option<FileFormat>,
     /// The options for all columns.
     pub values: ValueOptions,

@@ -82,8 +82,11 @@ impl InputColumns {
         };
         let read = columns.iter().chain(time.as_ref().ok());
         let read = read.map(|column| (column.name.as_str(), column.position, Some(column.data_type)));
-        let converter =
+        let mut converter =
             Converter::for_parquet(head, read).map_err(|it| Failure::invalid("batch.file", it))?;
+        if let Ok(column) = &time {
+            converter.set_row_time(&column.name);
+        }
         Ok(Self {
             columns,
             time,

@@ -1,4 +1,4 @@
-"""Keeps the released names of modules that have moved.
+"""Keeps the released names of modules and functions that have moved.
 
 An old name refers to the same module object as the new one, so classes, patches and pickles agree. Importing
 this module installs the finder that resolves the old names. It imports no module until it is requested.
@@ -81,6 +81,27 @@ _MODULES = {
     "covey.view_inference": "covey.catalog.view_inference",
     "covey.waiting": "covey.offline.waiting",
 }
+# The current module of each released function that has left its own.
+_FUNCTIONS = {
+    "covey.importing.mlflow_models.method": "covey._retired",
+    "covey.importing.outputs.describe_vector": "covey._retired",
+    "covey.importing.predictor.to_array": "covey._retired",
+    "covey.runtime.environment.merge": "covey.runtime.requirements",
+    "covey.runtime.options.parse_requirement": "covey._retired",
+    "covey.runtime.pickling.pins": "covey._retired",
+    "covey.values.tables.cast_table": "covey.values.casts",
+}
+
+
+def function_lookup(module: str) -> Callable[[str], object]:
+    """Returns a `__getattr__` for a module, so that its moved functions remain its attributes."""
+
+    def lookup(name: str) -> object:
+        if f"{module}.{name}" not in _FUNCTIONS:
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        return getattr(importlib.import_module(_FUNCTIONS[f"{module}.{name}"]), name)
+
+    return lookup
 
 
 def attribute_lookup(package: str) -> Callable[[str], ModuleType]:

@@ -196,6 +196,8 @@ impl Examples<'_> {
         types.insert(self.timestamp.to_owned(), DataType::Timestamp);
         let label = self.label.map(|label| (label.to_owned(), label.to_owned()));
         let columns = ColumnSelection::declared(types, Vec::from_iter(label));
-        table_upload::upload_with_format(client, path, columns, &self.format).await
+        let mut format = self.format.clone();
+        format.row_time = Some(self.timestamp.to_owned());
+        table_upload::upload_with_format(client, path, columns, &format).await
     }
 }

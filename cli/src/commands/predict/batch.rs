@@ -162,13 +162,15 @@ impl BatchPrediction {
         let types = inputs.types.into_iter();
         let (strings, mut others): (ColumnTypes, ColumnTypes) =
             types.partition(|(_, kind)| *kind == DataType::String);
+        let mut format = FormatOptions::clone(format);
         if let Some(AsOf::Column(name)) = &self.as_of {
             others.insert(name.clone(), DataType::Timestamp);
+            format.row_time = Some(name.clone());
         }
         let file = ParquetFile::open_or_convert(
             path,
             ColumnSelection::with_undeclared(strings),
-            format,
+            &format,
             others.clone(),
         )?
         .for_nodes(client)

@@ -22,6 +22,9 @@ pub(crate) struct Survey {
     ambiguous: BTreeMap<String, NumberEvidence>,
     dates: BTreeMap<String, Dates>,
     units: BTreeMap<String, UnitVotes>,
+    /// A column that has event times under another name. A client sets it when it begins a survey.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) row_time: Option<String>,
 }
 
 impl Survey {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json};
 use super::fields::{self, SelectedFields};
 use super::mapper::{Fields, ObjectMapper};
 use crate::batch::{BadRow, Batch, RowLocation};
-use crate::cell_parser::CellParser;
+use crate::cell_parser::{CellParser, Origin};
 use crate::conventions::{Conventions, Decimal, Notation, Unit, item_notation};
 use crate::options::{FormatOptions, TimestampUnit};
 use crate::selection::{ColumnSelection, ColumnTypes};
@@ -30,7 +30,9 @@ pub struct RowDecoder {
 impl RowDecoder {
     /// A decoder for messages. Only `options` can settle an ambiguous number or date in a string.
     pub fn new(selection: ColumnSelection, options: &FormatOptions) -> Self {
-        Self::with_parser(selection, CellParser::new(&Conventions::UNKNOWN, options))
+        let mut parser = CellParser::new(&Conventions::UNKNOWN, options);
+        parser.origin = Origin::Messages;
+        Self::with_parser(selection, parser)
     }
 
     /// A decoder for the [`BadRow::raw`] of a file's rows. It rejects every ambiguous number that `options` do not settle, because
@@ -103,13 +105,20 @@ impl RowDecoder {
         let next = Batch::with_columns(self.batch.names.clone());
         self.bytes = 0;
         let mut batch = std::mem::replace(&mut self.batch, next);
-        for (name, data_type) in &self.times {
-            if self.parser.lacks_unit(name) {
+        // Observing one column resets all undecided ones.
+        let undecided: Vec<bool> = self
+            .times
+            .keys()
+            .map(|name| self.parser.lacks_unit(name))
+            .collect();
+        for ((name, data_type), lacks_unit) in self.times.iter().zip(undecided) {
+            if lacks_unit {
                 self.parser.observe(|parser| {
                     for text in batch.unread(name) {
                         drop(parser.parse(name, text, Some(*data_type)));
                     }
                 });
+                self.parser.decide(name, Notation::Time);
             } else if !self.parser.confirm_unit(name) {
                 continue;
             }

@@ -42,6 +42,19 @@ fn renames_read_nested_fields_and_extra_values_from_bytes_and_from_values() {
 }
 
 #[test]
+fn an_infinite_number_in_a_message_is_missing_and_reported() {
+    let mut decoder = RowDecoder::new(select(&["x:float64"]), &FormatOptions::default());
+    decoder.push_value(LOCATION, &json!({"x": f64::NEG_INFINITY.to_string()}), &[]);
+    let batch = decoder.finish();
+    assert_eq!(batch.bad_cells, []);
+    assert_eq!(rendered(&[batch], "x"), [""]);
+    assert_eq!(
+        decoder.choices(),
+        ["column `x`: infinite numbers are read as missing"]
+    );
+}
+
+#[test]
 fn unselected_fields_never_cause_an_error() {
     let deep = format!("{}{}", "[".repeat(500), "]".repeat(500));
     let file = format!(

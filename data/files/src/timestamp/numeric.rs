@@ -1,6 +1,9 @@
 //! Numeric timestamps: a count of some unit since 1970, or a date without separators.
 //!
-//! Invariant: a number is read only in a unit that its column has. One number merely suggests a unit.
+//! Invariant: a number is read only in a unit that its column has. One number merely suggests a unit, unless it is the time of its
+//! row and is [recent](Number::recent_unit).
+
+use std::ops::Range;
 
 use covey_values::Timestamp;
 use jiff::civil::DateTime;
@@ -17,6 +20,10 @@ const FRACTION_DIGITS: usize = 18;
 /// This many numbers that suggest another unit, if they also exceed a twentieth of a column, show that it mixes units.
 const MIXED_COUNT_MIN: u64 = 10;
 const MIXED_SHARE: u64 = 20;
+/// The years 2000 to 2099. Units differ by a factor of 1,000, so a number is among them in at most one.
+const RECENT_SECONDS: Range<u64> = 946_684_800..4_102_444_800;
+/// How many of each unit in [`SUGGESTED`] make a second.
+const PER_SECOND: [u64; 4] = [1, 1_000, 1_000_000, 1_000_000_000];
 
 /// The units that numbers can suggest, with the number of digits that each has for the years 1973 to 2286.
 const SUGGESTED: [(TimestampUnit, [usize; 2]); 4] = [
@@ -124,6 +131,17 @@ impl<'a> Number<'a> {
         SUGGESTED.iter().position(open_end).or_else(usual)
     }
 
+    /// The Unix time unit in which it falls in the years 2000 to 2099.
+    pub(crate) fn recent_unit(self) -> Option<TimestampUnit> {
+        if self.is_negative {
+            return None;
+        }
+        let count: u64 = self.digits.parse().ok()?;
+        let is_recent = |per_second: &u64| RECENT_SECONDS.contains(&(count / *per_second));
+        let position = PER_SECOND.iter().position(is_recent)?;
+        Some(SUGGESTED[position].0)
+    }
+
     /// Whether it suggests another unit than this Unix time unit.
     pub(crate) fn contradicts(self, unit: TimestampUnit) -> bool {
         unit != TimestampUnit::Compact
@@ -144,6 +162,9 @@ pub(crate) struct UnitVotes {
     numbers: u64,
     /// In the order of [`SUGGESTED`].
     counts: [u64; 4],
+    /// The recent ones among `counts`. A survey of release 0.4 has none, so its file is read as it was then.
+    #[serde(default)]
+    recent: [u64; 4],
     /// The valid dates without separators, and how many of them also suggest milliseconds.
     compact: u64,
     compact_or_milliseconds: u64,
@@ -160,6 +181,9 @@ impl UnitVotes {
         let suggested = number.suggested();
         if let Some(position) = suggested {
             increment(&mut self.counts[position]);
+            if number.recent_unit().is_some() {
+                increment(&mut self.recent[position]);
+            }
         }
         if number
             .compact()
@@ -181,6 +205,25 @@ impl UnitVotes {
             return (!is_majority(self.compact_or_milliseconds)).then_some(TimestampUnit::Compact);
         }
         (is_majority(count) && !self.is_mixed(unit)).then_some(unit)
+    }
+
+    /// Whether the column may reach back to 1970, where a time looks like a recent one in a coarser unit. Such a column has at least
+    /// as many numbers that are not recent as lookalikes.
+    pub(crate) fn may_be_historical(&self) -> bool {
+        let recent = self.recent.into_iter().fold(0, u64::saturating_add);
+        let lookalikes = recent - self.recent.into_iter().max().unwrap_or(0);
+        let others = self.numbers.saturating_sub(recent);
+        others > 0 && others >= lookalikes
+    }
+
+    /// The votes of the numbers that are not recent.
+    pub(crate) fn without_recent(mut self) -> Self {
+        for (count, recent) in self.counts.iter_mut().zip(self.recent) {
+            *count = count.saturating_sub(recent);
+            self.numbers = self.numbers.saturating_sub(recent);
+        }
+        self.recent = [0; 4];
+        self
     }
 
     /// Whether many numbers contradict a unit.

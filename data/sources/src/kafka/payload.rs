@@ -55,7 +55,7 @@ pub fn text_to_json(bytes: &[u8]) -> Option<Json> {
     text.map(Json::from)
 }
 
-/// A float as JSON. NaN is null. Infinity is a string, which a numeric column rejects.
+/// A float as JSON. NaN is null. Infinity is a string, which a numeric column reads as missing.
 pub fn float_to_json(number: f64) -> Json {
     if number.is_infinite() { number.to_string().into() } else { number.into() }
 }

@@ -63,7 +63,7 @@ pub(super) async fn start(
     let descriptor = descriptor.encode_to_vec();
     authorize(guard.as_deref(), &descriptor)?;
     let (source, rows) = ticket::parse(&session.ctx, command)?;
-    let time_column = (!rows.time_column.is_empty()).then(|| (rows.time_column.clone(), DataType::Timestamp));
+    let time_column = (!rows.time_column.is_empty()).then(|| rows.time_column.clone());
     let work = match source {
         Source::Join => Work::Join(Box::new(Join::open(&session, rows).await?)),
         Source::Score => Work::Score(Box::new(Scoring::open(&session, rows).await?)),
@@ -75,7 +75,7 @@ pub(super) async fn start(
         Work::Join(join) => (join.columns(), join.input_types()),
         Work::Score(scoring) => (scoring.columns(), scoring.input_types(&session).await?),
     };
-    types.extend(time_column);
+    types.extend(time_column.clone().map(|name| (name, DataType::Timestamp)));
     let is_raw = matches!(&work, Work::Score(scoring) if scoring.is_raw());
     let input = stream::iter([Ok(first)]).chain(rest);
     let exchange = Exchange {
@@ -88,7 +88,9 @@ pub(super) async fn start(
             .try_filter(|message| ready(!message.data_header.is_empty()))
             .boxed(),
         schema: None,
-        decoder: TableDecoder::new("rows", Inference::Off).for_model(is_raw),
+        decoder: TableDecoder::new("rows", Inference::Off)
+            .for_model(is_raw)
+            .with_row_time(time_column),
         types,
     };
     let tables = stream::try_unfold(exchange, |mut exchange| async move {

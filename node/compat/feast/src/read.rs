@@ -261,7 +261,7 @@ pub(super) fn parse_column(
     let value = |(row, value): (usize, Result<Value, String>)| {
         value.map_err(|reason| Failure::invalid(field, format!("`{name}` of row {row}: {reason}")))
     };
-    column_from_json(column, data_type, unit)
+    column_from_json(name, column, data_type, unit)
         .into_iter()
         .enumerate()
         .map(value)

@@ -12,10 +12,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::DataType;
 use covey_state::access::project::LocalName;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
+use covey_state::{DataType, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -35,6 +35,8 @@ const STORES: [&str; 3] = ["online", "offline", "online_and_offline"];
 const SECONDS_MAX: f64 = 1e11;
 /// Smaller numbers are near 1970 in every unit.
 const SECONDS_MIN: f64 = 1e8;
+/// [`SECONDS_MIN`] in microseconds. Seconds that are read in a finer unit give an earlier time.
+const MICROS_MIN: i64 = 100_000_000_000_000;
 
 /// Rows for a feature view.
 #[derive(Debug, Deserialize)]
@@ -123,14 +125,14 @@ fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
             None if CREATED_NAMES.contains(&name.as_str()) => (CREATED_TIME, Some(DataType::Timestamp)),
             None => (name.as_str(), None),
         };
-        if [EVENT_TIME, CREATED_TIME].contains(&name) {
-            check_one_unit(name, column)?;
-        }
         let unit =
             (data_type == Some(DataType::Timestamp) && has_seconds(column)).then_some(TimestampUnit::Seconds);
-        let column = parse_column("df", name, column, data_type, unit)?;
+        let values = parse_column("df", name, column, data_type, unit)?;
+        if [EVENT_TIME, CREATED_TIME].contains(&name) {
+            check_seconds(name, column, &values)?;
+        }
         names.push(name.to_owned());
-        columns.push(column);
+        columns.push(values);
     }
     let table = TableRows::new("df", names, columns)?;
     if table.column(EVENT_TIME).is_none() {
@@ -160,15 +162,17 @@ fn has_seconds(column: &[Json]) -> bool {
     numbers.peek().is_some() && numbers.all(|number| number.abs() < SECONDS_MAX)
 }
 
-/// Rejects a column of row times that has seconds among larger numbers. A response could not report which unit was chosen.
-fn check_one_unit(name: &str, column: &[Json]) -> Result<(), Failure> {
-    let is_seconds = |json: &&Json| {
-        json.as_f64()
-            .is_some_and(|it| (SECONDS_MIN..SECONDS_MAX).contains(&it))
-    };
-    match column.iter().find(is_seconds).filter(|_| !has_seconds(column)) {
+/// Rejects row times that may be seconds, but were read in the finer unit of their column. A response could not report that choice.
+fn check_seconds(name: &str, column: &[Json], times: &[Value]) -> Result<(), Failure> {
+    let misread = column.iter().zip(times).find(|(json, time)| {
+        let is_seconds = json
+            .as_f64()
+            .is_some_and(|it| (SECONDS_MIN..SECONDS_MAX).contains(&it));
+        is_seconds && matches!(time, Value::Timestamp(at) if at.micros() < MICROS_MIN)
+    });
+    match misread {
         None => Ok(()),
-        Some(json) => Err(Failure::invalid(
+        Some((json, _)) => Err(Failure::invalid(
             "df",
             format!(
                 "`{name}` has {json} among numbers that are not seconds; use one unit, or write times as strings"
@@ -193,7 +197,7 @@ fn duplicate_indexes(rows: &TableRows) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::{Timestamp, Value};
+    use covey_state::Timestamp;
     use covey_testkit::sample;
     use serde_json::json;
 

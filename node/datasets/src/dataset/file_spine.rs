@@ -71,10 +71,11 @@ impl FileSpine {
         };
         let required = required_columns(&inputs.plan, timestamp, spec);
         let (next_row, end) = (start.unwrap_or(0), end.unwrap_or(usize::MAX));
-        let columns = ctx
+        let mut columns = ctx
             .compute
             .run(move || Columns::open(file, &required, next_row..end))
             .await?;
+        columns.converter.set_row_time(timestamp);
         let pages = columns.pages + CHUNK_CACHE_BYTES.min(artifact.bytes);
         let memory = ctx.memory.requests.reserve(caller.holder(), READING, pages)?;
         Ok(Self {
@@ -103,9 +104,13 @@ impl FileSpine {
                 .await?
             {
                 Some(examples) => census.add(position, examples.num_rows(), spacing.div_ceil(4)),
-                None => return Ok(census),
+                None => break,
             }
         }
+        if let Some(columns) = &self.columns {
+            census.warnings.extend(columns.converter.infinity_notes());
+        }
+        Ok(census)
     }
 
     /// The examples among at most `rows` next rows; `None` at the end.

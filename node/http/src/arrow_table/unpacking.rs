@@ -101,6 +101,8 @@ pub struct TableDecoder {
     inference: Inference,
     /// Whether the declared types are those of a model's own inputs.
     is_for_model: bool,
+    /// A column that has event times under another name.
+    row_time: Option<String>,
     /// The converter for the latest schema.
     converter: Option<(SchemaRef, Converter)>,
     dictionaries: Dictionaries,
@@ -114,6 +116,7 @@ impl TableDecoder {
             field,
             inference,
             is_for_model: false,
+            row_time: None,
             converter: None,
             dictionaries: Dictionaries::default(),
             memory: None,
@@ -124,6 +127,12 @@ impl TableDecoder {
     #[must_use]
     pub fn for_model(self, is_for_model: bool) -> Self {
         Self { is_for_model, ..self }
+    }
+
+    /// Sets the column that has the time of each row; see [`Converter::set_row_time`].
+    #[must_use]
+    pub fn with_row_time(self, row_time: Option<String>) -> Self {
+        Self { row_time, ..self }
     }
 
     /// The converter of the latest table.
@@ -227,10 +236,13 @@ impl TableDecoder {
         }
         let stream = Stream::open(&table.arrow).map_err(|reason| self.invalid(reason))?;
         let schema = stream.schema();
-        let converter = match self.converter.take() {
+        let mut converter = match self.converter.take() {
             Some((known, converter)) if known.metadata() == schema.metadata() => converter,
             _ => Converter::new(schema).map_err(|reason| self.invalid(reason))?,
         };
+        if let Some(name) = &self.row_time {
+            converter.set_row_time(name);
+        }
         let fields = schema.fields().iter();
         let targets = fields.map(|field| {
             let declared = types.get(field.name()).map(|declared| {

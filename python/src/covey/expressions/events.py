@@ -204,7 +204,7 @@ class Events(Source):
     def arrival_times(self, rows: pa.Table, time: Timestamp | None) -> versions.Times:
         """Resolves a `time` argument to microseconds for each row. No value arrives later than now."""
         if isinstance(time, str) and time in rows.column_names:
-            times = reading.converted(self.client, rows, {time: TIMESTAMP})
+            times = reading.converted(self.client, rows, {time: TIMESTAMP}, row_time=time)
             reading.require_values("time", times, time)
             return np.minimum(versions.micros(times[time]), versions.now())
         if not is_scalar(time):

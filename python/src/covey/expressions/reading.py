@@ -38,14 +38,14 @@ def read_rows(rows: Any, strings: Collection[str] = ()) -> pa.Table:
     return to_original_table(rows)
 
 
-def converted(client: Client, rows: pa.Table, types: Types) -> pa.Table:
+def converted(client: Client, rows: pa.Table, types: Types, *, row_time: str | None = None) -> pa.Table:
     """The columns that have a type, as a node would store them. Raises for an invalid value."""
     result = {name: rows[name] for name in rows.column_names if name in types}
     others = [
         name for name, it in result.items() if conventions.options(rows) or not _is_stored(it, types[name])
     ]
     if others and rows.num_rows:
-        prepared = run(client, conversion.prepare(rows.select(others), types))
+        prepared = run(client, conversion.prepare(rows.select(others), types, row_time=row_time))
         valid = run(client, conversion.convert(prepared, types)).valid()
         result |= {name: valid[name] for name in others}
     return pa.table({name: typed(it, types[name]) for name, it in result.items()})

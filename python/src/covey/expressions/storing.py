@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
 def prepare(events: Events, rows: pa.Table) -> pa.Table:
     """Converts the events' columns, and derives an ID that consists of several of them."""
-    rows, parts = reading.converted(events.client, rows, events.types), events.settings["id"]
+    rows = reading.converted(events.client, rows, events.types, row_time=events.time)
+    parts = events.settings["id"]
     if len(parts) > 1 and set(parts) <= set(rows.column_names):
         return reading.with_column(rows, events.id, joined_ids(rows.select(parts)))
     return rows

@@ -58,7 +58,7 @@ class Table(Source):
         times = [] if self.time is None else [find_column("time", self.time, table.column_names)]
         self._infer(table, {**(types or {}), **dict.fromkeys(times, "timestamp")})
         self.keys = [self._check_key("key", find_column("key", it, table.column_names)) for it in keys]
-        table = reading.converted(client, table, self.types)
+        table = reading.converted(client, table, self.types, row_time=times[0] if times else None)
         for column in (*keys, *times):
             reading.require_values("key" if column in keys else "time", table, column)
         next_step = "drop the duplicates, or pass a `time` column that distinguishes the versions of a row"

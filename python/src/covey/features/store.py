@@ -51,8 +51,11 @@ from .duplicates import Ordinals
 from .freshness import Consistency, by_group, consistency, read_positions, record_writes, staleness, to_wire
 from .partial import require_same_columns, require_support
 
-# Larger numbers may be dates without separators.
-_COUNTER_MAX = 9_999_999
+# Larger numbers may be dates of the year 9999 without separators, or seconds.
+_COUNTER_MAX = 99_990_100
+# The other dates without separators.
+_DATE_MIN = 19_000_101
+_DATE_MAX = 21_991_231
 # Rows per request. A node accepts 100,000 per push and 10,000 per read.
 _ROWS_MAX = 10_000
 _STATUSES = (
@@ -166,7 +169,7 @@ def push(
         )
         raise InvalidError("the rows have no column `event_time`", next_step)
     types = {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP} | types
-    table = _with_counters_as_times(table.drop_columns(unknown))
+    table = with_counters_as_times(table.drop_columns(unknown))
     table = yield from conversion.prepare(table, types)
     template = features.PushRequest(view=view, partial=partial)
     table = yield from _mark_created_times(template, table)
@@ -191,14 +194,18 @@ def _mark_created_times(template: features.PushRequest, table: pa.Table) -> Plan
     return table if template.explicit_created_times else with_created_times(table)
 
 
-def _with_counters_as_times(table: pa.Table) -> pa.Table:
+def with_counters_as_times(table: pa.Table) -> pa.Table:
     """Reads created times that are too small for any unit as microseconds, so that they order versions."""
     if CREATED_TIME not in table.column_names or not pa.types.is_integer(table[CREATED_TIME].type):
         return table
     counters = table[CREATED_TIME]
     if options(table) or any(abs(it or 0) > _COUNTER_MAX for it in pc.min_max(counters).as_py().values()):
         return table
-    times = counters.cast(pa.int64()).cast(TIMESTAMP)
+    counters = counters.cast(pa.int64())
+    may_be_dates = pc.and_(pc.greater_equal(counters, _DATE_MIN), pc.less_equal(counters, _DATE_MAX))
+    if pc.any(may_be_dates).as_py():
+        return table
+    times = counters.cast(TIMESTAMP)
     return table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, times)
 
 

@@ -96,7 +96,8 @@ def job_spec(
         table = given
         if batch.raw:
             table, types = conversion.raw_inputs(given, types)
-        table = yield from conversion.prepare_read(table, {**times, **types})
+        table = yield from conversion.prepare_read(table, {**times, **types}, row_time=column)
+        conversion.warn_about_infinity(table, types)
         given = _for_result(given, {} if batch.raw else types)
         spec.batch.file.extend((yield from artifacts.upload_parts("rows.parquet", to_parquet(table))))
     is_name = isinstance(time.value, str) and not time.value[:1].isdigit() and not time.is_now(given)

@@ -16,7 +16,9 @@ import tempfile
 import venv
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+from .. import _moved
 from ..errors import InvalidError
 from .requirements import is_satisfied
 
@@ -83,3 +85,7 @@ def _install(
         errors = [line[:300] for line in lines if line.lower().startswith("error")] or lines[-1:]
         reason = f"its requirements cannot be installed: {' '.join(errors)}"
         raise InvalidError(reason, "correct `requirements`, or install them for the node's interpreter")
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
+from .. import _moved
 from ..errors import InvalidError
 from ..values.durations import Duration, duration_seconds
 from . import requirements
@@ -62,3 +64,7 @@ def _check_memory(memory: object) -> None:
     exponent = "kmgt".index(match[2].lower()) + 1 if match[2] else 0
     if not _MEMORY_MIN <= float(match[1]) * (1024 if match[3] else 1000) ** exponent <= _MEMORY_MAX:
         raise InvalidError(f"memory: `{memory}` is out of range", "pass at least 64MiB, such as 4GiB")
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

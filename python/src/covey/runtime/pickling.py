@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import cloudpickle
 
+from .. import _moved
 from .user_files import UserFiles, is_site
 
 
@@ -103,3 +104,7 @@ def _is_local(name: str) -> bool:
     file = getattr(sys.modules.get(name), "__file__", None) or ""
     is_provided = name.partition(".")[0] in {*sys.stdlib_module_names, "covey", "__main__"}
     return file.endswith(".py") and not is_provided and not is_site(file)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

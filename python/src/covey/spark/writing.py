@@ -22,7 +22,7 @@ from ..catalog.declared import DELETED, EVENT_TIME
 from ..errors import InvalidError, warn
 from ..features import bulk, duplicates, loads
 from ..features.partial import require_support
-from ..features.store import with_created_times
+from ..features.store import with_counters_as_times, with_created_times
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conventions, conversion
@@ -169,7 +169,7 @@ class Write:
 
     def prepared(self, table: pa.Table) -> Plan[pa.Table]:
         """Returns the rows to send. No task sees a whole column, so none infers its conventions."""
-        table = conventions.annotated(table, self.conventions)
+        table = with_counters_as_times(conventions.annotated(table, self.conventions))
         return with_created_times((yield from conversion.prepare(table, self.types, infer=False)))
 
     def _stored_keys(self, keys: pa.Table) -> Plan[pa.Table]:

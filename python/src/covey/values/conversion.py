@@ -6,6 +6,7 @@ carries its result. Only some lists, and clusters below version 4, get the clien
 
 from __future__ import annotations
 
+import json
 import math
 import time
 from dataclasses import dataclass
@@ -84,10 +85,13 @@ def is_supported(*, is_required: bool = False) -> Plan[bool]:
     return bool(supported)
 
 
-def prepare(table: pa.Table, types: Types, *, infer: bool = True) -> Plan[pa.Table]:
+def prepare(
+    table: pa.Table, types: Types, *, infer: bool = True, row_time: str | None = None
+) -> Plan[pa.Table]:
     """Returns the table to send, any part of which a node converts in the same way.
 
     Without `infer`, the table is itself a part, and only options settle what is ambiguous.
+    `row_time` is a column that has event times under another name.
     """
     if any(map(mixed.is_mixed, table.schema.types)):
         table = yield from _with_one_reading(table, types)
@@ -111,7 +115,8 @@ def prepare(table: pa.Table, types: Types, *, infer: bool = True) -> Plan[pa.Tab
     if is_typed and not surveyed:
         return table
     # A node would otherwise infer from each page.
-    table = conventions.annotated(table, {"survey": "{}"})
+    survey = {"row_time": row_time} if row_time in surveyed else {}
+    table = conventions.annotated(table, {"survey": json.dumps(survey)})
     for page in pages(table.select(surveyed), _ROWS_MAX) if surveyed and infer else ():
         part = conventions.annotated(page, {"survey": columns.metadata(table)["survey"]})
         request = features.ConvertRowsRequest(rows=columns.encode(part), survey=True)
@@ -124,14 +129,23 @@ def prepare(table: pa.Table, types: Types, *, infer: bool = True) -> Plan[pa.Tab
     return table
 
 
-def prepare_read(table: pa.Table, types: Types) -> Plan[pa.Table]:
+def prepare_read(table: pa.Table, types: Types, *, row_time: str | None = None) -> Plan[pa.Table]:
     """Like `prepare`, and warns about inferred conventions, which only a push reports itself."""
-    table = yield from prepare(table, types)
+    table = yield from prepare(table, types, row_time=row_time)
     if columns.metadata(table).get("survey", "{}") != "{}":
         inferred = [name for name in table.column_names if _has_evidence(table[name], types.get(name))]
         for note in (yield from convert(table.select(inferred), types)).notes:
             warn(note)
     return table
+
+
+def warn_about_infinity(table: pa.Table, types: Types) -> None:
+    """Warns about the infinite inputs of a batch prediction, whose job has no warnings of its own."""
+    for name, column in zip(table.column_names, table.columns, strict=True):
+        is_input = name in types or not types
+        is_float = pa.types.is_floating(storage_type(column.type))
+        if is_input and is_float and pc.any(pc.is_inf(column.cast(pa.float64()))).as_py():
+            warn(f"column `{name}`: infinite numbers are read as missing")
 
 
 def raw_inputs(table: pa.Table, types: Types) -> tuple[pa.Table, Types]:

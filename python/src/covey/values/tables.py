@@ -6,7 +6,7 @@ Accepts pandas and Polars DataFrames, Arrow tables, mappings of columns, lists o
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Annotated, Any, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from .. import _moved
 from ..errors import InvalidError
 from . import mixed
 from .arguments import is_scalar, plain
@@ -282,3 +283,7 @@ def _split_by_size(part: pa.Table) -> Iterator[pa.Table]:
         yield from _split_by_size(part.slice(middle))
     else:
         yield part
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

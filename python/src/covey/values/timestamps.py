@@ -145,7 +145,8 @@ def _converted(table: pa.Table, name: str) -> Plan[conversion.Converted]:
         cast = cast_table(times, types)
         if cast[name].type == TIMESTAMP:
             return conversion.Converted(cast, {}, [])
-    return (yield from conversion.convert((yield from conversion.prepare(times, types)), types))
+    prepared = yield from conversion.prepare(times, types, row_time=name)
+    return (yield from conversion.convert(prepared, types))
 
 
 def timestamp_column(table: pa.Table, name: str, next_step: str = _TIMESTAMP_HINT) -> pa.ChunkedArray:

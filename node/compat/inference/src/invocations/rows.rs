@@ -158,7 +158,7 @@ fn column(name: &str, mut cells: Vec<Json>, data_type: DataType) -> Result<Vec<V
             *cell = Json::Bool(cell == "True");
         }
     }
-    let values = covey_files::column_from_json(&cells, Some(data_type), None)
+    let values = covey_files::column_from_json(name, &cells, Some(data_type), None)
         .into_iter()
         .enumerate();
     let invalid = |row, reason| Failure::invalid(FIELD, format!("column `{name}` of row {row}: {reason}"));

@@ -42,7 +42,7 @@ struct Column {
 /// The needed columns of a Parquet file, read from the first row to the last.
 pub(super) struct Columns {
     columns: Vec<Column>,
-    converter: Converter,
+    pub(super) converter: Converter,
     /// The number of the next row in the file.
     done: usize,
     /// The reader's memory bound: the size of the needed columns in the largest row group, because the metadata has no page
