@@ -1,5 +1,7 @@
 //! Request and response metadata keys.
 
+use tonic::Response;
+
 /// The request ID: 32 hex digits or a UUID. Retrying a write with the same ID is idempotent.
 pub const REQUEST_ID: &str = "covey-request-id";
 /// The user name, for the audit log.
@@ -16,6 +18,8 @@ pub const DEGRADED: &str = "covey-degraded";
 pub const STALENESS: &str = "covey-staleness-ms";
 /// Set to `true` on a response with predictions from a deployment's fallback.
 pub const FALLBACK: &str = "covey-fallback";
+/// Set on the response to an applied definition that has changed its owner, or stays paused.
+pub const WARNING: &str = "covey-warning";
 /// Set on the rejection of a peer that belongs to another cluster, or runs on an old copy of a node's data.
 pub const DISOWNED: &str = "covey-disowned";
 /// Set on the rejection of a peer that a recovery has declared lost.
@@ -37,3 +41,22 @@ pub const VALUES_KEPT: &str = "values_kept:";
 pub const CHOSEN: &str = "chosen:";
 /// Training job metric prefix for a metric on the rows of `holdout_fraction`. Quality metrics without it are in-sample.
 pub const HOLDOUT: &str = "holdout_";
+
+/// A response with an optional [`WARNING`]. Characters that a header cannot hold become `?`.
+pub fn with_warning<T>(message: T, warning: Option<String>) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(warning) = warning {
+        let printable = warning.replace(|it: char| it != ' ' && !it.is_ascii_graphic(), "?");
+        let value = printable
+            .parse()
+            .expect("printable ASCII is a valid header value");
+        response.metadata_mut().insert(WARNING, value);
+    }
+    response
+}
+
+/// The [`WARNING`] of a response.
+pub fn warning<T>(response: &Response<T>) -> Option<String> {
+    let value = response.metadata().get(WARNING)?;
+    value.to_str().ok().map(str::to_owned)
+}

@@ -201,6 +201,19 @@ def test_a_small_reference_warns_and_is_replaced_by_the_first_windows(client: co
     assert bins["reference_rows"].sum() == 8 * ROWS
 
 
+def test_a_small_reference_shows_a_gross_change_but_not_ordinary_days(client: covey.Client) -> None:
+    history = traffic("2025-01-01", 5, seed=1)
+    example = history[INPUTS].head(60)
+    client.log_model(fitted(history), name="tr_gross", alias="live", example=example)
+    rows = traffic(SERVED, 4, seed=5)
+    rows.loc[rows["day"] == 2, "amount"] += 5 * example["amount"].std()
+    with pytest.warns(UserWarning, match="has 60 rows, fewer than 200"):
+        scores = serve(client, "tr_gross", "tr_gross", rows)
+    statuses = list(scores.groupby("day")["status"].first())
+    assert statuses == ["no_reference", "no_reference", "drifted", "no_reference"]
+    assert len(client.drift_alerts("tr_gross")) == 1
+
+
 def test_explicit_thresholds_apply_to_a_small_reference(client: covey.Client) -> None:
     history, rows = traffic("2025-01-01", 5, seed=1), traffic(SERVED, 9, seed=5)
     client.log_model(fitted(history), name="tr_explicit", alias="live", example=history[INPUTS].head(100))

@@ -156,7 +156,6 @@ def test_a_scheduled_run_waits_for_a_transfer_and_is_then_caught_up(cluster: Sce
     root = cluster.root
     cluster.team("cron")
     mate = root.create_token("cron-next", "engineer", "cron")
-    root.call("Access/RevokeToken", name="cron-ci")
 
     def runs(pipeline: str) -> Any:
         return mate.call("Monitoring/ListPipelineRuns", pipeline=pipeline).get("runs", [])
@@ -166,6 +165,7 @@ def test_a_scheduled_run_waits_for_a_transfer_and_is_then_caught_up(cluster: Sce
     for name in ("nightly", "witness"):
         schedule = {"cron": f"{due.minute} * * * *"}
         mate.call("Monitoring/ApplyPipeline", pipeline={**PIPELINE, "name": name, "schedule": schedule})
+    root.call("Access/RevokeToken", name="cron-ci")
     # `wait_until` allows only a minute.
     time.sleep(max(0, due.replace(second=0).timestamp() - time.time()))
     wait_until(lambda: runs("witness") and "pipeline/nightly" in alerts(mate))
@@ -175,6 +175,78 @@ def test_a_scheduled_run_waits_for_a_transfer_and_is_then_caught_up(cluster: Sce
     wait_until(lambda: runs("nightly"))
     assert [it["asOfMicros"] for it in runs("nightly")] == [it["asOfMicros"] for it in runs("witness")]
     wait_until(lambda: not alerts(mate))
+
+
+def apply_file(caller: Caller, lake: Path) -> str:
+    """Applies the definitions of a team with the CLI, and returns the warnings."""
+    pipeline = {key: PIPELINE[key] for key in ("name", "model", "alias", "dataset", "algorithm")}
+    documents = [
+        {"kind": "Source", "name": "feed", "view": "cards", "from": str(lake), "every": "1s"},
+        {"kind": "Pipeline", **pipeline, "holdout": "1d", "cooldown": "1d", "gate": {"metric": "auc"}},
+        {"kind": "Deployment", "name": "risk", "model": "risk", "alias": "live"},
+    ]
+    file = lake.with_suffix(".yaml")
+    file.write_text("\n---\n".join(map(json.dumps, documents)))
+    return launcher.run("apply", "-f", file, "--token", caller.token, on=caller.endpoint).stderr
+
+
+def test_applying_with_a_rotated_token_takes_over_and_says_so(cluster: Scenario) -> None:
+    root = cluster.root
+    lake = cluster.files / "turn"
+    cluster.team("turn")
+    second = root.create_token("turn-2", "engineer", "turn")
+    assert "owner" not in apply_file(second, lake)
+    root.call("Access/RevokeToken", name="turn-ci")
+    invalid = {"name": "feed", "view": "cards", "from": str(lake), "rename": {"a": "absent"}}
+    second.fails(400, "Sources/ApplySource", source={**invalid, "everyMicros": 1_000_000})
+    assert owners(second)["source"] == ("token:turn-ci", "paused")
+
+    assert apply_file(second, lake).count("has passed from owner `token:turn-ci` to `token:turn-2`") == 3
+    assert owners(second) == all_three("token:turn-2")
+    add_file(lake, 1_000)
+    wait_until(lambda: run(second, "source show feed")["rows"] == 1)
+    assert "owner" not in apply_file(second, lake)
+
+    # A new location needs the permission of the owner.
+    third = root.create_token("turn-3", "engineer", "turn")
+    root.call("Access/RevokeToken", name="turn-2")
+    (lake / "moved").mkdir()
+    assert "source `feed` has passed" in apply_file(third, lake / "moved")
+    assert owners(third) == all_three("token:turn-3")
+
+
+def test_a_pipeline_that_would_gain_pii_stays_paused_with_a_warning(cluster: Scenario) -> None:
+    root = cluster.root
+    lake = cluster.files / "pay"
+    cluster.team("pay")
+    admin = root.create_token("pay-admin", "admin", "pay")
+    with admin.connect() as client:
+        salary = covey.Column("salary", "float64", pii=True)
+        client.apply(covey.FeatureView(name="wages", entity="card", columns=[salary]))
+    root.call("Access/RevokeToken", name="pay-ci")
+    warnings = apply_file(admin, lake)
+    assert "pipeline `nightly` stays paused" in warnings
+    assert "wages__salary" in warnings
+    assert owners(admin) == {
+        "pipeline": ("token:pay-ci", "paused"),
+        "source": ("token:pay-admin", "active"),
+        "deployment": ("token:pay-ci", "active"),
+    }
+    apply_file(root.create_token("pay-2", "engineer", "pay"), lake)
+    assert owners(admin)["pipeline"] == ("token:pay-2", "active")
+
+
+def test_setting_a_backup_schedule_with_a_rotated_token_takes_it_over(cluster: Scenario) -> None:
+    root = cluster.root
+    words = ["backup", "schedule", "set", "rotated", str(cluster.files / "rotated")]
+    words += ["--cron", "0 3 1 6 *", "--plaintext"]
+    root.create_token("keeper", "admin").run(*words)
+    root.call("Access/RevokeToken", name="keeper")
+    warnings = launcher.run(*words, "--token", root.token, on=root.endpoint).stderr
+    listed = owners(root)
+    run(root, "backup schedule remove rotated")
+    assert "has passed from owner `token:keeper`" in warnings
+    assert listed["backup-schedule"] == ("token:root", "active")
 
 
 def test_a_transfer_lends_no_permissions_and_changes_all_or_nothing(cluster: Scenario) -> None:

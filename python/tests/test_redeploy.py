@@ -38,7 +38,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
     [
         ("average", "--average old/1", 60),
         ("switch", "--switch x --case 10=old/1", 100),
-        ("fallback", "--fallback old/1", 20),
     ],
 )
 def test_only_naming_the_model_removes_the_others(
@@ -75,10 +74,13 @@ def test_the_last_model_of_a_chain_takes_its_input_from_the_request(node: covey.
     assert cli(node, "predict", "chain", "--raw", "--row", "size=7")[0]["prediction"] == pytest.approx(7)
 
 
-def test_a_constant_fallback_stays_with_its_model(node: covey.Client) -> None:
-    messages(node, "deploy constant --model new --version 1 --fallback 4")
-    assert "fallback (--replace" in messages(node, "deploy constant --model new --version 2")
-    assert "fallback (to keep" in messages(node, "deploy constant --model old --version 1")
+@pytest.mark.parametrize(("name", "fallback"), [("constant", "4"), ("standby", "old/1")])
+def test_a_fallback_stays_with_its_model(node: covey.Client, name: str, fallback: str) -> None:
+    messages(node, f"deploy {name} --model new --version 1 --fallback {fallback}")
+    before = cli(node, "deploy", "show", name)["fallback"]
+    assert "fallback (--replace" in messages(node, f"deploy {name} --model new --version 2")
+    assert cli(node, "deploy", "show", name)["fallback"] == before
+    assert "fallback (to keep" in messages(node, f"deploy {name} --model old --version 1")
 
 
 def test_the_service_is_kept_for_a_version_without_its_own(node: covey.Client) -> None:

@@ -241,6 +241,7 @@ impl VersionSpec {
             (Feature::ModelImports, verification.is_some()),
             (Feature::Revisions, service_revision.is_some() || inputs_digest.is_some()),
             (Feature::TypedModels, typed.is_some()),
+            (Feature::DeclaredScores, typed.as_ref().is_some_and(|it| it.is_score_declared.is_some())),
         ])
     }
 

@@ -295,7 +295,11 @@ async fn apply(
     let request = v1::ApplyDeploymentRequest {
         spec: Some(spec.clone()),
     };
-    let mut deployment = client.serving().apply_deployment(request).await?.into_inner();
+    let reply = client.serving().apply_deployment(request).await?;
+    if let Some(warning) = covey_proto::metadata::warning(&reply) {
+        warn(&warning);
+    }
+    let mut deployment = reply.into_inner();
     if wait.micros() != 0 {
         deployment = wait_ready(client, &spec, deployment.revision, wait).await?;
         if let Some(status) = &deployment.rollout

@@ -196,6 +196,7 @@ pub(crate) async fn wait_until_finished(client: &Client, id: &str) -> Result<v1:
         {
             Ok(Some(job)) => {
                 spinner.finish_and_clear();
+                job.warnings.iter().for_each(|warning| warn(warning));
                 return Ok(job);
             }
             Ok(None) => {}

@@ -117,6 +117,7 @@ impl Client {
             expected,
             reason: self.name().to_owned(),
             force: false,
+            check_meaning: false,
         };
         self.call(async |channel| {
             RegistryClient::new(channel)

@@ -5,14 +5,16 @@ use covey_http::admission::Guard;
 use covey_membership::{Membership, PeerDiscovery, activity, admin, groups, namespaces, replication, report};
 use covey_membership::{backup, reclaim, recovery, splits, upgrade, verify};
 use covey_ops::garbage::held;
+use covey_ops::owners::Succession;
 use covey_ops::{cost, doctor};
 use covey_proto::access::names::kind_of;
+use covey_proto::metadata::with_warning;
 use covey_proto::v1;
 use covey_proto::v1::admin_server::{Admin, AdminServer};
 use covey_proto::v1::cluster_server::{Cluster, ClusterServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_state::access::ObjectKind;
+use covey_state::access::{ObjectKind, WorkKind};
 use covey_state::topology::NodeSpec;
 use covey_state::topology::backup::BackupCommand;
 use covey_tls::TlsConnectInfo;
@@ -193,9 +195,13 @@ impl Cluster for ClusterApi {
         request: Request<v1::PutBackupScheduleRequest>,
     ) -> Result<Response<v1::PutBackupScheduleReply>, Status> {
         let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let spec = request.into_inner().schedule.unwrap_or_default();
-        backup::schedules::put(&self.context, &caller, spec.into()).await?;
-        Ok(Response::new(v1::PutBackupScheduleReply {}))
+        let kind = WorkKind::BackupSchedule;
+        let succession = Succession::new(&self.context, &caller, &visibility, kind, &spec.name);
+        let store = || backup::schedules::put(&self.context, &caller, spec.clone().into());
+        let ((), warning) = succession.apply(store).await?;
+        Ok(with_warning(v1::PutBackupScheduleReply {}, warning))
     }
 
     async fn list_backup_schedules(

@@ -11,12 +11,14 @@ use covey_batch::export;
 use covey_cluster::Consistency;
 use covey_datasets::dataset;
 use covey_http::admission::Guard;
+use covey_ops::owners::Succession;
+use covey_proto::metadata::with_warning;
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::access::{Action, Object, ObjectKind, WorkKind};
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::jobs::pipeline::{Cause, Pipeline};
 use covey_state::monitoring::monitor::Monitor;
@@ -119,6 +121,28 @@ impl MonitoringApi {
         let control = self.context.control.current();
         control.deployments.keys().filter(is_writable).cloned().collect()
     }
+}
+
+/// Assigns a pipeline's owner, authorizes it and stores it.
+async fn store_pipeline(
+    context: &Context,
+    caller: &Caller,
+    visibility: &Visibility,
+    guard: Option<&Guard>,
+    pii_policy: &covey_auth::PiiPolicy,
+    mut pipeline: Pipeline,
+) -> Result<Pipeline, Failure> {
+    let catalog = context.groups.sync_catalog(caller).await?;
+    context.assign_pipeline_owner(caller, &catalog, &mut pipeline);
+    ChangeAccess::new(context, caller, visibility)
+        .pipeline(&pipeline)
+        .await?;
+    if pipeline.run.is_some() {
+        let guard = guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
+        custom_jobs::admit_pipeline(context, &guard.requester().principal, &mut pipeline)?;
+    }
+    crate::training::check_pipeline_weights(context, caller, &pipeline, pii_policy).await?;
+    pipelines::apply(context, caller, pipeline).await
 }
 
 impl Monitoring for MonitoringApi {
@@ -295,20 +319,21 @@ impl Monitoring for MonitoringApi {
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let pii_policy = Guard::pii_policy(request.extensions());
         let pipeline = request.into_inner().pipeline.unwrap_or_default();
-        let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
-        let catalog = self.context.groups.sync_catalog(&caller).await?;
-        self.context
-            .assign_pipeline_owner(&caller, &catalog, &mut pipeline);
-        ChangeAccess::new(&self.context, &caller, &visibility)
-            .pipeline(&pipeline)
-            .await?;
-        if pipeline.run.is_some() {
-            let guard = guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
-            custom_jobs::admit_pipeline(&self.context, &guard.requester().principal, &mut pipeline)?;
-        }
-        crate::training::check_pipeline_weights(&self.context, &caller, &pipeline, &pii_policy).await?;
-        let pipeline = pipelines::apply(&self.context, &caller, pipeline).await?;
-        Ok(Response::new(pipeline.into()))
+        let pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
+        let context = &self.context;
+        let succession = Succession::new(context, &caller, &visibility, WorkKind::Pipeline, &pipeline.name);
+        let store = || {
+            store_pipeline(
+                context,
+                &caller,
+                &visibility,
+                guard.as_deref(),
+                &pii_policy,
+                pipeline.clone(),
+            )
+        };
+        let (stored, warning) = succession.apply(store).await?;
+        Ok(with_warning(stored.into(), warning))
     }
 
     async fn list_pipelines(

@@ -151,8 +151,8 @@ impl Registry for RegistryApi {
         }
         let inputs: Vec<Artifact> = model_import.artifacts().map(|(_, file)| file.clone()).collect();
         files.check_inputs(&inputs).await?;
-        let (is_pinned, mut warnings) = (model_import.service_revision.is_some(), Vec::new());
-        let version = import::import(&self.context, &caller, model_import).await?;
+        let is_pinned = model_import.service_revision.is_some();
+        let (version, mut warnings) = import::import(&self.context, &caller, model_import).await?;
         if !is_pinned {
             let is_visible = |name: &str| visibility.lists(ObjectKind::Dataset, name);
             warnings.extend(stale_inputs::warning(&self.context, &caller, &version.spec, &is_visible).await);
@@ -241,7 +241,16 @@ impl Registry for RegistryApi {
             expected,
             reason,
             force,
+            check_meaning,
         } = request.into_inner();
+        let check = match (force, check_meaning) {
+            (false, false) => registry::MeaningCheck::Declared,
+            (false, true) => registry::MeaningCheck::Strict,
+            (true, false) => registry::MeaningCheck::Forced,
+            (true, true) => {
+                return Err(Failure::invalid("check_meaning", "it cannot be combined with `force`").into());
+            }
+        };
         let some = |number: u64| (number > 0).then_some(number);
         let expected = expected.map(some);
         let change = AliasChange {
@@ -253,10 +262,10 @@ impl Registry for RegistryApi {
         };
         if !force {
             registry::check_alias_unused(&self.context, &caller, &change).await?;
-            registry::check_alias_meaning(&self.context, &caller, &change).await?;
         }
+        let warnings = registry::check_alias_meaning(&self.context, &caller, &change, check).await?;
         registry::set_alias(&self.context, &caller, change).await?;
-        Ok(Response::new(v1::SetAliasReply {}))
+        Ok(Response::new(v1::SetAliasReply { warnings }))
     }
 
     async fn protect_alias(

@@ -4,13 +4,15 @@ use covey_auth::work::ChangeAccess;
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::TableFormat;
 use covey_http::masking;
+use covey_ops::owners::Succession;
+use covey_proto::metadata::with_warning;
 use covey_proto::v1;
 use covey_proto::v1::serving_server::Serving;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::{PredictQuery, ReplicaTable};
-use covey_state::access::ObjectKind;
+use covey_state::access::{ObjectKind, WorkKind};
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::rollout::ManualAction;
 use tokio::sync::OnceCell;
@@ -47,12 +49,25 @@ impl Serving for ServingApi {
         ChangeAccess::new(&self.context, &caller, &visibility)
             .deployment(&spec)
             .await?;
-        let record = covey_serving::apply(&self.context, &caller, spec).await?;
+        let succession = Succession::new(
+            &self.context,
+            &caller,
+            &visibility,
+            WorkKind::Deployment,
+            &spec.name,
+        );
+        let store = || covey_serving::apply(&self.context, &caller, spec.clone());
+        let (mut record, warning) = succession.apply(store).await?;
+        if let Some(current) = self.context.control.current().deployments.get(&spec.name)
+            && current.owner != record.owner
+        {
+            record.clone_from(current);
+        }
         let mut deployment = v1::Deployment::from(record);
         covey_serving::add_blocked_reasons(&self.context, &caller, std::slice::from_mut(&mut deployment))
             .await;
         deployment.blocked_reason = visibility.conceal(&deployment.blocked_reason);
-        Ok(Response::new(deployment))
+        Ok(with_warning(deployment, warning))
     }
 
     async fn remove_deployment(

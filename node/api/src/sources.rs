@@ -3,14 +3,16 @@
 use covey_auth::Visibility;
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_ingest::sources;
+use covey_ops::owners::Succession;
 use covey_proto::convert::required;
+use covey_proto::metadata::with_warning;
 use covey_proto::v1;
 use covey_proto::v1::sources_server::Sources;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::project::project_of;
-use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::access::{Action, Object, ObjectKind, WorkKind};
 use covey_state::rows::source::Source;
 use tonic::{Request, Response, Status};
 
@@ -92,8 +94,16 @@ impl Sources for SourcesApi {
         let source = required(request.into_inner().source, "source").map_err(Failure::from)?;
         authorize_locations(&visibility, &source)?;
         let declared = Source::try_from(source.clone()).map_err(Failure::from)?;
-        sources::apply(&self.context, &caller, declared).await?;
-        Ok(Response::new(source))
+        let succession = Succession::new(
+            &self.context,
+            &caller,
+            &visibility,
+            WorkKind::Source,
+            &declared.name,
+        );
+        let store = || sources::apply(&self.context, &caller, declared.clone());
+        let ((), warning) = succession.apply(store).await?;
+        Ok(with_warning(source, warning))
     }
 
     async fn list_sources(

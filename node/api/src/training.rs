@@ -8,6 +8,7 @@ use covey_auth::work::reads_column;
 use covey_datasets::dataset;
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::masking::{self, HiddenInJob};
+use covey_ops::owners::Succession;
 use covey_proto::v1;
 use covey_proto::v1::training_server::Training;
 use covey_registry::registry;
@@ -15,7 +16,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::project::{project_of, qualify};
-use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::access::{Action, Object, ObjectKind, WorkKind};
 use covey_state::governance::lineage::{Owner, Provenance};
 use covey_state::jobs::job::{Job, JobSpec};
 use covey_state::jobs::pipeline::Pipeline;
@@ -153,6 +154,19 @@ fn mask(job: v1::Job, hidden: HiddenInJob, errors: &ErrorFilter) -> v1::Job {
     job
 }
 
+/// Adds a warning if the job's alias move has changed the meaning of a deployment's `prediction`.
+async fn add_alias_warning(context: &Context, caller: &Caller, job: &mut v1::Job) {
+    if job.state() == v1::JobState::Succeeded
+        && let Some(spec) = &job.spec
+        && spec.batch.is_none()
+        && !spec.alias.is_empty()
+    {
+        let found =
+            registry::moved_alias_warning(context, caller, &spec.model, &spec.alias, job.version).await;
+        job.warnings.extend(found);
+    }
+}
+
 impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
@@ -190,7 +204,9 @@ impl Training for TrainingApi {
             covey_training::submit(&self.context, &caller, &id, spec).await?
         };
         visibility.audit_reads(&job.spec);
-        let warnings = self.warnings(&caller, &job.spec).await;
+        let mut warnings = self.warnings(&caller, &job.spec).await;
+        let succession = Succession::new(&self.context, &caller, &visibility, WorkKind::Job, &id);
+        warnings.extend(succession.after_apply(job.owner.as_ref()).await?);
         // A repeated submission returns the existing job with its results.
         let visible = self.masked_job(&caller, job, &pii_policy, &errors).await?;
         Ok(Response::new(v1::Job { warnings, ..visible }))
@@ -201,7 +217,8 @@ impl Training for TrainingApi {
         let errors = ErrorFilter::of(request.extensions());
         let job = covey_training::job(&self.context, &caller, &request.into_inner().id).await?;
         let progress = covey_training::progress(&self.context, &job).await;
-        let visible = self.masked_job(&caller, job, &pii_policy, &errors).await?;
+        let mut visible = self.masked_job(&caller, job, &pii_policy, &errors).await?;
+        add_alias_warning(&self.context, &caller, &mut visible).await;
         Ok(Response::new(v1::Job { progress, ..visible }))
     }
 
@@ -225,7 +242,10 @@ impl Training for TrainingApi {
         };
         let updates = futures::stream::unfold((watch, errors), move |(mut watch, errors)| async move {
             let job = watch.next_update().await?;
-            let job = job.map(|job| mask(job, hidden, &errors));
+            let mut job = job.map(|job| mask(job, hidden, &errors));
+            if let Ok(job) = &mut job {
+                add_alias_warning(&watch.context, &Caller::internal("watch"), job).await;
+            }
             Some((job.map_err(Status::from), (watch, errors)))
         });
         Ok(Response::new(Box::pin(updates)))

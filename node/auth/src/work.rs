@@ -100,6 +100,14 @@ pub fn check_role(
     ))
 }
 
+/// A PII column that the object with this stored name could read under the owner `to`, but not with the roles of `from`.
+pub fn gained_column(control: &ControlState, name: &str, from: &WorkOwner, to: &WorkOwner) -> Option<Object> {
+    let before = columns::Clearance::Owner(from.principal());
+    let after = inputs::reachable(control, name, &columns::Clearance::Owner(to.principal()));
+    let gained = after.iter().find(|column| !before.allows(control, column))?;
+    Some(columns::permission(gained).1)
+}
+
 /// The permissions that a job needs while it runs.
 pub fn job_permissions<'a>(
     context: &'a Context,

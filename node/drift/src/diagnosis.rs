@@ -118,7 +118,7 @@ fn profile_warnings(monitor: &Monitor, version: &VersionId, profile: &ReferenceP
     let (rows, needed) = (profile.reference.rows, reference_rows_min(monitor.rows_min));
     if monitor.reference.is_none() && rows < needed {
         let effect = if is_replaced(Some(monitor), rows) {
-            format!("its first {WINDOWS_MIN} windows are not evaluated and become its baseline")
+            format!("its first {WINDOWS_MIN} windows show at most gross changes and become its baseline")
         } else {
             "small changes go undetected".to_owned()
         };

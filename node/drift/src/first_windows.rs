@@ -21,7 +21,7 @@ use super::counts::SegmentedCounts;
 use super::references::{Baseline, BaselineQuery, ProfiledVersion};
 
 /// A smaller reference shows almost no change, whatever `rows_min` is.
-const REFERENCE_ROWS_MIN: u64 = 20;
+pub(super) const REFERENCE_ROWS_MIN: u64 = 20;
 
 /// The fewest training rows that are a reference, for a monitor's `rows_min`.
 pub(super) fn reference_rows_min(rows_min: u64) -> u64 {

@@ -6,7 +6,7 @@ mod impact;
 use std::collections::BTreeMap;
 
 use covey_ml::drift::reference::Reference;
-use covey_ml::drift::score::{Conditions, PREDICTION, assess};
+use covey_ml::drift::score::{Conditions, FeatureDrift, PREDICTION, assess};
 use covey_ml::profile::segments::Segmenter;
 use covey_ml::{ReferenceProfile, Thresholds, Verdict};
 use covey_state::Timestamp;
@@ -17,12 +17,14 @@ use covey_state::registry::VersionId;
 
 use self::convert::{feature_score, thresholds};
 use super::counts::SegmentedCounts;
-use super::first_windows::is_replaced;
+use super::first_windows::{REFERENCE_ROWS_MIN, is_replaced};
 use super::references::Baseline;
 use super::repetition::Repetition;
 
 /// The value reported for a segment column that the version cannot be divided by.
 const UNAVAILABLE: &str = "(unavailable)";
+/// The distance from which two distributions barely overlap. Normal ones are then 2.6 standard deviations apart.
+const GROSS_DISTANCE: f64 = 0.8;
 
 /// A window with everything needed to score it.
 #[derive(Debug, Clone, Copy)]
@@ -92,10 +94,8 @@ impl Comparison<'_> {
     /// The report of one segment, or of all rows: the features in signature order, then the prediction. A window with too few rows,
     /// or too few training rows, has scores, but such a segment has none.
     fn part(&self, segment: Option<&str>, thresholds: &Thresholds) -> covey_ml::Result<DriftReport> {
-        let (status, reference) = (
-            self.status(segment, thresholds.rows_min),
-            self.baseline.of(segment),
-        );
+        let mut status = self.status(segment, thresholds.rows_min);
+        let reference = self.baseline.of(segment);
         let is_scored = match status {
             DriftStatus::Compared => true,
             DriftStatus::TooFewRows => segment.is_none(),
@@ -119,6 +119,14 @@ impl Comparison<'_> {
                     .chain([&scored.prediction])
                     .map(feature_score),
             );
+            // A small reference cannot show that a window is stable, but it can show a gross change.
+            if status == DriftStatus::NoReference
+                && scored.verdict == Verdict::Drifted
+                && reference.counts().rows >= REFERENCE_ROWS_MIN
+                && scored.features.iter().chain([&scored.prediction]).any(is_gross)
+            {
+                status = DriftStatus::Compared;
+            }
             drifted = status == DriftStatus::Compared && scored.verdict == Verdict::Drifted;
         }
         let rows = self.rows(segment);
@@ -151,6 +159,12 @@ impl Comparison<'_> {
             details: Some(Box::new(details)),
         })
     }
+}
+
+/// Whether a change is too large to come from a reference that covers only part of the usual traffic.
+fn is_gross(drift: &FeatureDrift) -> bool {
+    let distance = drift.kolmogorov_smirnov.unwrap_or(drift.hellinger);
+    drift.drifted && (drift.fault.is_some() || distance >= GROSS_DISTANCE)
 }
 
 /// Whether any input has drifted in the window or in a segment.

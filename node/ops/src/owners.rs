@@ -2,6 +2,7 @@
 
 mod cache;
 mod findings;
+mod succession;
 mod transfer;
 mod work;
 
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::cache::StatusCache;
 pub use self::findings::findings;
+pub use self::succession::Succession;
 pub use self::transfer::transfer;
 pub(crate) use self::work::Work;
 

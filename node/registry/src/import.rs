@@ -28,8 +28,8 @@ use futures::future::BoxFuture;
 
 use crate::python;
 use crate::registry::{
-    AliasChange, check_cluster, check_format, check_typed, check_vectors, create_model, external, meaning,
-    register, set_alias,
+    AliasChange, MeaningCheck, check_cluster, check_format, check_typed, check_vectors, create_model,
+    external, meaning, register, set_alias,
 };
 use crate::scorer::{READ_TIMEOUT, Scorer};
 use crate::verification::ExpectedOutputs;
@@ -126,14 +126,20 @@ impl Import {
     }
 }
 
-/// Registers the version and moves the alias.
-pub async fn import(context: &Context, caller: &Caller, import: Import) -> Result<ModelVersion, Failure> {
+/// Registers the version and moves the alias. Also returns the warnings about that move.
+pub async fn import(
+    context: &Context,
+    caller: &Caller,
+    import: Import,
+) -> Result<(ModelVersion, Vec<String>), Failure> {
     let (model, alias) = (import.model.clone(), import.alias.clone());
     let spec = prepare(context, caller, import).await?;
+    let mut warnings = Vec::new();
     if let Some(alias) = &alias {
         // Checked first, so that a denial leaves no version behind.
         crate::readers::check_import(context, caller, &model, alias, &spec).await?;
-        meaning::check_takeover(context, caller, &model, alias, &spec).await?;
+        warnings =
+            meaning::check_takeover(context, caller, &model, alias, &spec, MeaningCheck::Declared).await?;
     }
     create_model(context, caller, &model, "").await?;
     let version = register(context, caller, caller.next_request_id(), (&model, spec)).await?;
@@ -147,7 +153,7 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
         };
         set_alias(context, caller, change).await?;
     }
-    Ok(version)
+    Ok((version, warnings))
 }
 
 /// Checks a model, and returns the version to register.

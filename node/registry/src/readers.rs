@@ -12,6 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_runtime::owners::OWNER_ENDED;
 use covey_state::access::project::{local_name, project_of};
 use covey_state::access::{Action, Principal, WorkOwner};
 use covey_state::serving::deployment::DeploymentRecord;
@@ -70,7 +71,7 @@ pub fn check_owner(
     let problem = match context.owner_principal(Some(owner)) {
         Ok(Some(principal)) if !may_read(context, &principal, read) => "may not read it",
         Ok(_) => return Ok(()),
-        Err(Failure::Denied { .. }) => "is no longer valid",
+        Err(Failure::Denied { .. }) => OWNER_ENDED,
         Err(failure) => return Err(failure),
     };
     let cause = format!("the deployment's owner `{owner}` {problem}");

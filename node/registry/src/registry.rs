@@ -27,7 +27,7 @@ use covey_state::{ClusterFeature, Command, Key, Record, Rejection, RequestId, Ti
 use futures::future::BoxFuture;
 pub use load::{Loaded, load, read as read_model};
 pub(crate) use masked::features as masked_inputs;
-pub use meaning::check_alias_meaning;
+pub use meaning::{MeaningCheck, check_alias_meaning, moved_alias_warning};
 pub(crate) use pin::pin;
 pub use protection::{protect, publish_protection};
 
@@ -146,8 +146,14 @@ pub fn register<'a>(
     context: &'a Context,
     caller: &'a Caller,
     id: RequestId,
-    (model, spec): (&'a str, VersionSpec),
+    (model, mut spec): (&'a str, VersionSpec),
 ) -> BoxFuture<'a, Result<ModelVersion, Failure>> {
+    let cluster = context.control.current().version();
+    if cluster.lacks(ClusterFeature::DeclaredScores)
+        && let Some(typed) = &mut spec.typed
+    {
+        typed.is_score_declared = None;
+    }
     let commit = Box::pin(async move {
         crate::readers::check_registration(context, caller, model, &spec).await?;
         let group = context.groups.group_of_name(model);

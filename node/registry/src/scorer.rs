@@ -90,6 +90,11 @@ impl Scorer {
         self.external().map_or(&[], |model| &model.typed.columns)
     }
 
+    /// Whether the model file says what it was trained for. A number from a graph or a process may be a probability.
+    fn states_objective(&self) -> bool {
+        matches!(self, Self::Native(_)) || matches!(self.algorithm(), "xgboost" | "lightgbm" | "catboost")
+    }
+
     /// The meaning of the predictions, as far as the model file shows it.
     pub(crate) fn score(&self) -> Score {
         let (meaning, name, choices) = match (self.output(), self.outputs()) {
@@ -101,6 +106,7 @@ impl Scorer {
             (_, choices @ [first, ..]) if covey_state::registry::embedding::dimension(choices).is_none() => {
                 (ScoreMeaning::FirstOutput, first.as_str(), choices)
             }
+            (Output::Number, []) if self.states_objective() => (ScoreMeaning::Value, "", &[][..]),
             _ => (ScoreMeaning::Unspecified, "", &[][..]),
         };
         Score {

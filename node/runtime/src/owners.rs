@@ -16,6 +16,8 @@ use crate::error::Failure;
 
 /// The end of every denial of an owner.
 pub const TRANSFER_HINT: &str = "; restore its access, or run `covey owner transfer`";
+/// Part of every denial of an owner whose token has ended.
+pub const OWNER_ENDED: &str = "is no longer valid";
 
 impl Context {
     /// Whether owners are checked. Until the catalog has caught up, it may be from before authentication was enabled.
@@ -33,7 +35,7 @@ impl Context {
         match token_end(&self.control.current().access, owner, self.clock.now()) {
             None => Ok(Some(owner.principal())),
             Some(end) => {
-                let problem = format!("is no longer valid (token `{}` is {end})", owner.name());
+                let problem = format!("{OWNER_ENDED} (token `{}` is {end})", owner.name());
                 Err(self.deny_owner(owner, &problem))
             }
         }

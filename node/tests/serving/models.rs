@@ -249,6 +249,7 @@ async fn a_version_rolled_back_while_loading_never_serves() {
         expected: Some(2),
         reason: "it is worse".to_owned(),
         force: false,
+        check_meaning: false,
     };
     cluster.registry(0).set_alias(rollback).await.unwrap();
     let predict_request = || request(inputs(&trips(0..1, 0.0)[..1]), true);

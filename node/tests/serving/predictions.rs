@@ -321,6 +321,7 @@ async fn switching_the_alias_drops_nothing(cluster: &Nodes) {
         expected: Some(1),
         reason: "test".to_owned(),
         force: false,
+        check_meaning: false,
     };
     cluster.registry(1).set_alias(change).await.unwrap();
     world::wait_until_ready(cluster, "live", 3, second).await;

@@ -248,6 +248,7 @@ impl TrainingFixture {
             expected,
             reason: "a test".to_owned(),
             force: false,
+            check_meaning: false,
         };
         self.registry().set_alias(request).await.map(|_| ())
     }

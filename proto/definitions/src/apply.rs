@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use covey_client::Client;
-use covey_proto::metadata::ALL_PROJECTS;
+use covey_proto::metadata::{ALL_PROJECTS, warning};
 use covey_proto::v1;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
@@ -169,10 +169,14 @@ impl Call<'_> {
             Object::Namespace(it) => self.reply.warnings.extend(topology::declare_namespace(&cluster, &it, self.deadline).await?),
             Object::Project(it) => drop(cluster.projects().apply_project(v1::ApplyProjectRequest { project: Some(it), origins: Vec::new() }).await?),
             Object::Share(it) => drop(client.projects().share_view(v1::ShareViewRequest { share: Some(it), force: false }).await?),
-            Object::Source(it) => apply_source(client, it).await?,
-            Object::Pipeline(it) => drop(client.monitoring().apply_pipeline(v1::ApplyPipelineRequest { pipeline: Some(it) }).await?),
+            Object::Source(it) => self.reply.warnings.extend(apply_source(client, it).await?),
+            Object::Pipeline(it) => {
+                let reply = client.monitoring().apply_pipeline(v1::ApplyPipelineRequest { pipeline: Some(it) }).await?;
+                self.reply.warnings.extend(warning(&reply));
+            }
             Object::Deployment(it) => {
                 let reply = client.serving().apply_deployment(v1::ApplyDeploymentRequest { spec: Some(it) }).await?;
+                self.reply.warnings.extend(warning(&reply));
                 return Ok(reply.into_inner().revision);
             }
             Object::Monitor(it) => drop(client.monitoring().apply_monitor(v1::ApplyMonitorRequest { monitor: Some(it) }).await?),
@@ -243,21 +247,15 @@ async fn declare(
     Ok(client.features().apply_catalog(request).await?.into_inner())
 }
 
-/// A node of an earlier release ignores a source's options, and so does not return them.
-async fn apply_source(client: &Client, source: v1::Source) -> Result<(), Status> {
+/// Returns the node's warning. A node of an earlier release ignores a source's options, and so does not return them.
+async fn apply_source(client: &Client, source: v1::Source) -> Result<Option<String>, Status> {
     let request = v1::ApplySourceRequest {
         source: Some(source.clone()),
     };
-    if client
-        .sources()
-        .apply_source(request)
-        .await?
-        .into_inner()
-        .options
-        .unwrap_or_default()
-        == source.options.unwrap_or_default()
-    {
-        return Ok(());
+    let reply = client.sources().apply_source(request).await?;
+    let found = warning(&reply);
+    if reply.into_inner().options.unwrap_or_default() == source.options.unwrap_or_default() {
+        return Ok(found);
     }
     let message = format!(
         "source `{}` was applied without its options, which this node does not support",

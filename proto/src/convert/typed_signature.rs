@@ -55,6 +55,7 @@ impl TryFrom<v1::TypedSignature> for TypedSignature {
             mlflow_response: wire.mlflow_response,
             warnings: wire.warnings,
             optional_inputs: wire.optional_inputs,
+            is_score_declared: wire.score_declared.then_some(true),
         })
     }
 }
@@ -87,6 +88,7 @@ impl From<TypedSignature> for v1::TypedSignature {
             mlflow_response: typed.mlflow_response,
             warnings: typed.warnings,
             optional_inputs: typed.optional_inputs,
+            score_declared: typed.is_score_declared == Some(true),
         }
     }
 }

@@ -39,6 +39,9 @@ pub struct TypedSignature {
     /// The inputs that a request may omit, which is the same as null.
     #[n(8)]
     pub optional_inputs: Vec<String>,
+    /// `Some(true)` if the user chose the score or stated its meaning. Requires cluster version 5.
+    #[n(9)]
+    pub is_score_declared: Option<bool>,
 }
 
 /// The shape of one row of a tensor.

@@ -1,7 +1,7 @@
 //! `covey backup schedule`: declares the backups that the cluster takes automatically.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, print_notice, timestamp_json};
+use covey_cli_core::output::{Listing, print_notice, timestamp_json, warn};
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::time_span::format_time_span;
@@ -73,7 +73,10 @@ impl ScheduleCommand {
                 let request = v1::PutBackupScheduleRequest {
                     schedule: Some(declaration.into_message()),
                 };
-                client.cluster().put_backup_schedule(request).await?;
+                let reply = client.cluster().put_backup_schedule(request).await?;
+                if let Some(warning) = covey_proto::metadata::warning(&reply) {
+                    warn(&warning);
+                }
                 crate::residency::warn_about_copy(&client, "each backup").await;
                 print_notice(&format!("backup schedule `{name}` is set"));
                 print_notice("next: covey backup schedule list");

@@ -11,7 +11,7 @@ use covey_proto::v1::get_version_request::Which;
 use covey_state::registry::component;
 use tonic::Code;
 
-/// What remains of an existing ensemble when `--model` names the only model that predicts: a constant fallback that was chosen
+/// What remains of an existing ensemble when `--model` names the only model that predicts: a fallback that was chosen
 /// for that model, the steps that feed its vector inputs or the retrieval, and the feature service unless its own replaces it.
 pub(super) async fn without_other_models(
     client: &Client,
@@ -22,13 +22,15 @@ pub(super) async fn without_other_models(
         return Ok(None);
     };
     let is_same_model = existing.model == given.model;
-    let mut remaining = v1::Ensemble {
-        fallback: ensemble
-            .fallback
-            .clone()
-            .filter(|it| is_same_model && matches!(it.answer, Some(Answer::Value(_)))),
-        ..Default::default()
+    let predicted_alone = is_same_model && ensemble.steps.is_empty() && ensemble.choice.is_none();
+    let mut remaining = v1::Ensemble::default();
+    // A fallback model of a larger ensemble may depend on the service that is removed with it.
+    let is_independent = |it: &v1::ensemble::Fallback| {
+        ensemble.service.is_empty() || matches!(it.answer, Some(Answer::Value(_)))
     };
+    if predicted_alone || is_same_model && ensemble.fallback.as_ref().is_some_and(is_independent) {
+        remaining.fallback.clone_from(&ensemble.fallback);
+    }
     let version = if ensemble.steps.is_empty() && ensemble.service.is_empty() {
         None
     } else {
@@ -38,12 +40,11 @@ pub(super) async fn without_other_models(
     if existing.retrieval.is_some() || ensemble.steps.iter().any(is_read) {
         remaining.steps.clone_from(&ensemble.steps);
     }
-    // Rollouts and rollbacks serve the model's earlier versions, which may depend on the default service.
-    let is_default_service = is_same_model && ensemble.steps.is_empty() && ensemble.choice.is_none();
     // The service does not provide the output of a removed step.
     let is_step = |input: &v1::SignatureField| ensemble.steps.iter().any(|it| it.input == input.name);
     let needs_service = version.is_none_or(|it| it.service.is_empty() && !it.signature.iter().any(is_step));
-    if is_default_service || needs_service || !remaining.steps.is_empty() {
+    // Rollouts and rollbacks serve the model's earlier versions, which may depend on the default service.
+    if predicted_alone || needs_service || !remaining.steps.is_empty() {
         remaining.service.clone_from(&ensemble.service);
     }
     Ok((remaining != v1::Ensemble::default()).then_some(remaining))

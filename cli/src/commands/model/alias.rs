@@ -1,7 +1,7 @@
 //! `covey model alias`: sets and protects aliases, and shows their history.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, print_notice, timestamp_json, version};
+use covey_cli_core::output::{Listing, Output, print_notice, timestamp_json, version, warn};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -28,9 +28,12 @@ pub enum Alias {
         #[arg(long, conflicts_with = "version")]
         remove: bool,
         /// Remove the alias even if deployments use it. Their replicas keep serving their current version. With a version, move the
-        /// alias even if that changes the meaning of their predictions
+        /// alias even if that changes a declared meaning of their predictions
         #[arg(long)]
         force: bool,
+        /// Fail instead of warning if the version's predictions have another meaning, such as a class index instead of a probability
+        #[arg(long, conflicts_with_all = ["force", "remove"])]
+        check_meaning: bool,
         /// Fail unless the alias currently points to this version. Use 0 to require that it is unset
         #[arg(long, value_name = "VERSION")]
         expected: Option<u64>,
@@ -94,6 +97,7 @@ impl Alias {
                 version,
                 remove: _,
                 force,
+                check_meaning,
                 expected,
                 reason,
             } => {
@@ -108,8 +112,10 @@ impl Alias {
                     expected,
                     reason,
                     force,
+                    check_meaning,
                 };
-                client.registry().set_alias(request.clone()).await?;
+                let reply = client.registry().set_alias(request.clone()).await?;
+                reply.get_ref().warnings.iter().for_each(|it| warn(it));
                 print_notice(&notice);
                 takeover::confirm(client, &request.model, &request.alias, version).await;
             }

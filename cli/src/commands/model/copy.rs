@@ -3,7 +3,7 @@
 //! Invariants: an existing version is not duplicated, and each cluster receives only its own credentials.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::print_notice;
+use covey_cli_core::output::{print_notice, warn};
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::v1;
@@ -79,7 +79,8 @@ impl Transfer {
                 ..v1::SetAliasRequest::default()
             };
             let set = to.registry().set_alias(request).await;
-            set.map_err(|status| in_destination(status.into()))?;
+            let reply = set.map_err(|status| in_destination(status.into()))?;
+            reply.get_ref().warnings.iter().for_each(|it| warn(it));
         }
         card(&copy, access.output)
             .with("new", is_new)

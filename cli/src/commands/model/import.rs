@@ -112,8 +112,10 @@ impl Import {
                 expected: Some(registration.alias_version.unwrap_or(0)),
                 reason: "applied".to_owned(),
                 force: false,
+                check_meaning: false,
             };
-            client.registry().set_alias(request).await?;
+            let reply = client.registry().set_alias(request).await?;
+            reply.get_ref().warnings.iter().for_each(|it| warn(it));
         }
         Ok(version)
     }

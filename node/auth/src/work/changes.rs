@@ -140,12 +140,10 @@ impl<'a> ChangeAccess<'a> {
     /// permission on their services.
     pub fn deployment(self, spec: &'a Deployment) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let (visibility, object) = (self.visibility, Object::named(ObjectKind::Deployment, &spec.name));
+            let visibility = self.visibility;
             visibility.require_uses(spec)?;
-            let gets_features =
-                visibility.allows(Action::Predict, &object) || visibility.allows(Action::Read, &object);
             let services = Object::in_project(ObjectKind::Service, project_of(&spec.name));
-            if !gets_features || visibility.allows(Action::Read, &services) {
+            if !self.gets_features(spec) || visibility.allows(Action::Read, &services) {
                 return Ok(());
             }
             let control = self.context.control.current();
@@ -183,6 +181,22 @@ impl<'a> ChangeAccess<'a> {
             }
             Ok(())
         })
+    }
+
+    /// Authorizes the models of a stored deployment, as if the caller created it.
+    pub fn deployed_models(self, spec: &'a Deployment) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if !self.gets_features(spec) {
+                return Ok(());
+            }
+            self.visibility.require_each(&self.model_uses(spec).await?)
+        })
+    }
+
+    /// Whether the caller may get a deployment's responses or its log.
+    fn gets_features(self, spec: &Deployment) -> bool {
+        let object = Object::named(ObjectKind::Deployment, &spec.name);
+        self.visibility.allows(Action::Predict, &object) || self.visibility.allows(Action::Read, &object)
     }
 
     /// Checks the edges of a service, and its new lookups by a PII column.
@@ -270,7 +284,7 @@ impl<'a> ChangeAccess<'a> {
              ask a user who may read it, or take the pipeline over with `covey owner transfer`",
             pipeline.name
         );
-        for column in inputs::reachable(&self.context.control.current(), pipeline, clearance) {
+        for column in inputs::reachable(&self.context.control.current(), &pipeline.name, clearance) {
             let (action, object) = columns::permission(&column);
             self.require(action, object, &why)?;
         }

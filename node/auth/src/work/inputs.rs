@@ -12,18 +12,18 @@ use covey_state::jobs::pipeline::Pipeline;
 
 use super::columns::{Clearance, Columns};
 
-/// The PII columns of a pipeline's project and of the views shared with it, as far as `clearance` allows them.
-pub(super) fn reachable(control: &ControlState, pipeline: &Pipeline, clearance: &Clearance) -> Columns {
+/// The PII columns of an object's project and of the views shared with it, as far as `clearance` allows them.
+pub(super) fn reachable(control: &ControlState, object: &str, clearance: &Clearance) -> Columns {
     let (mut columns, lineage) = (Columns::new(), control.lineage());
     for (name, view) in &control.views {
-        if control.check_shared(&pipeline.name, [name]).is_ok() {
+        if control.check_shared(object, [name]).is_ok() {
             for column in &view.stored().columns {
                 columns.extend(lineage.pii_sources(Owner::View(name), column.last_name()));
             }
         }
     }
     for service in control.services.values() {
-        if project_of(&service.name) == project_of(&pipeline.name) {
+        if project_of(&service.name) == project_of(object) {
             for feature in &service.request {
                 columns.extend(lineage.request_sources(&service.name, &feature.name));
             }

@@ -129,7 +129,7 @@ impl RunAccess {
                 continue;
             }
             let clearance = Clearance::of(context, caller, other).await?;
-            let reachable = inputs::reachable(&control, other, &clearance);
+            let reachable = inputs::reachable(&control, &other.name, &clearance);
             if let Some(column) = reachable.iter().find(|it| !self.clearance.allows(&control, it)) {
                 let reason = format!(
                     "building dataset `{}` would choose the inputs of pipeline `{}`, which may read column/{column} while this \

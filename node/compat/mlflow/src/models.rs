@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_registry::registry::{self, AliasChange};
+use covey_registry::registry::{self, AliasChange, MeaningCheck};
 use covey_run_search::ValuePredicate;
 use covey_run_search::filter::{self, Entity, MODELS, Name};
 use covey_state::access::{Action, ObjectKind};
@@ -15,6 +15,9 @@ use super::reply::{MlflowResult, Reply};
 use super::request::{Fields, MlflowRequest};
 use super::run_json::millis;
 use super::search::select;
+
+/// The version tag for warnings about an alias move, because MLflow clients ignore the response.
+const ALIAS_WARNING_TAG: &str = "covey.alias_warning";
 
 /// The default and maximum page sizes.
 const PAGE_DEFAULT: usize = 100;
@@ -282,8 +285,13 @@ pub(super) async fn set_alias(request: MlflowRequest) -> MlflowResult {
         annotate(&request, &found.model.name, 0, set, Vec::new()).await?;
     }
     let change = alias_change(&found, &internal_name, Some(version));
-    registry::check_alias_meaning(&request.context, &request.caller, &change).await?;
+    let check = MeaningCheck::Declared;
+    let warnings = registry::check_alias_meaning(&request.context, &request.caller, &change, check).await?;
     registry::set_alias(&request.context, &request.caller, change).await?;
+    if !warnings.is_empty() {
+        let set = BTreeMap::from([(format!("{}{ALIAS_WARNING_TAG}", note::TAG), warnings.join(". "))]);
+        annotate(&request, &found.model.name, version, set, Vec::new()).await?;
+    }
     Ok(Reply::empty())
 }
 

@@ -35,14 +35,8 @@ pub fn transfer<'a>(
         let selected = select(all, visibility, &request)?;
         let to = new_owner(context, caller, visibility, &request.to_owner)?;
         for work in &selected {
-            let required = visibility.require_each(&work.change_permissions(context));
-            required.map_err(|failure| naming(work, failure))?;
-            covey_auth::work::check_role(context, Some(&to), work.program())
-                .map_err(|failure| naming(work, failure))?;
-            let next = work.with_owner(&to);
-            next.check(context, caller)
-                .await
-                .map_err(|failure| naming(work, failure))?;
+            let checked = check_transfer(context, caller, visibility, work, &to).await;
+            checked.map_err(|failure| naming(work, failure))?;
         }
         let mut transferred = Vec::new();
         for work in &selected {
@@ -51,10 +45,30 @@ pub fn transfer<'a>(
             }
         }
         // The old owner's token may be revoked next, on any node.
-        let index = context.groups.sync_catalog(caller).await?.index;
-        wait_for_propagation(context, caller, |catalog: &ControlState| catalog.index >= index).await?;
+        propagate(context, caller).await?;
         Ok(describe_all(context, caller, visibility, &transferred).await)
     })
+}
+
+/// Checks that the caller may change an object, and that `to` has the permissions that it needs.
+pub(super) async fn check_transfer(
+    context: &Context,
+    caller: &Caller,
+    visibility: &Visibility,
+    work: &Work,
+    to: &WorkOwner,
+) -> Result<(), Failure> {
+    visibility.require_each(&work.change_permissions(context))?;
+    covey_auth::work::check_role(context, Some(to), work.program())?;
+    let next = work.with_owner(to);
+    next.check(context, caller).await
+}
+
+/// Waits until the catalog of every responsive node has the committed transfers.
+pub(super) async fn propagate(context: &Context, caller: &Caller) -> Result<(), Failure> {
+    let index = context.groups.sync_catalog(caller).await?.index;
+    wait_for_propagation(context, caller, |catalog: &ControlState| catalog.index >= index).await?;
+    Ok(())
 }
 
 fn check_cluster(context: &Context) -> Result<(), Failure> {
@@ -120,7 +134,7 @@ fn unknown_object(object: &str) -> Failure {
 }
 
 /// The owner that `text` names, if the caller may give work to it. An empty string names the caller.
-fn new_owner(
+pub(super) fn new_owner(
     context: &Context,
     caller: &Caller,
     visibility: &Visibility,
@@ -199,7 +213,12 @@ fn naming(work: &Work, failure: Failure) -> Failure {
 }
 
 /// Stores the new owner. Returns false if the object has been removed, or is a job that has finished.
-async fn commit(context: &Context, caller: &Caller, work: &Work, to: &WorkOwner) -> Result<bool, Failure> {
+pub(super) async fn commit(
+    context: &Context,
+    caller: &Caller,
+    work: &Work,
+    to: &WorkOwner,
+) -> Result<bool, Failure> {
     // A retry selects fewer objects, so numbered parts would get the cached responses of others. The commands are idempotent.
     let propose = |group: GroupId, command: OwnerCommand| {
         let id = RequestId::Unique(Uuid::new_v4().as_u128(), 0);

@@ -43,6 +43,52 @@ impl Work {
         failure.map_or(Ok(all), Err)
     }
 
+    /// The object with this stored name, unless it is a finished job.
+    pub(super) async fn find(
+        context: &Context,
+        caller: &Caller,
+        kind: WorkKind,
+        name: &str,
+    ) -> Result<Option<Self>, Failure> {
+        let groups = &context.groups;
+        let catalog = groups.sync_catalog(caller).await?;
+        let read = || {
+            groups.get(
+                caller,
+                groups.group_of_name(name),
+                kind.key(name),
+                Consistency::Linearizable,
+            )
+        };
+        Ok(match kind {
+            WorkKind::Pipeline => catalog
+                .pipelines
+                .get(name)
+                .cloned()
+                .map(Box::new)
+                .map(Self::Pipeline),
+            WorkKind::Deployment => catalog
+                .deployments
+                .get(name)
+                .cloned()
+                .map(Box::new)
+                .map(Self::Deployment),
+            WorkKind::BackupSchedule => {
+                let found = schedules::all(&catalog).find(|it| it.spec.name == name);
+                found.cloned().map(Box::new).map(Self::BackupSchedule)
+            }
+            WorkKind::Source => {
+                let found = read().await?.map(SourceRecord::try_from).transpose();
+                found.map_err(Fault::from)?.map(Box::new).map(Self::Source)
+            }
+            WorkKind::Job => {
+                let found = read().await?.map(Job::try_from).transpose();
+                let unfinished = found.map_err(Fault::from)?.filter(|job| !job.state.is_final());
+                unfinished.map(Box::new).map(Self::Job)
+            }
+        })
+    }
+
     /// The objects by kind and name, and the failure of a group whose objects are missing.
     pub(super) async fn read(
         context: &Context,

@@ -174,4 +174,5 @@ def run_job(job: str, spec: training.JobSpec, on_progress: ProgressCallback) -> 
     submitted = yield from effects.call(api.SUBMIT_JOB, training.SubmitJobRequest(id=job, spec=spec))
     for warning in submitted.warnings:
         warn(warning)
+    submitted.ClearField("warnings")
     return (yield from wait_for_success(submitted, on_progress))

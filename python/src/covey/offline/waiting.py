@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from ..errors import StateError, UnavailableError
+from ..errors import StateError, UnavailableError, warn
 from ..presentation.progress import ProgressCallback, clear_progress
 from ..transport import api, effects
 from ..transport.effects import Plan
@@ -26,6 +26,8 @@ def wait_for_success(job: training.Job, on_progress: ProgressCallback) -> Plan[t
         is_cancelled = finished.state == training.JOB_STATE_CANCELLED
         outcome = "was cancelled" if is_cancelled else f"failed: {finished.reason}"
         raise StateError(f"job `{finished.id}` {outcome}", "fix the reported problem, and retry")
+    for warning in finished.warnings:
+        warn(warning)
     return finished
 
 

@@ -27,11 +27,12 @@ def set_alias(
     expected: int | None = None,
     reason: str = "",
     force: bool = False,
+    check_meaning: bool = False,
 ) -> Plan[None]:
     """Points an alias to a version, and waits until the deployments that follow it serve that version.
 
     For a deployment with a rollout, it waits only until the first step starts. Warns with the reason if
-    the version cannot take over.
+    the version cannot take over, or if its `prediction` has another meaning.
 
     Args:
         model: The model name.
@@ -39,7 +40,8 @@ def set_alias(
         version: The version number, starting at 1.
         expected: Raises `ConflictError` unless the alias points to this version; 0 means it must be new.
         reason: The reason to record in the alias history.
-        force: Whether to move it even if that changes the meaning of a deployment's `prediction`.
+        force: Whether to move it even if that changes a declared meaning of a deployment's `prediction`.
+        check_meaning: Whether to raise `StateError` for any change of that meaning.
     """
     check_version(version)
     check_version(expected or None)
@@ -48,7 +50,11 @@ def set_alias(
     request = registry.SetAliasRequest(
         model=model, alias=alias, version=version, expected=expected, reason=reason, force=force
     )
-    yield from effects.call(api.SET_ALIAS, request)
+    if check_meaning:
+        request.check_meaning = True
+    reply = yield from effects.call(api.SET_ALIAS, request)
+    for message in reply.warnings:
+        warn(message)
     yield from wait_until_served(model, alias, version)
 
 

@@ -188,6 +188,8 @@ features! {
         ViewPreconditions,
     }
     V5: {
+        /// Whether the user declared the meaning of a version's score.
+        DeclaredScores,
         /// Causes of pipeline runs, retests, the actions of drift alerts, pipelines that follow a deployment, and the training
         /// periods of imported models.
         RetrainingLoop,

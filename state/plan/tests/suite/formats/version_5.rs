@@ -2,6 +2,7 @@
 
 use covey_state::jobs::pipeline::{Cause, Pipeline};
 use covey_state::monitoring::monitor::{Alert, AlertAction, DriftReport};
+use covey_state::registry::typed::TypedSignature;
 use covey_state::{ClusterVersion, Command, Key, Request};
 
 use super::Lines;
@@ -38,6 +39,16 @@ fn alert(run: Result<u64, String>) -> Command {
     }
 }
 
+fn declared_score() -> Command {
+    let mut spec = samples::version();
+    spec.typed = Some(Box::new(TypedSignature {
+        is_score_declared: Some(true),
+        ..TypedSignature::default()
+    }));
+    let model = "fraud".to_owned();
+    Command::CreateVersion { model, spec }
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     let following = Pipeline {
         deployment: Some("fraud-live".to_owned()),
@@ -52,6 +63,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     let model = "fraud".to_owned();
     let finish = first_run(Cause::User).pop().expect("a run ends at its gate");
     vec![
+        ("CreateVersion.score_declared", declared_score()),
         (
             "CreateVersion.trained_until",
             Command::CreateVersion { model, spec },
