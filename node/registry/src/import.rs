@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use covey_datasets::frames::DatasetFile;
-use covey_files::{EVENT_TIME, written_type};
-use covey_ml::{FeatureSpec, Frame, ReferenceProfile};
+use covey_ml::{FeatureSpec, ReferenceProfile};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -21,12 +19,12 @@ use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
     Artifact, Lineage, ModelVersion, SignatureField, TrainingLineage, VersionSpec, component, embedding,
 };
-use covey_state::time_span::DAY;
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterFeature, DataType, Digest, Timestamp};
+use covey_state::{ClusterFeature, Digest, Timestamp};
 use futures::future::BoxFuture;
 
 use crate::python;
+use crate::reference_rows::ReferenceRows;
 use crate::registry::{
     AliasChange, MeaningCheck, check_cluster, check_format, check_typed, check_vectors, create_model,
     external, meaning, register, set_alias,
@@ -215,7 +213,7 @@ pub fn prepare<'a>(
         let mut artifacts = vec![import.file];
         if let Some(reference) = &import.reference {
             let files = (artifacts[0].digest, reference);
-            let profile = profile(context, caller, scorer, &signature, has_vectors, files).await?;
+            let profile = profile(context, caller, scorer, &spec, has_vectors, files).await?;
             let store = context.artifacts.of(&import.model);
             artifacts.push(store.store(PROFILE_FILE, profile).await?);
         }
@@ -417,28 +415,20 @@ async fn profile(
     context: &Context,
     caller: &Caller,
     scorer: Scorer,
-    signature: &[SignatureField],
+    version: &VersionSpec,
     has_vectors: bool,
     (model, reference): (Digest, &Artifact),
 ) -> Result<Bytes, Failure> {
     let name = format!("scoring the reference rows {} for {model}", reference.digest);
-    let file = open_reference(context, caller, reference, signature).await?;
+    let file = open_reference(context, caller, reference, version).await?;
+    let signature = &version.signature;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
     let vectors = component::vectors_of(signature).into_keys();
     let mut vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
     let build = move || {
-        let field = file.schema().field_with_name(EVENT_TIME).ok();
-        let unit_micros = match field.and_then(|field| written_type(field.data_type())) {
-            Some(DataType::Timestamp) => Some(1.0),
-            Some(DataType::Date) => Some(DAY as f64),
-            _ => None,
-        };
-        let rows = file.read_all()?;
-        let times = rows.floats(EVENT_TIME).ok().zip(unit_micros);
-        let times: Option<Vec<f64>> =
-            times.map(|(times, unit)| times.iter().map(|time| time * unit).collect());
-        let frame = scorer.as_read(select(&rows, &specs)?);
-        drop(rows);
+        let times = file.times();
+        let frame = scorer.as_read(file.inputs()?);
+        drop(file);
         let scores = scorer.predict(&frame)?;
         let (specs, frame) = match scorer.text_embeddings(&scores.outputs) {
             Some(components) => {
@@ -481,10 +471,9 @@ pub async fn has_reference(
         return Ok(true);
     }
     let name = format!("counting the reference rows {}", reference.digest);
-    let file = open_reference(context, caller, reference, &version.spec.signature).await?;
-    let specs: Vec<FeatureSpec> = version.spec.signature.iter().map(spec).collect();
+    let file = open_reference(context, caller, reference, &version.spec).await?;
     let compare = move || -> Result<bool, Failure> {
-        let frame = select(&file.read_all()?, &specs);
+        let frame = file.inputs();
         Ok(frame.is_ok_and(|frame| matches!(stored.describes(&frame), Ok(true))))
     };
     context.background.run(&name, caller.remaining(), compare).await?
@@ -495,11 +484,10 @@ async fn open_reference(
     context: &Context,
     caller: &Caller,
     reference: &Artifact,
-    signature: &[SignatureField],
-) -> Result<DatasetFile<Bytes>, Failure> {
-    let file = DatasetFile::open(context.artifacts.load(reference).await?)
-        .map_err(|_| Failure::invalid("reference", format!("`{}` is not a Parquet file", reference.name)))?;
-    let file = file.with_vectors(component::vectors_of(signature));
+    version: &VersionSpec,
+) -> Result<ReferenceRows, Failure> {
+    let bytes = context.artifacts.load(reference).await?;
+    let file = ReferenceRows::open(&reference.name, bytes, version)?;
     caller.reserve(&context.memory.requests, IMPORTING, file.memory_bytes())?;
     Ok(file)
 }
@@ -509,14 +497,4 @@ fn spec(field: &SignatureField) -> FeatureSpec {
         FeatureKind::Numeric => FeatureSpec::numeric(&field.name),
         FeatureKind::Categorical => FeatureSpec::categorical(&field.name),
     }
-}
-
-/// Selects the input columns from the reference rows, in input order.
-fn select(rows: &Frame, inputs: &[FeatureSpec]) -> Result<Frame, Failure> {
-    let column = |input: &FeatureSpec| {
-        let column = rows.column(&input.name).cloned();
-        column.ok_or_else(|| Failure::invalid("reference", format!("column `{}` is missing", input.name)))
-    };
-    let columns = inputs.iter().map(column).collect::<Result<Vec<_>, _>>()?;
-    Frame::new(columns).map_err(|error| Failure::invalid("reference", error.to_string()))
 }

@@ -24,6 +24,8 @@ use crate::verification::ExpectedOutputs;
 pub const ALGORITHM: &str = "python";
 /// The required name of a Python model's description, by which an import is authorized before its files are read.
 pub const DESCRIPTION_FILE: &str = "python-model.json";
+/// Marks an unverified version whose MLflow model failed to convert, and returns other outputs than its model file.
+pub const UNCONVERTED_FILE: &str = "covey-why-not-converted.txt";
 
 /// The subdirectory of the data directory with the cached environments.
 const ENVIRONMENTS_DIR: &str = "python-environments";

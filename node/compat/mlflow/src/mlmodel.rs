@@ -16,6 +16,14 @@ const PLAIN_LOADERS: [&str; 5] = [
     "mlflow.onnx",
     COVEY_LOADER,
 ];
+/// The metadata that selects or names a model's outputs.
+const OUTPUT_METADATA: [&str; 5] = [
+    "covey.method",
+    "covey.classes",
+    "covey.score",
+    "covey.typed_outputs",
+    "covey.vector",
+];
 
 /// The text of a logged `MLmodel` file; empty if there is none.
 #[derive(Debug, Default)]
@@ -42,6 +50,31 @@ impl MlModel {
         // Covey stops at the best iteration if a scikit-learn wrapper saved the file, and MLflow if one loads it.
         (has("best_iteration") && is_booster == has("scikit_learn"))
             .then_some("the file and its MLflow model class disagree about early stopping")
+    }
+
+    /// Whether MLflow predicts the numbers of the model file, and not labels or named tensors.
+    pub(super) fn predicts_scores(&self) -> bool {
+        let settings = [
+            ("xgboost", "model_class"),
+            ("lightgbm", "model_class"),
+            ("catboost", "model_type"),
+        ];
+        let class = settings
+            .into_iter()
+            .find_map(|(flavor, key)| self.setting(flavor, key));
+        class.is_some_and(|class| {
+            ["Booster", "Regressor", "Ranker"]
+                .into_iter()
+                .any(|kind| class.ends_with(kind))
+        })
+    }
+
+    /// A metadata key that changes the outputs, which only a conversion applies.
+    pub(super) fn output_metadata(&self) -> Option<&str> {
+        let lines = self.0.lines().skip_while(|line| *line != "metadata:").skip(1);
+        let entries = lines.take_while(|line| line.is_empty() || line.starts_with(' '));
+        let mut keys = entries.filter_map(|line| Some(line.strip_prefix("  ")?.split_once(':')?.0));
+        keys.find(|key| OUTPUT_METADATA.contains(key))
     }
 
     /// A flavor's scalar setting. MLflow writes block-style YAML with an indentation of two spaces.

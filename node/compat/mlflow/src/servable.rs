@@ -72,8 +72,8 @@ pub(super) async fn prepare_version(
     files: &BTreeMap<String, Artifact>,
 ) -> Result<PreparedVersion, MlflowError> {
     let mlmodel = Arc::new(read_mlmodel(request, files).await?);
-    let (obstacle, status_message) = match conversion_obstacle(request, &binding.model, &mlmodel) {
-        Some(obstacle) => (obstacle, None),
+    let (obstacle, has_failed) = match conversion_obstacle(request, &binding.model, &mlmodel) {
+        Some(obstacle) => (obstacle, false),
         None => match convert(request, binding, files).await {
             Ok(spec) => return Ok(PreparedVersion::new(spec, None)),
             // Clients retry this error.
@@ -85,8 +85,11 @@ pub(super) async fn prepare_version(
                 if matches!(&failure, Failure::Invalid { field, .. } if field == "verification") {
                     return prepare_unservable(request, reason, files).await;
                 }
-                let message = format!("The model file is served unverified. {reason}");
-                (reason, Some(message))
+                if let Some(key) = mlmodel.output_metadata() {
+                    let reason = format!("The model file alone would ignore the metadata `{key}`. {reason}");
+                    return prepare_unservable(request, reason, files).await;
+                }
+                (reason, true)
             }
         },
     };
@@ -95,10 +98,11 @@ pub(super) async fn prepare_version(
     for path in paths {
         match import_file(request, binding, &mlmodel, &files[path]).await {
             Ok(spec) => {
-                return Ok(PreparedVersion::new(
-                    with_files(spec, path, files)?,
-                    status_message,
-                ));
+                let spec = with_files(spec, path, files)?;
+                if has_failed {
+                    return prepare_unconverted(request, &mlmodel, spec, &obstacle).await;
+                }
+                return Ok(PreparedVersion::new(spec, None));
             }
             Err(failure) if failure.is_transient() => return Err(failure.into()),
             Err(failure) => {
@@ -148,6 +152,29 @@ pub(super) async fn prepare_unservable(
         ..VersionSpec::default()
     };
     Ok(PreparedVersion::new(spec, Some(explanation)))
+}
+
+/// Prepares a version that serves its model file after a failed conversion, but never in place of another output of MLflow's.
+async fn prepare_unconverted(
+    request: &MlflowRequest,
+    mlmodel: &MlModel,
+    mut spec: VersionSpec,
+    reason: &str,
+) -> Result<PreparedVersion, MlflowError> {
+    if mlmodel.predicts_scores() && spec.classes.is_empty() {
+        let message = format!("The model file is served unverified. {reason}");
+        return Ok(PreparedVersion::new(spec, Some(message)));
+    }
+    let message = format!("The model file is served unverified, and not at /invocations. {reason}");
+    let store = request
+        .context
+        .groups
+        .artifacts_of_caller(&request.caller)
+        .await?;
+    let text = Bytes::from(message.clone());
+    spec.artifacts
+        .push(store.store(python::UNCONVERTED_FILE, text).await?);
+    Ok(PreparedVersion::new(spec, Some(message)))
 }
 
 async fn read_mlmodel(
@@ -229,6 +256,8 @@ fn with_files(
     files: &BTreeMap<String, Artifact>,
 ) -> Result<VersionSpec, MlflowError> {
     let mut files = files.clone();
+    // A downloaded version may contain a stale reason file.
+    files.remove(python::UNCONVERTED_FILE);
     if let Some(profile) = spec.artifacts.iter().find(|it| Some(it.digest) == spec.profile) {
         files.insert(PROFILE_FILE.to_owned(), profile.clone());
     }

@@ -13,6 +13,7 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use super::{check_size, invalid};
 use crate::external::typed_column;
 use crate::inputs;
+use crate::model_table::{ModelTable, Selection};
 
 /// Rows with the outputs that the original model has for them.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl ExpectedRows {
             check_shape(batch.num_rows(), batch.num_columns(), spec)?;
             return Self::convert(&batch, spec);
         }
-        let frame = file.read_all().map_err(unreadable)?;
+        let frame = read_untyped(bytes, spec).map_err(invalid)?;
         check_shape(frame.rows(), frame.columns().len(), spec)?;
         let mut columns = Vec::from(frame);
         let outputs = Frame::new(columns.split_off(spec.signature.len())).map_err(invalid)?;
@@ -78,6 +79,18 @@ impl ExpectedRows {
             columns: columns.collect::<Result<_, _>>().map_err(invalid)?,
         })
     }
+}
+
+/// Reads the inputs and the numeric outputs of a version without a typed signature.
+fn read_untyped(bytes: Bytes, spec: &VersionSpec) -> Result<Frame, BoxError> {
+    let table = ModelTable::open(bytes)?;
+    let mut selection = Selection::new();
+    for position in 0..table.schema().fields().len() {
+        let input = spec.signature.get(position);
+        let target = input.map_or(DataType::Float64, |input| table.input_type(position, spec, input));
+        selection.insert(position, target);
+    }
+    Ok(Frame::new(table.read(&selection)?)?)
 }
 
 fn read_batch(bytes: Bytes) -> Result<RecordBatch, BoxError> {

@@ -147,7 +147,8 @@ def predict(
         rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns, a list of rows or one row.
             For a model that takes tensors: an array, or a mapping of arrays.
         time: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
-            the `event_time` column if present, otherwise to now.
+            the `event_time` column if present, otherwise to now. With `raw`, it is the time at which
+            predictions are logged, and defaults to now, with a warning if there is such a column.
         as_of: The same as `time`, but not with `record`.
         ids: One ID per row, or an ID column's name, for recording labels later.
         raw: Whether the rows contain the model's inputs directly. Defaults to true for a model without a
@@ -179,8 +180,7 @@ def predict(
         table = plain_rows.for_types(given, schema.types)
         if isinstance(table, common.Table):
             return (yield from _send([options.request_for(table)]))
-        has_event_time = EVENT_TIME in table.schema.names and EVENT_TIME not in inputs.types
-        read_at = replace(at, value=EVENT_TIME) if at.value is None and has_event_time and not is_raw else at
+        read_at = _with_default_time(at, table, inputs, is_raw=is_raw)
         yield from warn_about_unused_times(read_at, table, () if is_raw else inputs.types)
         times = yield from resolve_as_of(read_at, table, row_by_row=row_by_row)
         selected = schema.select(table)
@@ -221,6 +221,19 @@ def predict(
         if refreshed == inputs:
             raise
     return (yield from execute(refreshed))
+
+
+def _with_default_time(at: TimeArgument, table: pa.Table, inputs: Inputs, *, is_raw: bool) -> TimeArgument:
+    """Selects the `event_time` column if no time is given. For raw inputs, warns that it is unused."""
+    if at.value is not None or EVENT_TIME not in table.schema.names or EVENT_TIME in inputs.types:
+        return at
+    if not is_raw:
+        return replace(at, value=EVENT_TIME)
+    warn(
+        f"predictions of raw inputs are logged and monitored as of now, not as of column `{EVENT_TIME}`; "
+        f'pass time="{EVENT_TIME}" or time="now"'
+    )
+    return at
 
 
 def _parameter(name: str, value: object) -> str:

@@ -63,6 +63,11 @@ def observe(model: object, call: Callable[[], Any]) -> tuple[Any, Observation]:
     return result, Observation(list(_with_parts(seen.values())), probabilities)
 
 
+def held_estimators(model: object) -> list[Any]:
+    """The estimators that a model holds, for one that cannot be called yet."""
+    return list(_with_parts([model, *filter(_may_hold_estimators, getattr(model, "__dict__", {}).values())]))
+
+
 def _with_parts(objects: Iterable[Any]) -> Iterator[Any]:
     """An estimator may run its parts in other threads or processes."""
     pending = list(objects)

@@ -19,6 +19,7 @@ import numpy as np
 
 from ..errors import Error, InvalidError
 from . import (
+    categories,
     examples,
     inputs,
     mlflow_response,
@@ -27,6 +28,7 @@ from . import (
     outputs,
     probes,
     results,
+    row_order,
     settling,
     text,
     ties,
@@ -161,7 +163,11 @@ def _record(model: Any, options: Options) -> Original:
     is_kept = _is_finite(signature, usual)
     if not is_kept.any():
         raise ValueError("it returns NaN or infinity for every row")
-    varied = probes.variations(signature.inputs, base, native.probe_values(model, native_signature), budget)
+    known = categories.to_probe(
+        categories.find(observed.estimators, signature.inputs), signature.inputs, base
+    )
+    notable = native.probe_values(model, native_signature)
+    varied = probes.variations(signature.inputs, base, notable, known, budget)
     rows = _concat([base, *(probes.accepted(predictor.predict, batch) for batch in varied)])
     together = predictor.predict(rows)
     expected = Outputs.concat([usual, together.take(slice(count, None))])
@@ -182,7 +188,24 @@ def _record(model: Any, options: Options) -> Original:
     if options.deterministic or not original.differs(served, predictor.predict(base)):
         _check_independent(original, served, together.take(slice(count)), together.take(finite))
         _check_lossless(original, served, usual)
+    elif not row_order.is_kept(predictor, original.rows, max(_ROWS_MIN, budget // 4)):
+        original = _row_by_row(original, min(_ROWS_MIN, int(is_kept.sum())))
+        notes.append(
+            "the model's outputs depend on the order of its rows, so it is called once for each row; for "
+            f"speed, return them in the input's order, or raise {options.name('timeout')} if calls exceed it"
+        )
     return _with_notes(original, notes, (call.argument(sample), usual), observed)
+
+
+def _row_by_row(original: Original, count: int) -> Original:
+    """Calls the model once for each row. Only the first `count` are kept, because replicas replay them."""
+    signature = replace(original.predictor.signature, is_row_by_row=True)
+    predictor = replace(original.predictor, signature=signature)
+    rows = take(original.rows, slice(count))
+    example = None if original.example is None else original.example.slice(0, count)
+    return replace(
+        original, predictor=predictor, rows=rows, expected=predictor.predict(rows), example=example
+    )
 
 
 def _is_own_code(estimator: Any) -> bool:
@@ -196,7 +219,7 @@ def _is_own_code(estimator: Any) -> bool:
 def _first_call(model: Any, signature: Signature, matched: Matched, options: Options) -> _Call:
     """The best way to call the model that works. Otherwise, raises the error of the best one."""
     errors = []
-    for candidate in settling.candidates(signature, options):
+    for candidate in settling.candidates(model, signature, options):
         predictor = Predictor(model, candidate)
         rows = (
             _synthetic_rows(predictor)

@@ -53,6 +53,8 @@ class Predictor:
                 raise ValueError(f"{reason}: {type(error).__name__}: {error}") from error
             return results.convert(self.signature, result, len(part[0]))
 
+        if self.signature.is_row_by_row and len(columns[0]) > 1:
+            return Outputs.concat([convert(take(columns, [row])) for row in range(len(columns[0]))])
         pairs = zip(self.signature.inputs, columns, strict=True)
         misfits = [mask for each, column in pairs for mask in arguments.separated(each, column)]
         if not misfits:

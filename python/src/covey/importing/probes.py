@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from .arguments import Columns, integer_range, take
-from .signature import EXACT_MAX, Input
+from .signature import EXACT_MAX, Category, Input
 
 # Split thresholds, sentinels and categories, by input position.
 Notable: TypeAlias = Mapping[int, Sequence[float | str]]
@@ -37,13 +37,27 @@ def synthetic(inputs: Sequence[Input], notable: Notable) -> Columns:
     return [column(position, spec) for position, spec in enumerate(inputs)]
 
 
-def variations(inputs: Sequence[Input], base: Columns, notable: Notable, budget: int) -> Iterator[Columns]:
-    """Yields batches of about `budget` rows in total. Each row is a base row with one value replaced."""
+def variations(
+    inputs: Sequence[Input],
+    base: Columns,
+    notable: Notable,
+    categories: Sequence[Sequence[Category]],
+    budget: int,
+) -> Iterator[Columns]:
+    """Yields batches of base rows with one value replaced.
+
+    They have about `budget` rows in total, and up to half as many more for the `categories` of each input.
+    """
     random = np.random.default_rng(0)
     missing = [[None if spec.is_text else np.nan] for spec in inputs]
     unusual = [_unusual(spec) for spec in inputs]
     edges = [_edges(spec, notable.get(position, ())) for position, spec in enumerate(inputs)]
     kinds: list[tuple[Any, int]] = [(missing, budget // 4), (unusual, budget // 4), (edges, budget // 2)]
+    fitted = [
+        it if spec.is_text else representable(spec, np.array(it, dtype=float))
+        for spec, it in zip(inputs, categories, strict=True)
+    ]
+    kinds.append((fitted, budget // 2))
     for values, rows in kinds:
         cells = [(position, value) for position, each in enumerate(values) for value in each]
         if not cells or not rows:

@@ -9,18 +9,18 @@ from typing import Any
 
 import numpy as np
 
-from . import results, trained_inputs
+from . import categories, results, trained_inputs
 from .arguments import Columns, take
 from .inputs import Matched
-from .observation import Observation
+from .observation import Observation, held_estimators
 from .options import Options
 from .predictor import Predictor
-from .signature import Input, Signature
+from .signature import Category, Input, Signature
 
 _UNSEEN = "covey-unseen"
 
 
-def candidates(signature: Signature, options: Options) -> Iterator[Signature]:
+def candidates(model: Any, signature: Signature, options: Options) -> Iterator[Signature]:
     """The ways to call a model, best first. An example need not have the types that it was trained on."""
     untyped = signature.untyped()
     if untyped.layout == "column" and signature.container:
@@ -37,26 +37,21 @@ def candidates(signature: Signature, options: Options) -> Iterator[Signature]:
     numeric = tuple(replace(it, dtype="int64") if it.dtype == "timestamp" else it for it in untyped.inputs)
     if numeric != untyped.inputs:
         yield replace(untyped, inputs=numeric)
+    fitted = categories.find(held_estimators(model), signature.inputs)
+    trained = tuple(categories.as_trained(fitted, each) for each in signature.inputs)
+    if options.is_typed and trained != signature.inputs:
+        yield replace(signature, inputs=trained)
 
 
 def with_categories(predictor: Predictor, rows: Columns, observed: Observation) -> Predictor:
     """Takes categories from the fitted model. Otherwise, a model that reads codes rejects new ones."""
-    fitted = trained_inputs.observed_categories(observed.estimators, predictor.signature.inputs)
+    if all(each.categories is None for each in predictor.signature.inputs):
+        return predictor
+    fitted = [it for it in categories.find(observed.estimators, predictor.signature.inputs) if it.is_dtype]
     for position, spec in enumerate(predictor.signature.inputs):
-        if spec.categories is None or spec.unknown != "kept":
-            continue
-        known = fitted.get(spec.name, ())
-        adopted = _with_input(predictor, position, replace(spec, categories=tuple(known), unknown="missing"))
-        extra: Any = _UNSEEN if spec.is_text else max(map(float, spec.categories), default=0) + 1
-        extra = int(extra) if spec.dtype == "int64" else extra
-        others = () if spec.dtype == "bool" else (extra,)
-        shuffled = _with_input(
-            predictor, position, replace(spec, categories=(*others, *spec.categories[::-1]))
-        )
-        if set(spec.categories) <= set(known) and _agree(predictor, adopted, rows):
-            predictor = adopted
-        elif not _agree(predictor, shuffled, rows):
-            predictor = _with_input(predictor, position, replace(spec, unknown="rejected"))
+        if spec.categories is not None:
+            related = categories.candidates(fitted, spec, spec.categories)
+            predictor = _with_input(predictor, position, _categorical(predictor, position, related, rows))
     return predictor
 
 
@@ -96,7 +91,7 @@ def restyled(own: Any, before: Sequence[Input], after: Sequence[Input]) -> Any:
 
 
 def for_native(predictor: Predictor, rows: Columns) -> Signature:
-    """Avoids categoricals that the model does not need. A conversion knows only the listed categories."""
+    """Avoids categoricals that the model does not need."""
     signature = predictor.signature
     plain = tuple(
         replace(each, categories=None, ordered=False, unknown="missing") for each in signature.inputs
@@ -105,6 +100,39 @@ def for_native(predictor: Predictor, rows: Columns) -> Signature:
         return signature
     simpler = replace(predictor, signature=replace(signature, inputs=plain))
     return simpler.signature if _agree(predictor, simpler, rows) else signature
+
+
+def _categorical(
+    predictor: Predictor, position: int, related: Sequence[categories.Fitted], rows: Columns
+) -> Input:
+    """An input with the first of the fitted categories that leave the model's outputs unchanged."""
+    spec = predictor.signature.inputs[position]
+    own = spec.categories or ()
+    if spec.unknown == "missing" and trained_inputs.needs_categories(predictor.model):
+        return spec
+
+    def accepts(values: tuple[Category, ...]) -> bool:
+        return _agree(predictor, _with_input(predictor, position, replace(spec, categories=values)), rows)
+
+    for fitted in related:
+        if not set(own) <= set(fitted.values) or not accepts(fitted.values):
+            continue
+        if accepts(_recoded(spec, fitted.values)):
+            # Another step may know a value that this estimator does not.
+            return replace(spec, categories=fitted.values)
+        if fitted.is_named_after(spec) or accepts(fitted.values[::-1]):
+            return replace(spec, categories=fitted.values, unknown="missing")
+    if spec.unknown == "kept" and not accepts(_recoded(spec, own)):
+        return replace(spec, unknown="rejected")
+    return spec
+
+
+def _recoded(spec: Input, values: tuple[Category, ...]) -> tuple[Category, ...]:
+    """The categories in another order, after a new one."""
+    if spec.dtype == "bool":
+        return values[::-1]
+    extra: Any = _UNSEEN if spec.is_text else max(map(float, values), default=0) + 1
+    return (int(extra) if spec.dtype == "int64" else extra, *values[::-1])
 
 
 def _style(spec: Input) -> str:

@@ -63,6 +63,11 @@ class Input:
         """Whether the server provides strings."""
         return self.dtype == "string"
 
+    @property
+    def closed_categories(self) -> tuple[Category, ...] | None:
+        """The categories, if no other value reaches the model."""
+        return None if self.unknown == "kept" else self.categories
+
 
 @dataclass(frozen=True)
 class Tensor:
@@ -113,6 +118,8 @@ class Signature:
     is_pyfunc: bool = False
     # The names of its inference parameters.
     parameters: tuple[str, ...] = ()
+    # Whether each row needs a call of its own, because the model reorders them.
+    is_row_by_row: bool = False
 
     def untyped(self) -> Signature:
         """The inputs as clusters below version 4 provide them."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -51,23 +50,11 @@ def with_types(model: Any, inputs: Sequence[Input], typed: set[int]) -> list[Inp
         for position in first.get_cat_feature_indices():
             if result[position].dtype.startswith("float"):
                 result[position] = replace(result[position], dtype="int64")
-    for position, categories in _categories(first, inputs).items():
+    for position, values in categories(first, inputs).items():
         result[position] = replace(
-            result[position], dtype=_dtype(categories), categories=tuple(categories), unknown="missing"
+            result[position], dtype=_dtype(values), categories=tuple(values), unknown="missing"
         )
     return result
-
-
-def observed_categories(estimators: Sequence[Any], inputs: Sequence[Input]) -> dict[str, list[Category]]:
-    """The categories that the boosted trees within a model were trained on, by feature name."""
-    by_name = {each.name: each for each in inputs}
-    found: dict[str, list[Category]] = {}
-    for estimator in (it for it in estimators if is_from(it, "xgboost") or is_from(it, "lightgbm")):
-        # An unfitted template has no names, and LightGBM may not show which columns are categorical.
-        with suppress(Exception):
-            features = [by_name.get(name, Input(name)) for name in names(estimator)[0]]
-            found |= {features[at].name: values for at, values in _categories(estimator, features).items()}
-    return found
 
 
 def missing_styles(estimators: Sequence[Any]) -> tuple[dict[str, str], str | None]:
@@ -138,7 +125,8 @@ def _text_positions(step: Any, columns: Sequence[str]) -> Iterator[int]:
                 yield position
 
 
-def _categories(model: Any, inputs: Sequence[Input]) -> dict[int, list[Category]]:
+def categories(model: Any, inputs: Sequence[Input]) -> dict[int, list[Category]]:
+    """The pandas categories that an XGBoost or LightGBM model was trained on, by input position."""
     if is_from(model, "xgboost"):
         booster = model.get_booster() if hasattr(model, "get_booster") else model
         if "c" not in (booster.feature_types or ()) or not hasattr(booster, "get_categories"):

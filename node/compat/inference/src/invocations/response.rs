@@ -2,6 +2,7 @@
 
 use covey_proto::convert::table;
 use covey_proto::v1;
+use covey_registry::python::UNCONVERTED_FILE;
 use covey_runtime::error::Failure;
 use covey_state::Value;
 use covey_state::registry::VersionSpec;
@@ -74,6 +75,11 @@ enum Style {
 impl Layout {
     /// The recorded layout of a version, if it came from MLflow.
     pub(super) fn of(spec: &VersionSpec) -> Result<Option<Self>, Failure> {
+        if spec.verification.is_none() && spec.artifacts.iter().any(|file| file.name == UNCONVERTED_FILE) {
+            let reason = "its conversion failed or timed out, so it cannot respond as its MLflow model does; fix the cause in \
+                 the version's `status_message` and register it again, or use `predict` for the outputs of its model file";
+            return Err(Failure::invalid("model", reason));
+        }
         let Some(typed) = spec.typed.as_ref().filter(|it| !it.mlflow_response.is_empty()) else {
             return Ok(None);
         };

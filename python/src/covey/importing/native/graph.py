@@ -109,7 +109,7 @@ class Column:
                 raise UnsupportedError(f"category {key!r} cannot be matched in a {self.dtype} column")
         if self.fill is not None:
             missing = entries.get(self.fill, unknown)
-        if self.is_text and (declared := self.graph.inputs[self.index].categories) is not None:
+        if self.is_text and (declared := self.graph.inputs[self.index].closed_categories) is not None:
             entries, unknown = {key: entries.get(key, unknown) for key in declared}, missing
         pairs = [[key if self.is_text else float(key), _nullable(value)] for key, value in entries.items()]
         defaults = {"missing": _nullable(missing), "unknown": _nullable(unknown)}
@@ -178,8 +178,8 @@ class Graph:
             column = Column(self, index)
             if each.dtype == "float32":
                 column = column.astype("float32")
-            if each.categories is not None and not each.is_text:
-                column = column.lookup({category: float(category) for category in each.categories})
+            if each.closed_categories is not None and not each.is_text:
+                column = column.lookup({category: float(category) for category in each.closed_categories})
             columns.append(Column(self, column.index, each.dtype, each.categories))
         return Table(columns, names=[each.name for each in self.inputs])
 
