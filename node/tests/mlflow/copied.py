@@ -4,12 +4,15 @@ import os
 import sys
 
 import mlflow
+from mlflow.tracking._tracking_service.utils import _artifact_repos_cache
 
 source, target = mlflow.MlflowClient(f"http://{sys.argv[1]}"), mlflow.MlflowClient(os.environ["MLFLOW_TRACKING_URI"])
 
 
 def runs(client):
-    """The data of every run, by its old id."""
+    """The data of every run, by its id."""
+    # MLflow caches artifact locations by run id, which both sides share.
+    _artifact_repos_cache.clear()
     found = {}
     for experiment in client.search_experiments():
         for run in client.search_runs([experiment.experiment_id], max_results=1_000):
@@ -18,7 +21,7 @@ def runs(client):
             history = {name: [(p.step, p.timestamp, str(p.value)) for p in of_metric] for name, of_metric in points.items()}
             files = [(file.path, file.file_size) for file in client.list_artifacts(run_id)]
             inputs = sorted(each.dataset.digest for each in run.inputs.dataset_inputs)
-            found[data.tags.get("covey.copy_of", run_id)] = (
+            found[run_id] = (
                 experiment.name, run.info.run_name, run.info.status, run.info.end_time, data.params, history, files, inputs
             )
     return found

@@ -84,11 +84,9 @@ impl Python {
 
     /// Copies everything from one node to another, treating the source as an MLflow server.
     pub(crate) fn copy(&self, source: &str, target: &str) {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python/src/covey/from_mlflow.py");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mlflow/run_copy.py");
         let mut command = Command::new(&self.interpreter);
-        // `-P` keeps the script's sibling modules off `sys.path`.
         command
-            .arg("-P")
             .arg(script)
             .args([source, target].map(|node| format!("http://{node}")))
             .env("PYTHONPYCACHEPREFIX", &self.bytecode)

@@ -9,6 +9,7 @@
 mod artifact_path;
 mod authorization;
 mod binding;
+mod copied_id;
 mod error;
 mod experiments;
 mod files;

@@ -5,6 +5,7 @@ use covey_runtime::error::Failure;
 use covey_state::registry::tracking::{Batch, RunContent, RunKind, RunSpec, RunStatus, RunUpdate};
 use serde_json::{Value as Json, json};
 
+use super::copied_id::with_requested_id;
 use super::error::MlflowError;
 use super::experiments::parse_experiment_id;
 use super::importer;
@@ -105,6 +106,7 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         },
         files_at: None,
     };
+    let spec = with_requested_id(&request, spec).await?;
     let spec = location::with_location(&request, spec).await?;
     let mut created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
     request.display_run(&mut created.run).await?;

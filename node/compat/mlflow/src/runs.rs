@@ -9,6 +9,7 @@ use covey_state::registry::tracking::{
 };
 use covey_tracking::PAGE_RUNS_MAX;
 
+use super::copied_id::with_requested_id;
 use super::error::MlflowError;
 use super::experiments::{parse_experiment_id, parse_view_type};
 use super::reply::{MlflowResult, Reply};
@@ -72,6 +73,7 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         },
         files_at: None,
     };
+    let spec = with_requested_id(&request, spec).await?;
     let spec = location::with_location(&request, spec).await?;
     let mut created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
     request.display_run(&mut created.run).await?;
