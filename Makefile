@@ -210,6 +210,13 @@ wheel: release ## build the Python package with the server inside, for this plat
 wheel-dev: $(if $(FULL),build,server) ## build a wheel for this machine in python/dist, with the server of `make demo`, or with FULL=1 of `make build`
 	$(call build_wheel,$(COVEY),python/dist)
 
+.PHONY: wheel-client
+wheel-client: ## build the Python client alone, for every platform and without Rust, in python/dist
+	@test -e $(PYTHON)/environment || python3 -m venv $(PYTHON)/environment
+	@rm -rf python/dist
+	@COVEY_BINARY= $(PIP) wheel --no-deps --wheel-dir python/dist ./python
+	@ls python/dist/*.whl
+
 .PHONY: python-bench
 python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, backfills, client overhead, and feature suggestions
 	@deploy/prerequisites.sh --bench

@@ -7,6 +7,7 @@ platform.
 from __future__ import annotations
 
 import os
+import sysconfig
 import tempfile
 from importlib.resources import files
 from pathlib import Path
@@ -15,7 +16,6 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from grpc_tools import protoc
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
-from packaging.tags import sys_tags
 
 PUBLIC_INIT = '''"""Generated API messages. Stubs that the application has generated take precedence."""
 
@@ -49,9 +49,11 @@ class PackageHook(BuildHookInterface[Any]):
 
 
 def platform() -> str:
-    """The platform for which the binary was built: this one, with its C library or a later one."""
-    known = [tag.platform for tag in sys_tags()]
-    return next((each for each in known if each.startswith(("manylinux_", "musllinux_"))), known[0])
+    """This machine's platform tag, such as `linux_x86_64`.
+
+    A `manylinux` tag would be false, because the binary may load the system's OpenSSL or RocksDB.
+    """
+    return sysconfig.get_platform().replace("-", "_").replace(".", "_")
 
 
 def write_wire_code(protos: Path, target: Path) -> None:

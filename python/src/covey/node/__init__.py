@@ -11,7 +11,6 @@ reserves its addresses, and `watchdog` stops it even if this process is killed.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import shutil
@@ -90,6 +89,7 @@ class Node:
 
 def run(directory: Path, *, port: int | None, stays: bool, options: Sequence[str]) -> Node:
     """Starts a directory's node, initializing a single-node cluster if the directory is new."""
+    _require_unix()
     executable = find_binary()
     directory = directory.absolute()
     running = _find_running(directory)
@@ -105,6 +105,14 @@ def run(directory: Path, *, port: int | None, stays: bool, options: Sequence[str
         command = [executable, "start", "--data-dir", str(directory), "--api-listen", endpoint]
         command += ["--peer-listen", reservations.reserve_any(), *options]
         return _spawn(command, directory, endpoint, stays=stays)
+
+
+def _require_unix() -> None:
+    try:
+        import fcntl  # noqa: F401 (only its presence matters)
+    except ImportError:
+        next_step = 'run the node in WSL, in a container or on a server, and use covey.connect("HOST:PORT")'
+        raise InvalidError("running a node needs Unix", next_step) from None
 
 
 def _spawn(command: Sequence[str], directory: Path, endpoint: str, *, stays: bool) -> Node:
@@ -136,7 +144,7 @@ def find_binary() -> str:
     directories = [
         sysconfig.get_path("scripts"),
         str(Path(sys.executable).parent),
-        str(Path(__file__).parents[5] / "bin"),
+        *(str(prefix / "bin") for prefix in Path(__file__).parents[5:6]),
     ]
     path = shutil.which("covey", path=os.pathsep.join(directories)) or shutil.which("covey")
     if not path:
@@ -196,6 +204,9 @@ def _incarnation(directory: Path) -> int:
 
 def _is_locked(directory: Path) -> bool:
     """Whether a node is running in this directory. A node holds a lock for its lifetime."""
+    # The rest of the client works without Unix modules.
+    import fcntl
+
     try:
         with (directory / "lock").open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -147,7 +147,7 @@ def _install_hook() -> None:
     def on_event(event: str, arguments: tuple[Any, ...]) -> None:
         if event == "open" and (paths := _opened.get(threading.get_ident())) is not None:
             path, _, flags = arguments
-            if not isinstance(path, int) and flags & os.O_ACCMODE == os.O_RDONLY:
+            if not isinstance(path, int) and not flags & (os.O_WRONLY | os.O_RDWR):
                 paths.add(os.fsdecode(path))
 
     sys.addaudithook(on_event)

@@ -149,7 +149,7 @@ def _check_project(project: str | None) -> str | None:
 def _os_user() -> str:
     try:
         name = getpass.getuser()
-    except (KeyError, OSError):
+    except (ImportError, KeyError, OSError):
         return "python"
     # Header values must be printable ASCII.
     return name if name.isascii() and name.isprintable() else "python"
