@@ -10,12 +10,13 @@ import tempfile
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote
 
 import numpy as np
 import pyarrow as pa
 
+from .. import _moved
 from ..errors import InvalidError
 from .options import METADATA, METADATA_PREFIX, Options
 
@@ -200,3 +201,7 @@ def _column(index: int, column: Any) -> tuple[str, pa.DataType]:
             f"input {name!r} has type {column.type}; use numbers, strings or timestamps, or log an example"
         )
     return name, _TYPES[column.type.name]
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

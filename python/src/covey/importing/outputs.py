@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 import pyarrow as pa
 
+from .. import _moved
 from ..errors import InvalidError
 from . import results
 from .observation import Observation
@@ -248,3 +249,7 @@ def _numbered(names: Sequence[str], width: int) -> tuple[str, ...]:
 def _listed(names: Sequence[str]) -> str:
     more = f" and {len(names) - _LISTED_MAX} more" if len(names) > _LISTED_MAX else ""
     return ", ".join(f"`{name}`" for name in names[:_LISTED_MAX]) + more
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

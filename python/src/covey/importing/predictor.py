@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from .. import _moved
 from . import arguments, results
 from .arguments import Columns, take
 from .results import Outputs
@@ -94,3 +95,7 @@ def _parameter(name: str, text: str) -> Any:
         return json.loads(text)
     except ValueError:
         raise ValueError(f"parameter `{name}` must be a JSON value, or a list of up to 1,024") from None
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

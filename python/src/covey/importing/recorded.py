@@ -91,6 +91,7 @@ class Original:
             columns=[field(name=it.name, data_type=it.data_type, shape=it.shape) for it in signature.columns],
             score=self.score.name,
             score_meaning=f"SCORE_MEANING_{self.score.meaning.upper()}",
+            score_declared=bool(self.options.score or self.options.score_meaning),
             score_choices=self.score.choices,
             parameters=signature.parameters,
             nondeterministic=not self.options.deterministic,
