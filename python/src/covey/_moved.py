@@ -86,6 +86,7 @@ _FUNCTIONS = {
     "covey.importing.mlflow_models.method": "covey._retired",
     "covey.importing.outputs.describe_vector": "covey._retired",
     "covey.importing.predictor.to_array": "covey._retired",
+    "covey.importing.trained_inputs.observed_categories": "covey._retired",
     "covey.runtime.environment.merge": "covey.runtime.requirements",
     "covey.runtime.options.parse_requirement": "covey._retired",
     "covey.runtime.pickling.pins": "covey._retired",

@@ -1,9 +1,10 @@
-"""Functions of release 0.3 that their modules no longer define. `_moved.function_lookup` provides them."""
+"""Released functions that their modules no longer define. `_moved.function_lookup` provides them."""
 
 from __future__ import annotations
 
 import importlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,8 +15,9 @@ from packaging.requirements import InvalidRequirement, Requirement
 
 from .errors import InvalidError
 from .importing.mlflow_models import _flavor
-from .importing.predictor import Predictor
-from .importing.signature import DIMENSION_MAX, Signature, vector_outputs
+from .importing.predictor import Predictor, is_from
+from .importing.signature import DIMENSION_MAX, Category, Input, Signature, vector_outputs
+from .importing.trained_inputs import categories, names
 from .runtime.pickling import distributions
 
 
@@ -64,3 +66,15 @@ def parse_requirement(line: str) -> Requirement:
 def pins(packages: Iterable[str]) -> list[str]:
     """Requirements for the installed versions of these top-level packages."""
     return [f"{it.name}=={it.version.partition('+')[0]}" for it in distributions(packages)]
+
+
+def observed_categories(estimators: Sequence[Any], inputs: Sequence[Input]) -> dict[str, list[Category]]:
+    """The categories that the boosted trees within a model were trained on, by feature name."""
+    by_name = {each.name: each for each in inputs}
+    found: dict[str, list[Category]] = {}
+    for estimator in (it for it in estimators if is_from(it, "xgboost") or is_from(it, "lightgbm")):
+        # An unfitted template has no names, and LightGBM may not show which columns are categorical.
+        with suppress(Exception):
+            features = [by_name.get(name, Input(name)) for name in names(estimator)[0]]
+            found |= {features[at].name: values for at, values in categories(estimator, features).items()}
+    return found

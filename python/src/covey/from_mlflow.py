@@ -4,7 +4,7 @@
 
 Requires the MLflow client. IDs and version numbers are kept, so `runs:/` and `models:/` URIs load the same
 models. Running it again resumes an interrupted copy and brings over changes. It ends by comparing both
-sides, and exits with status 1 if they differ.
+sides, lists the differences, and exits with status 1 if anything is missing or different in Covey.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def main() -> int:
     sys.stderr.write(f"copied {copier.runs} runs and {copier.versions} versions of models\n")
     sys.stderr.writelines(f"{line}\n" for line in differences)
     sys.stderr.write(f"differences between MLflow and Covey: {len(differences)}\n")
-    return 1 if differences else 0
+    return 0 if all(map(comparison.is_warning, differences)) else 1
 
 
 class Copier:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
 
+from .. import _moved
 from .predictor import is_from
 from .signature import Category, DType, Input
 from .text import Encoder
@@ -156,3 +157,7 @@ def _xgboost_categories(stored: pa.Array, spec: Input) -> list[Category]:
     if pa.types.is_string(stored.type) and not stored.buffers()[2].to_pybytes().isascii():
         raise ValueError(f"`{spec.name}` has non-ASCII categories; the example must have its training dtype")
     return list(stored.to_pylist())
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

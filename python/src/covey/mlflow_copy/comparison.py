@@ -36,6 +36,11 @@ def differences(session: Session) -> list[str]:
     return found + [f"models:/{name}: {_EXTRA}" for name in orphans]
 
 
+def is_warning(difference: str) -> bool:
+    """Whether everything was copied and no URI loads another model: Covey has more, or chose a new ID."""
+    return difference.endswith((_EXTRA, _NEW_ID))
+
+
 def run_differences(session: Session, run: Any, copy: Any) -> list[str]:
     """The differences between the contents of a run and of its copy."""
     found = _values("attribute", run_state(run.info), run_state(copy.info))
