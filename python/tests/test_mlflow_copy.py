@@ -129,7 +129,7 @@ def test_a_rerun_updates_a_run_and_keeps_what_was_added_in_covey(source, target,
     (source.directory / "files" / run / "artifacts" / "draft.txt").unlink()
     old.log_metric(run, "loss", 1.0, step=1)
     old.set_terminated(run)
-    assert "models:/price@live: only in Covey\ndifferences between MLflow and Covey: 1\n" in copy(1)
+    assert "models:/price@live: only in Covey\ndifferences between MLflow and Covey: 1\n" in copy()
     assert target.get_run(run).data.tags.keys() & {"draft", "reviewed"} == {"reviewed"}
     assert target.get_run(run).info.status == "FINISHED"
     assert [point.value for point in target.get_metric_history(run, "loss")] == [2.0, 1.0]
@@ -142,13 +142,23 @@ def test_the_versions_of_a_deleted_experiment_stay(source, target, copy):
     copy()
     source.register("price", source.log_files())
     source.client.delete_experiment(source.experiment)
-    copy()
+    assert "experiment `prices`: is deleted" in copy()
     assert target.get_experiment_by_name("prices").lifecycle_stage == "deleted"
     uris = ["models:/price/1", "models:/price/2"]
     assert predictions(target.tracking_uri, uris) == predictions(source.uri, uris)
     source.client.restore_experiment(source.experiment)
     copy()
     assert_same_models(source, target)
+
+
+def test_a_version_that_was_deleted_in_covey_does_not_return_as_the_latest(source, target, copy):
+    source.register("price")
+    source.register("price")
+    copy()
+    target.delete_model_version("price", "1")
+    assert "models:/price/1: missing in Covey" in copy(1)
+    latest = ["models:/price/latest"]
+    assert predictions(target.tracking_uri, latest) == predictions(source.uri, latest)
 
 
 def test_an_overwritten_version_is_listed(source, copy):

@@ -207,11 +207,14 @@ def test_applying_with_a_rotated_token_takes_over_and_says_so(cluster: Scenario)
     wait_until(lambda: run(second, "source show feed")["rows"] == 1)
     assert "owner" not in apply_file(second, lake)
 
-    # A new location needs the permission of the owner.
+    # A new location is first checked against the owner, and only then found to be invalid.
     third = root.create_token("turn-3", "engineer", "turn")
     root.call("Access/RevokeToken", name="turn-2")
     (lake / "moved").mkdir()
-    assert "source `feed` has passed" in apply_file(third, lake / "moved")
+    moved = {"name": "feed", "view": "cards", "from": str(lake / "moved"), "everyMicros": 1_000_000}
+    third.fails(400, "Sources/ApplySource", source=moved)
+    assert owners(third)["source"] == ("token:turn-2", "paused")
+    assert "source `feed` has passed" in apply_file(third, lake)
     assert owners(third) == all_three("token:turn-3")
 
 

@@ -83,6 +83,16 @@ def test_a_fallback_stays_with_its_model(node: covey.Client, name: str, fallback
     assert "fallback (to keep" in messages(node, f"deploy {name} --model old --version 1")
 
 
+def test_a_fallback_that_does_not_fit_the_new_version_is_removed(node):
+    rows = pd.DataFrame({"x": map(float, range(50)), "event_time": pd.Timestamp("2026-01-01", tz="UTC")})
+    node.build_dataset("classes", rows.assign(y=rows.x > 25), service="plain", label="y")
+    node.train("new", algorithm="linear_regression", model="changing")
+    node.train("classes", algorithm="logistic_regression", model="changing")
+    messages(node, "deploy unfit --model changing --version 1 --fallback old/1")
+    assert "the fallback is removed" in messages(node, "deploy unfit --model changing --version 2")
+    assert predict(node, "unfit") == 0
+
+
 def test_the_service_is_kept_for_a_version_without_its_own(node: covey.Client) -> None:
     define(node, "sizes", "amount * 2")
     for model in ("first", "second"):

@@ -174,12 +174,9 @@ def test_a_decimal_is_not_rounded_to_the_places_of_the_example(client: covey.Cli
 
 
 def test_a_model_that_reads_codes_rejects_a_category_that_it_cannot_number(client: covey.Client) -> None:
-    deploy(
-        client,
-        "coded",
-        lambda rows: rows["kind"].cat.codes,
-        pd.DataFrame({"kind": pd.Categorical(["b", "a"])}),
-    )
+    example = pd.DataFrame({"kind": pd.Categorical(["b", "a"])})
+    with pytest.warns(UserWarning, match="reads the category codes of `kind`"):
+        deploy(client, "coded", lambda rows: rows["kind"].cat.codes, example)
     assert client.predict("coded", {"kind": ["b", "a", None]})["prediction"].to_pylist() == [1, 0, -1]
     with pytest.raises(covey.InvalidError, match="`kind` has a category that the example lacks"):
         client.predict("coded", {"kind": "c"})

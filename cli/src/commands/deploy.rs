@@ -226,8 +226,10 @@ impl Deploy {
             rollout::set_days_min(&mut spec, days)?;
         }
         check_logging(spec.log_predictions, self.log_retention, self.log_sample)?;
+        let mut alternative = None;
         if self.model.is_some() && given.ensemble.is_none() {
             spec.ensemble = inherited::without_other_models(&client, &existing, &given).await?;
+            alternative = inherited::without_fallback_model(&spec);
         }
         // Printed first, because a kept setting can be the reason for a rejection.
         inherited::print(
@@ -238,7 +240,7 @@ impl Deploy {
         if self.approve {
             approval::approve_spec(&client, spec).await
         } else {
-            apply(&client, spec, self.wait, access.output).await
+            apply(&client, spec, alternative, self.wait, access.output).await
         }
     }
 
@@ -285,17 +287,31 @@ impl Deploy {
     }
 }
 
-/// Applies a declaration, waits for its replicas and shows the result.
+/// Applies a declaration, waits for its replicas and shows the result. `alternative` lacks a kept fallback model, and is
+/// applied instead if the declaration is rejected.
 async fn apply(
     client: &Client,
-    spec: v1::DeploymentSpec,
+    mut spec: v1::DeploymentSpec,
+    alternative: Option<v1::DeploymentSpec>,
     wait: TimeSpan,
     output: Output,
 ) -> Result<(), CliError> {
-    let request = v1::ApplyDeploymentRequest {
+    let request = |spec: &v1::DeploymentSpec| v1::ApplyDeploymentRequest {
         spec: Some(spec.clone()),
     };
-    let reply = client.serving().apply_deployment(request).await?;
+    let first = client.serving().apply_deployment(request(&spec)).await;
+    let reply = match (first, alternative) {
+        (Err(rejection), Some(alternative)) if inherited::is_rejection(&rejection) => {
+            spec = alternative;
+            let reply = client.serving().apply_deployment(request(&spec)).await?;
+            warn(&format!(
+                "the fallback is removed, because it cannot be kept: {}",
+                rejection.message()
+            ));
+            reply
+        }
+        (reply, _) => reply?,
+    };
     if let Some(warning) = covey_proto::metadata::warning(&reply) {
         warn(&warning);
     }

@@ -58,7 +58,7 @@ class Copier:
     def __init__(self, source: mlflow.MlflowClient, target: mlflow.MlflowClient) -> None:
         registry = source._registry_uri  # noqa: SLF001 (no public accessor)
         # Clients that were given no registry share the one of the environment.
-        if registry == target._registry_uri:  # noqa: SLF001 (no public accessor)
+        if not registry or registry == target._registry_uri:  # noqa: SLF001 (no public accessor)
             registry = source.tracking_uri
         self._session = Session(
             Server(source.tracking_uri, registry), Server(target.tracking_uri, target.tracking_uri)

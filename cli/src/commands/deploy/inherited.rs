@@ -50,6 +50,26 @@ pub(super) async fn without_other_models(
     Ok((remaining != v1::Ensemble::default()).then_some(remaining))
 }
 
+/// The declaration without its fallback model, if it has one. Only the server knows whether that fits the new version.
+pub(super) fn without_fallback_model(spec: &v1::DeploymentSpec) -> Option<v1::DeploymentSpec> {
+    let mut ensemble = spec.ensemble.clone()?;
+    ensemble
+        .fallback
+        .take_if(|it| !matches!(it.answer, Some(Answer::Value(_))))?;
+    Some(v1::DeploymentSpec {
+        ensemble: (ensemble != v1::Ensemble::default()).then_some(ensemble),
+        ..spec.clone()
+    })
+}
+
+/// Whether a declaration was rejected for its content, so that nothing has changed.
+pub(super) fn is_rejection(status: &tonic::Status) -> bool {
+    matches!(
+        status.code(),
+        Code::InvalidArgument | Code::NotFound | Code::PermissionDenied
+    )
+}
+
 /// The settings of `merged` that are not defaults and do not come from the command line, whose settings are `given`.
 pub(super) fn kept(given: &v1::DeploymentSpec, merged: &v1::DeploymentSpec) -> Vec<&'static str> {
     let mut kept = selected([

@@ -73,6 +73,8 @@ impl MlModel {
     pub(super) fn output_metadata(&self) -> Option<&str> {
         let lines = self.0.lines().skip_while(|line| *line != "metadata:").skip(1);
         let entries = lines.take_while(|line| line.is_empty() || line.starts_with(' '));
+        // A classifier's file returns these anyway.
+        let entries = entries.filter(|line| *line != "  covey.method: predict_proba");
         let mut keys = entries.filter_map(|line| Some(line.strip_prefix("  ")?.split_once(':')?.0));
         keys.find(|key| OUTPUT_METADATA.contains(key))
     }

@@ -102,7 +102,11 @@ pub(super) async fn prepare_version(
                 if has_failed {
                     return prepare_unconverted(request, &mlmodel, spec, &obstacle).await;
                 }
-                return Ok(PreparedVersion::new(spec, None));
+                let ignored = mlmodel.output_metadata();
+                let message = ignored.map(|key| {
+                    format!("The model file is served, which ignores the metadata `{key}`. {obstacle}")
+                });
+                return Ok(PreparedVersion::new(spec, message));
             }
             Err(failure) if failure.is_transient() => return Err(failure.into()),
             Err(failure) => {

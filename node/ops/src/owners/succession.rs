@@ -48,7 +48,7 @@ impl<'a> Succession<'a> {
     /// Stores a definition with `store`. Also returns a warning if the object has changed its owner, or stays paused.
     ///
     /// The owner changes afterwards, so that an invalid definition does not resume the stored one. Only if the ended owner is the
-    /// reason for a denial does it change first, and `store` is then called again.
+    /// reason for a denial does it change first, and `store` is then called again. If that fails, it changes back.
     pub async fn apply<T, F>(self, store: impl Fn() -> F) -> Result<(T, Option<String>), Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -59,7 +59,11 @@ impl<'a> Succession<'a> {
                 if !self.has_ended(work) || self.take_over(work).await?.is_some() {
                     return Err(Failure::Denied { reason });
                 }
-                Box::pin(store()).await?
+                let result = Box::pin(store()).await;
+                if result.is_err() {
+                    self.give_back(work).await?;
+                }
+                result?
             }
             (result, _) => result?,
         };
@@ -138,6 +142,18 @@ impl<'a> Succession<'a> {
             }
             propagate(self.context, self.caller).await?;
             Ok(None)
+        })
+    }
+
+    /// Undoes [`Self::take_over`].
+    fn give_back(self, before: &Work) -> BoxFuture<'a, Result<(), Failure>> {
+        let earlier = before.owner().cloned();
+        Box::pin(async move {
+            if let Some((work, earlier)) = self.find().await?.zip(earlier) {
+                commit(self.context, self.caller, &work, &earlier).await?;
+                propagate(self.context, self.caller).await?;
+            }
+            Ok(())
         })
     }
 

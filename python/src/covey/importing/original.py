@@ -254,6 +254,11 @@ def _settled(call: _Call, matched: Matched, options: Options) -> tuple[_Call, Si
             f"example does not show which one it was trained on; set {options.name('missing_strings')} to "
             "`none` or `nan`"
         )
+    if coded := [f"`{it.name}`" for it in predictor.signature.inputs if it.unknown == "rejected"]:
+        notes.append(
+            f"the model reads the category codes of {', '.join(coded)}, which are taken from the example; "
+            "its predictions are wrong unless the example has the dtype that it was trained on"
+        )
     own = settling.restyled(call.own, call.predictor.signature.inputs, predictor.signature.inputs)
     native_signature = settling.for_native(predictor, first)
     if not options.is_typed:

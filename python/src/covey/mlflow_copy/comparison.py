@@ -12,6 +12,7 @@ from .session import Session
 
 _MISSING = "missing in Covey"
 _EXTRA = "only in Covey"
+_DELETED = "is deleted, so the URIs of its runs and logged models do not load in Covey"
 _NEW_ID = (
     "keeping IDs needs a node of this release, cluster-wide permissions on experiments, "
     "the namespace `default`, and an unused ID"
@@ -24,6 +25,7 @@ def differences(session: Session) -> list[str]:
     for experiment in session.source.experiments():
         found += _about(session, f"experiment `{experiment.name}`", _experiment(session, experiment))
         if experiment.lifecycle_stage != ACTIVE:
+            found.append(f"experiment `{experiment.name}`: {_DELETED}")
             continue
         for run in session.source.runs(experiment.experiment_id):
             found += _about(session, f"runs:/{run.info.run_id}", _run(session, run))
@@ -37,8 +39,8 @@ def differences(session: Session) -> list[str]:
 
 
 def is_warning(difference: str) -> bool:
-    """Whether everything was copied and no URI loads another model: Covey has more, or chose a new ID."""
-    return difference.endswith((_EXTRA, _NEW_ID))
+    """Whether it leaves the copy of everything active complete."""
+    return difference.endswith((_EXTRA, _DELETED, _NEW_ID))
 
 
 def run_differences(session: Session, run: Any, copy: Any) -> list[str]:

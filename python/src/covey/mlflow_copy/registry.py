@@ -67,7 +67,9 @@ class RegistryCopy:
         versions = session.source.versions(name)
         # A failure ends the loop, because a later version would use up the number of the failed one.
         with session.attempt(f"models:/{name}"):
-            for number in sorted(versions.keys() - session.version_copies(model).keys()):
+            # A version that was deleted in Covey must not return after newer ones, and become `latest`.
+            newest = max(session.version_copies(model).keys() & versions.keys(), default=0)
+            for number in sorted(it for it in versions if it > newest):
                 self._create_version(model, versions[number])
         copies = session.version_copies(model)
         # Aliases move first, because a version cannot be deleted while it is served through one.
