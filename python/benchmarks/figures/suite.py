@@ -50,7 +50,7 @@ BENCHMARKS = {
     "features": Benchmark(5, f"{BENCH} features", ""),
     "forecast": Benchmark(2, f"{BENCH} use-cases --phase forecast", SMALL),
     "sources": Benchmark(3, f"{WITH_TESTS} sources {{binary}} --sql-rows 0", "--rows 2000"),
-    "retraining": Benchmark(8, f"{MODULE} retraining {{binary}}", "--split smoke"),
+    "retraining": Benchmark(20, f"{MODULE} retraining {{binary}}", "--split smoke"),
     "history-large": Benchmark(10, f"{BENCH} history --phase ingest,join,training --events 30000000"),
     "ann": Benchmark(18, f"{BENCH} use-cases --phase ann --spread 0.5", SMALL),
     "release": Benchmark(3, f"{BENCH} history --phase release --baseline {{baseline}}", ""),
