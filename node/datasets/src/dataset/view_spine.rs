@@ -95,13 +95,11 @@ impl ViewSpine {
             label: spec.label.clone(),
             has_features: false,
         };
+        let column_types = columns.iter().map(|position| column_type(view, *position));
         let query = ExampleQuery {
             keep_ties: spec.keep_ties,
             key_types: view.join_keys.iter().map(|key| key.data_type).collect(),
-            column_types: columns
-                .iter()
-                .map(|position| column_type(view, *position))
-                .collect(),
+            column_types: column_types.collect(),
             label: label.filter(|position| columns.contains(position)),
             page: SpinePage {
                 view: view.id,
