@@ -172,9 +172,9 @@ sim-bugs: prerequisites ## inject known bugs into the simulation and report the 
 	@cargo build $(CORE_BUILD) --bin covey-sim --features covey-sim/planted-bugs
 	@$(TARGET_DIR)/debug/covey-sim bugs --seeds $(SEEDS)
 
-# Python and its libraries are cached, in the versions of data/formats/tests/parity/requirements.txt; models are retrained on every run.
+# Python and its libraries are cached, in the versions of ml/formats/tests/parity/requirements.txt; models are retrained on every run.
 PARITY = $(abspath $(TARGET_DIR))/parity
-PARITY_WANTED = data/formats/tests/parity/requirements.txt
+PARITY_WANTED = ml/formats/tests/parity/requirements.txt
 
 .PHONY: parity
 parity: prerequisites ## compare predictions with XGBoost, LightGBM, CatBoost and scikit-learn
@@ -183,7 +183,7 @@ parity: prerequisites ## compare predictions with XGBoost, LightGBM, CatBoost an
 		python3 -m venv --clear $(PARITY)/environment && \
 		$(PARITY)/environment/bin/python -m pip install --quiet --disable-pip-version-check -r $(PARITY_WANTED) && \
 		cp $(PARITY_WANTED) $(PARITY)/installed.txt; }
-	@PYTHONDONTWRITEBYTECODE=1 $(PARITY)/environment/bin/python data/formats/tests/parity/all_models.py $(PARITY)/models
+	@PYTHONDONTWRITEBYTECODE=1 $(PARITY)/environment/bin/python ml/formats/tests/parity/all_models.py $(PARITY)/models
 	@COVEY_PARITY_DIR=$(PARITY)/models $(FORMATS_TEST) parity::predictions_match_the_library -- --nocapture
 	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python $(FORMATS_TEST) exported:: -- --ignored --nocapture
 

@@ -15,7 +15,7 @@ use crate::serving::world::{self, inputs, keys, trips};
 use crate::serving::{request, start_with_model};
 
 /// A model with a categorical feature, plus rows and reference values from its library.
-const SAMPLE: &str = "../data/formats/tests/data/explained/lightgbm-categories";
+const SAMPLE: &str = "../ml/formats/tests/data/explained/lightgbm-categories";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_explains_its_predictions() {

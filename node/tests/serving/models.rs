@@ -334,7 +334,7 @@ const LINEAR_INPUTS: usize = 8;
 /// Registers a scikit-learn linear regression, which cannot score a row with a missing input.
 fn import_linear(cluster: &Nodes) {
     let file =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx/linear_regression.onnx");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../ml/formats/tests/data/onnx/linear_regression.onnx");
     let names: Vec<String> = (0..LINEAR_INPUTS).map(|index| format!("x{index}")).collect();
     let import = format!("model import linear --inputs {} --file", names.join(","));
     succeed(Terminal::new(cluster.node(0)).command(&import).arg(file));

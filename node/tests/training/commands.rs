@@ -10,7 +10,7 @@ use crate::training::fixture::TrainingFixture;
 /// Returns a command's stdout on success, or its stderr on failure.
 fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
     let terminal = Terminal::new(nodes.node(0)).with_tables();
-    let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx");
+    let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ml/formats/tests/data/onnx");
     let output = terminal.command(line).current_dir(models).output().unwrap();
     let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     if output.status.success() { Ok(stdout) } else { Err(stderr) }

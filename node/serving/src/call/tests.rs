@@ -17,9 +17,9 @@ use super::*;
 use crate::cost_model::CostModel;
 
 pub(crate) const REGRESSION: &[u8] =
-    include_bytes!("../../../../data/formats/tests/data/lightgbm/regression.txt");
-const CLASSES: &[u8] = include_bytes!("../../../../data/formats/tests/data/lightgbm/multiclass.txt");
-const LINEAR: &[u8] = include_bytes!("../../../../data/formats/tests/data/onnx/linear_regression.onnx");
+    include_bytes!("../../../../ml/formats/tests/data/lightgbm/regression.txt");
+const CLASSES: &[u8] = include_bytes!("../../../../ml/formats/tests/data/lightgbm/multiclass.txt");
+const LINEAR: &[u8] = include_bytes!("../../../../ml/formats/tests/data/onnx/linear_regression.onnx");
 
 /// A model as a deployment serves it.
 pub(crate) fn load_model(file: &[u8]) -> LoadedVersion {

@@ -2,7 +2,7 @@
 
     python answers.py FOLDER
 
-The folder has rows.json and the models; `data/formats/tests/exported.rs` writes it.
+The folder has rows.json and the models; `ml/formats/tests/exported.rs` writes it.
 """
 
 import json

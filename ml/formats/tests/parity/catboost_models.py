@@ -3,7 +3,7 @@
 For each model NAME there are two files in the folder: `NAME.json`, the model as the library saves it, and `NAME.rows.json`
 with the columns of some rows, the sums of the leaves (`raw`) and the answers. `catboost.rs` beside this script reads such a folder:
 
-    python data/formats/tests/parity/catboost_models.py models/catboost-1.2.10
+    python ml/formats/tests/parity/catboost_models.py models/catboost-1.2.10
     COVEY_PARITY_DIR=$PWD/models cargo test -p covey-formats --test integration parity:: -- --nocapture
 
 `--small` writes the few small models that are in the repository. Needs catboost 1.2.10, numpy and pandas.

@@ -4,7 +4,7 @@
 
 For each model the folder gets NAME.onnx and NAME.json: the columns of some rows, the names of the answers, and for each row the
 answers of ONNX Runtime and, for information, of the library that trained the model. `--small` writes the models that are committed
-under `data/formats/tests/data/onnx`. `onnx_parity.rs` compares all of them.
+under `ml/formats/tests/data/onnx`. `onnx_parity.rs` compares all of them.
 
 The answer for a row is the one that ONNX Runtime gives when the row stands first in a batch, on one thread: some of its operators add
 in another order for a single row, for later rows, or on several threads. `own_ulps` says by how much its answers for the whole batch
