@@ -63,7 +63,7 @@ test-long: ## run the minimal build check, simulation, parity matrix, model zoo,
 
 .PHONY: native-test
 native-test: release python-environment ## test vector search and storage with the release build's NumKong and RocksDB
-	@$(MAKE) --no-print-directory pytest COVEY=$(RELEASE) PYTEST_OPTIONS="tests/test_vector*.py tests/test_neighbors.py tests/test_backups.py"
+	@$(MAKE) --no-print-directory pytest COVEY=$(RELEASE) PYTEST_OPTIONS="tests/data/test_vector*.py tests/models/test_neighbors.py tests/cluster/test_backups.py"
 
 # `make check` checks the same code, but with the features that the rest of the workspace enables in third-party libraries.
 .PHONY: check-minimal
@@ -295,21 +295,21 @@ SEQUENCES ?= 500
 lifecycle: release python-environment ## check SEQUENCES=500 random lifecycle sequences from seed FIRST against a reference model
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_LIFECYCLE_SEQUENCES=$(SEQUENCES) COVEY_LIFECYCLE_SEED=$(FIRST) \
-		$(PYTHON)/environment/bin/python -m pytest tests/test_lifecycle.py
+		$(PYTHON)/environment/bin/python -m pytest tests/compat/test_lifecycle.py
 
 LARGE_GB ?= 5
 
 .PHONY: large-test
 large-test: release python-environment ## build and train on a LARGE_GB=5 GB training set on three 2 GiB nodes while nodes are killed
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
-	@cd python && COVEY_LARGE_GB=$(LARGE_GB) $(PYTHON)/environment/bin/python -m pytest tests/large_training_set.py
+	@cd python && COVEY_LARGE_GB=$(LARGE_GB) $(PYTHON)/environment/bin/python -m pytest tests/long/large_training_set.py
 
 .PHONY: kafka-test
 kafka-test: build python-environment ## run the Kafka tests against Tansu, or against the brokers in BROKERS=HOST:PORT
 	@$(if $(BROKERS),,deploy/prerequisites.sh --tansu)
 	@$(MAKE) --no-print-directory python-install
 	@cd python && $(if $(BROKERS),COVEY_TEST_KAFKA_BROKERS=$(BROKERS),../deploy/with-tansu.sh $(CACHE)/tansu/bin/tansu) \
-		$(PYTHON)/environment/bin/python -m pytest tests/test_kafka.py tests/test_kafka_formats.py tests/test_kafka_schemas.py
+		$(PYTHON)/environment/bin/python -m pytest tests/data/test_kafka.py tests/data/test_kafka_formats.py tests/data/test_kafka_schemas.py
 
 # Debezium's libraries are large, so they have a directory of their own.
 DEBEZIUM = $(PYTHON)/debezium
@@ -323,7 +323,7 @@ debezium-test: build python-environment ## follow PostgreSQL tables through Debe
 		rm -rf $(DEBEZIUM) && $(PIP) install --target $(DEBEZIUM) -r $(DEBEZIUM_WANTED) && cp $(DEBEZIUM_WANTED) $(DEBEZIUM)/installed.txt; }
 	@$(MAKE) --no-print-directory python-install
 	@cd python && PYTHONPATH=$(DEBEZIUM) COVEY_DEBEZIUM_ROUNDS=$(DEBEZIUM_ROUNDS) COVEY_DEBEZIUM_SEED=$(FIRST) \
-		$(PYTHON)/environment/bin/python -m pytest tests/debezium_postgres.py
+		$(PYTHON)/environment/bin/python -m pytest tests/long/debezium_postgres.py
 
 # The tests mostly wait for rollouts, so two run at once.
 .PHONY: kubernetes-test
@@ -331,20 +331,20 @@ kubernetes-test: build python-environment ## install and upgrade the Helm chart 
 	@deploy/prerequisites.sh --kubernetes --minio
 	@$(MAKE) --no-print-directory python-install
 	@cd python && PATH="$(CACHE)/kubernetes/bin:$(CACHE)/minio/bin:$$PATH" \
-		$(PYTHON)/environment/bin/python -m pytest --numprocesses 2 tests/kubernetes_runbooks.py
+		$(PYTHON)/environment/bin/python -m pytest --numprocesses 2 tests/long/kubernetes_runbooks.py
 
 .PHONY: minio-test
 minio-test: build python-environment ## test backups and restores against a MinIO server
 	@deploy/prerequisites.sh --minio
 	@$(MAKE) --no-print-directory python-install
-	@cd python && PATH="$(CACHE)/minio/bin:$$PATH" $(PYTHON)/environment/bin/python -m pytest tests/minio_backups.py
+	@cd python && PATH="$(CACHE)/minio/bin:$$PATH" $(PYTHON)/environment/bin/python -m pytest tests/long/minio_backups.py
 
 .PHONY: cloud-test
 cloud-test: build python-environment ## test s3://, gs:// and abfss:// locations and their connections against MinIO and Azurite
 	@deploy/prerequisites.sh --minio --node --azurite
 	@$(MAKE) --no-print-directory python-install
 	@cd python && PATH="$(CACHE)/minio/bin:$(CACHE)/azurite/node_modules/.bin:$$PATH" \
-		$(PYTHON)/environment/bin/python -m pytest tests/cloud_stores.py
+		$(PYTHON)/environment/bin/python -m pytest tests/long/cloud_stores.py
 
 # PySpark is large, so it has a directory of its own. The other packages come from the tests' environment.
 SPARK = $(PYTHON)/spark
@@ -356,7 +356,7 @@ spark-test: build python-environment ## test the Spark data source on a local Sp
 	@cmp -s $(SPARK_WANTED) $(SPARK)/installed.txt || { \
 		rm -rf $(SPARK) && $(PIP) install --target $(SPARK) -r $(SPARK_WANTED) && cp $(SPARK_WANTED) $(SPARK)/installed.txt; }
 	@$(MAKE) --no-print-directory python-install
-	@cd python && PYTHONPATH=$(SPARK) $(PYTHON)/environment/bin/python -m pytest tests/spark_cluster.py
+	@cd python && PYTHONPATH=$(SPARK) $(PYTHON)/environment/bin/python -m pytest tests/long/spark_cluster.py
 
 # PyTorch has an environment of its own. The build on PyPI needs gigabytes of CUDA libraries, so conda-forge's is preferred.
 TEXT = $(PYTHON)/text
@@ -373,7 +373,7 @@ text-test: build python-environment ## compare served text embeddings and a PyTo
 	@$(MAKE) --no-print-directory python-install
 	@$(TEXT_PIP) install --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
 	@$(TEXT_PIP) install $(PYTHON)/wheel/*.whl
-	@cd python && $(TEXT)/bin/python -m pytest tests/sentence_transformers_parity.py tests/torch_models.py
+	@cd python && $(TEXT)/bin/python -m pytest tests/long/sentence_transformers_parity.py tests/long/torch_models.py
 
 LAKE_SEQUENCES ?= 10
 
@@ -381,7 +381,7 @@ LAKE_SEQUENCES ?= 10
 lake-test: release python-environment ## follow LAKE_SEQUENCES=10 random Delta and Iceberg histories from seed FIRST while nodes are killed
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_LAKE_SEQUENCES=$(LAKE_SEQUENCES) COVEY_LAKE_SEED=$(FIRST) COVEY_LAKE_STEPS=30 \
-		$(PYTHON)/environment/bin/python -m pytest tests/test_lake_property.py
+		$(PYTHON)/environment/bin/python -m pytest tests/data/test_lake_property.py
 
 SQL_SEQUENCES ?= 10
 
@@ -389,13 +389,13 @@ SQL_SEQUENCES ?= 10
 sql-source-test: release python-environment ## ingest SQL_SEQUENCES=10 random transaction histories from seed FIRST while nodes and PostgreSQL are killed
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_SQL_SEQUENCES=$(SQL_SEQUENCES) COVEY_SQL_SEED=$(FIRST) COVEY_SQL_STEPS=20 \
-		$(PYTHON)/environment/bin/python -m pytest tests/test_sql_source_property.py
+		$(PYTHON)/environment/bin/python -m pytest tests/data/test_sql_source_property.py
 
 # It uses the tests' launcher, and their Kafka, Delta and Iceberg clients.
 .PHONY: sources-bench
 sources-bench: release python-environment ## benchmark a Kafka source and table polling; BROKERS=HOST:PORT replaces the mock cluster
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
-	@python=$$(cd python/tests && $(PYTHON)/environment/bin/python -c 'import test_sources; print(test_sources.python())') && \
+	@python=$$(cd python/tests && $(PYTHON)/environment/bin/python -c 'from support import lake_tables; print(lake_tables.python())') && \
 		PYTHONPATH=python/tests:$$($$python -c 'import site; print(site.getsitepackages()[0])') \
 		$(PYTHON)/environment/bin/python python/benchmarks/sources.py $(RELEASE) $(if $(BROKERS),--brokers $(BROKERS)) --output bench-results/sources.json
 
@@ -407,7 +407,7 @@ backup-bench: release python-environment ## benchmark backups and restores, and 
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
-	@cd python/tests && OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m zoo
+	@cd python/tests && OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m support.zoo
 
 .PHONY: pipeline-bench
 pipeline-bench: release python-environment ## benchmark a scikit-learn pipeline in both runtimes against MLServer

@@ -23,12 +23,12 @@ from pathlib import Path
 from typing import Any
 
 import deltalake
-import launcher
 import pyarrow as pa
 import pyarrow.parquet as pq
 import sql_source
 from confluent_kafka import Consumer, Producer, TopicPartition
 from pyiceberg.catalog.sql import SqlCatalog
+from support import launcher
 
 CARDS, MEMORY_MIB, TIMEOUT_SECONDS = 10_000, 1_024, 600
 LATENCY_SECONDS, TICK_SECONDS, READ_SECONDS = 10, 0.01, 0.005

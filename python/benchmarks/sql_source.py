@@ -17,11 +17,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import launcher
 import pyarrow.parquet as pq
-from databases.drivers import library
-from databases.payments import node_options
-from databases.postgres import USER, Postgres, postgres
+from support import launcher
+from support.databases.drivers import library
+from support.databases.payments import node_options
+from support.databases.postgres import USER, Postgres, postgres
 
 import covey
 

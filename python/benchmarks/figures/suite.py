@@ -98,7 +98,7 @@ def run(command: str, binary: Path, baseline: Path | None, build: Build) -> Resu
 def _tests_path() -> str:
     """This process's import path, followed by the tests' modules and their Delta and Iceberg clients."""
     path = os.pathsep.join([*sys.path, str(ROOT / "python/tests")])
-    script = "import test_sources; print(test_sources.python())"
+    script = "from support import lake_tables; print(lake_tables.python())"
     lake = _output("env", f"PYTHONPATH={path}", sys.executable, "-c", script)
     return path + os.pathsep + _output(lake, "-c", "import site; print(site.getsitepackages()[0])")
 
