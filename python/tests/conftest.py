@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from manual import Shell
+from support.manual import Shell
 
 import covey
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import cli, enable_auth, wait_until
+from support.launcher import cli, enable_auth, wait_until
 from test_deployment_service import deploy, register
 
 import covey

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import start_in, wait_until
-from manual import Shell
+from support.launcher import start_in, wait_until
+from support.manual import Shell
 from test_approvals import Team, start_team
 from test_changes import CARDS, deploy_first_version, train
 from test_deployment_service import register

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import cli, enable_auth, run
+from support.launcher import cli, enable_auth, run
 from test_changes import deploy_first_version
 
 import covey

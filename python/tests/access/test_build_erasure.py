@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
-from launcher import cli, wait_until
+from support.launcher import cli, wait_until
 
 import covey
 

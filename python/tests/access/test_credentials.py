@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import create_certificates, output, run, running, tls_options, wait_until
+from support.launcher import create_certificates, output, run, running, tls_options, wait_until
 
 import covey
 

@@ -14,8 +14,8 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import cli, enable_auth, wait_until
 from sklearn.linear_model import LinearRegression
+from support.launcher import cli, enable_auth, wait_until
 from test_project_scope import Caller
 
 import covey

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import Cluster, cli, run, running
+from support.launcher import Cluster, cli, run, running
 
 import covey
 from covey import Aggregate, Column, Entity, FeatureService, FeatureView, Selection

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from card_payments import payments
-from launcher import enable_auth
+from support.card_payments import payments
+from support.launcher import enable_auth
 
 import covey
 from covey.spark.cluster import Cluster

@@ -11,7 +11,7 @@ from typing import Any
 import pandas as pd
 import pytest
 from google.protobuf.json_format import ParseDict
-from launcher import cli, wait_until
+from support.launcher import cli, wait_until
 from test_project_scope import Caller
 
 import covey

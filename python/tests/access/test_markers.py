@@ -15,15 +15,15 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import enable_auth, run, running, wait_until
-from markers import calls, erasure, routes
-from markers.calls.cluster import GROUPS, peer_calls
-from markers.content import markers_in
-from markers.marker import NUMBERS, OTHER, PERSON, PII, READERS, ROWS, Caller, Level, Marker
-from markers.project import PARTNER, Project, plant, profile_lines
-from markers.request import Request
-from markers.sweep import Address, Attempt, Sweep, describe
-from markers.wire import Session, Wire, credentials
+from support.launcher import enable_auth, run, running, wait_until
+from support.markers import calls, erasure, routes
+from support.markers.calls.cluster import GROUPS, peer_calls
+from support.markers.content import markers_in
+from support.markers.marker import NUMBERS, OTHER, PERSON, PII, READERS, ROWS, Caller, Level, Marker
+from support.markers.project import PARTNER, Project, plant, profile_lines
+from support.markers.request import Request
+from support.markers.sweep import Address, Attempt, Sweep, describe
+from support.markers.wire import Session, Wire, credentials
 from test_dead_letters import write
 from test_project_scope import token_fields
 

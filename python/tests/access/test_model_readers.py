@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import cli, connect_in, endpoint_in, wait_until
-from manual import Shell
+from support.launcher import cli, connect_in, endpoint_in, wait_until
+from support.manual import Shell
 from test_project_scope import Caller
 from test_share_revocation import attempt as run_command
 from test_splits import populate

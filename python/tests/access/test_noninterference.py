@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
-from noninterference.actor import Step
-from noninterference.roles import MEMBERS, Member
-from noninterference.runner import Result, compare, run_in_both
-from noninterference.workload import SCENARIOS, features, indirect_reads, models
+from support.noninterference.actor import Step
+from support.noninterference.roles import MEMBERS, Member
+from support.noninterference.runner import Result, compare, run_in_both
+from support.noninterference.workload import SCENARIOS, features, indirect_reads, models
 from test_releases import RELEASES, unpack_binary
 
 # Reflection also lists the services of the peer port. The marker test shows that clients cannot call them.

@@ -10,10 +10,10 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 
-import launcher
 import pytest
-from launcher import cli, create_certificates, running, tls_options, wait_until
-from manual import commands
+from support import launcher
+from support.launcher import cli, create_certificates, running, tls_options, wait_until
+from support.manual import commands
 from test_changes import LIVE, deploy_first_version, scores
 from test_project_scope import Caller
 

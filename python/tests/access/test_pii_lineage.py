@@ -11,11 +11,11 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from card_payments import read
-from launcher import cli, enable_auth, run, wait_until
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LinearRegression
 from sklearn.pipeline import make_pipeline
+from support.card_payments import read
+from support.launcher import cli, enable_auth, run, wait_until
 from test_project_scope import Caller
 
 import covey

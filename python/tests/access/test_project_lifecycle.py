@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from launcher import enable_auth, run
+from support.launcher import enable_auth, run
 from test_project_scope import Caller
 
 import covey

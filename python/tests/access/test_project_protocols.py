@@ -11,8 +11,8 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
-from launcher import wait_until
 from pyarrow import flight
+from support.launcher import wait_until
 from test_project_scope import MARKER, Caller, Teams, grant
 from test_project_scope import teams as teams
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from launcher import Node, enable_auth, running, wait_until
+from support.launcher import Node, enable_auth, running, wait_until
 from test_changes import CARDS, deploy_first_version
 from test_project_scope import Caller
 

@@ -16,7 +16,7 @@ from typing import Any
 
 import grpc
 import pytest
-from launcher import enable_auth, run, wait_until
+from support.launcher import enable_auth, run, wait_until
 from test_changes import CAPS, deploy_first_version
 
 import covey

@@ -14,9 +14,9 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from browser import Browser, needs_chromium
-from launcher import Node, enable_auth, run, running, wait_until
-from manual import ROOT, block
+from support.browser import Browser, needs_chromium
+from support.launcher import Node, enable_auth, run, running, wait_until
+from support.manual import ROOT, block
 from test_project_scope import Caller
 
 import covey

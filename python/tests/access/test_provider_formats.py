@@ -14,8 +14,8 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
-from launcher import output, run, running
-from scripted_provider import Claims, Provider
+from support.launcher import output, run, running
+from support.scripted_provider import Claims, Provider
 from test_single_sign_on import call, make_due, secure
 
 from covey.node import find_binary

@@ -9,7 +9,7 @@ from pathlib import Path
 import grpc
 import pyarrow as pa
 import pytest
-from launcher import cli, enable_auth, wait_until
+from support.launcher import cli, enable_auth, wait_until
 from test_recommendations import (
     BUDGET,
     REPUTATION,

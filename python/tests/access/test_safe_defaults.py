@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pyarrow as pa
 import pytest
-from launcher import start_in
-from manual import Shell
+from support.launcher import start_in
+from support.manual import Shell
 from test_sources import VIEW
 
 from covey import errors

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import create_certificates, enable_auth, output, run, running, tls_options
+from support.launcher import create_certificates, enable_auth, output, run, running, tls_options
 
 import covey
 

@@ -6,12 +6,12 @@ import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-import launcher
 import pandas as pd
 import pytest
-from launcher import enable_auth, wait_until
-from manual import commands
 from sklearn.linear_model import LinearRegression
+from support import launcher
+from support.launcher import enable_auth, wait_until
+from support.manual import commands
 from test_owners import alerts
 from test_project_scope import Caller
 

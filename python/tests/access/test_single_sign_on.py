@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import identity_provider
 import pytest
-from browser import Browser, needs_chromium, poll
-from identity_provider import Issuer, needs_node
-from launcher import create_certificates, enable_auth, output, run, running
+from support import identity_provider
+from support.browser import Browser, needs_chromium, poll
+from support.identity_provider import Issuer, needs_node
+from support.launcher import create_certificates, enable_auth, output, run, running
 
 import covey
 from covey.node import find_binary

@@ -10,8 +10,8 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from launcher import cli, connect_in, run, start_in, wait_until
-from manual import Shell
+from support.launcher import cli, connect_in, run, start_in, wait_until
+from support.manual import Shell
 from test_dead_letters import CARD, DAY, amounts, payment, source, view, wait_for_status, write
 from test_decisions import deploy
 from test_prediction_log import logged, logging_deployment, predict

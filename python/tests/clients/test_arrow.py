@@ -11,8 +11,8 @@ from typing import Any
 import grpc
 import pyarrow as pa
 import pytest
-from launcher import enable_auth
 from pyarrow import flight
+from support.launcher import enable_auth
 
 import covey
 from covey.v1 import features_pb2 as features

@@ -11,8 +11,8 @@ import numpy as np
 import pandas as pd
 import pytest
 from lightgbm import LGBMClassifier
-from manual import Shell
 from sklearn.metrics import roc_auc_score
+from support.manual import Shell
 
 import covey
 

@@ -10,14 +10,15 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-import environments
 import pytest
-from manual import Shell, commands
+from support import environments
+from support.manual import Shell, commands
 
 import covey
 
-HERE = Path(__file__).parent
-REQUIREMENTS = HERE / "feast-requirements.txt"
+TESTS = Path(__file__).parents[1]
+SCRIPTS = TESTS / "support" / "scripts"
+REQUIREMENTS = TESTS / "feast-requirements.txt"
 # Without -O, Feast takes ten seconds to build the checks of its own types; bytecode is cached.
 FAST_START_ENV = {"PYTHONOPTIMIZE": "1", "PYTHONDONTWRITEBYTECODE": ""}
 AT = "2026-03-01 12:30:15.250000+00:00"
@@ -53,7 +54,7 @@ def run(command: list[str], directory: Path) -> subprocess.CompletedProcess[str]
 def feast_results(feast_python: str, client: covey.Client, tmp_path_factory: pytest.TempPathFactory) -> Any:
     """Feast's results through both integrations."""
     assert client.node
-    command = [feast_python, str(HERE / "feast_sdk.py"), client.node.endpoint]
+    command = [feast_python, str(SCRIPTS / "feast_sdk.py"), client.node.endpoint]
     return json.loads(run(command, tmp_path_factory.mktemp("feast")).stdout.splitlines()[-1])
 
 
@@ -101,7 +102,7 @@ print(feast_sdk.read(store, ["driver_stats:trips"], [1001])["trips"])
     with covey.start(tmp_path / "node", timeout=60) as owner:
         assert owner.node
         owner.apply(covey.Project(name="risk"))
-        result = run([feast_python, "-c", script, owner.node.endpoint, str(tmp_path)], HERE)
+        result = run([feast_python, "-c", script, owner.node.endpoint, str(tmp_path)], SCRIPTS)
         assert result.stdout.splitlines()[-1] == "[3]"
         with covey.connect(owner.node.endpoint, project="risk") as member:
             service = covey.FeatureService(name="trips", views=[covey.Selection("driver_stats", ["trips"])])

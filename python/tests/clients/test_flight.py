@@ -11,9 +11,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
-from card_payments import declare, deploy, fetch, hour, multiset, payments, read
-from launcher import enable_auth
 from pyarrow import flight
+from support.card_payments import declare, deploy, fetch, hour, multiset, payments, read
+from support.launcher import enable_auth
 
 import covey
 from covey.spark.cluster import Cluster

@@ -10,8 +10,8 @@ from pathlib import Path
 import mlflow
 import pandas as pd
 import pytest
-from mlflow_source import Source, predictions, using
 from sklearn.linear_model import LinearRegression
+from support.mlflow_source import Source, predictions, using
 from test_project_protocols import MLFLOW, ok
 from test_project_scope import teams as teams
 

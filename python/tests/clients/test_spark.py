@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from card_payments import SCHEMA, declare, fetch, hour, multiset, payments, read
-from launcher import free_address
+from support.card_payments import SCHEMA, declare, fetch, hour, multiset, payments, read
+from support.launcher import free_address
 from test_security import tls_node  # noqa: F401 (a fixture)
 
 import covey

@@ -10,9 +10,9 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import enable_auth
-from manual import ROOT, blocks
 from sklearn.metrics import roc_auc_score
+from support.launcher import enable_auth
+from support.manual import ROOT, blocks
 
 import covey
 from covey.suggestions import budget, examples, reading

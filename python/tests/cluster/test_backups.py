@@ -8,8 +8,8 @@ import urllib.request
 import lightgbm
 import numpy as np
 import pytest
-from launcher import start_in
-from manual import Shell
+from support.launcher import start_in
+from support.manual import Shell
 from test_sources import VIEW, lake
 from test_sources import bucket as bucket
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from launcher import start_in
-from manual import Shell
+from support.launcher import start_in
+from support.manual import Shell
 from test_manual import write_flights
 
 PREPARE = [

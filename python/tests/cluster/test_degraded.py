@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pytest
-from launcher import Cluster, Node, enable_auth, eventually, run
-from lifecycle.checks import Invariant, require
 from pyarrow import flight
+from support.launcher import Cluster, Node, enable_auth, eventually, run
+from support.lifecycle.checks import Invariant, require
 from test_changes import CAPS, LIVE, SERVICE, deploy_first_version
 
 import covey

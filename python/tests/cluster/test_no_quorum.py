@@ -8,10 +8,10 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from browser import call_api
-from launcher import endpoint_in, start_cluster_in, start_in
-from manual import Shell
 from sklearn.linear_model import LinearRegression
+from support.browser import call_api
+from support.launcher import endpoint_in, start_cluster_in, start_in
+from support.manual import Shell
 from test_alerts import Hook
 from test_alerts import hook as hook
 

@@ -13,8 +13,8 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
-from launcher import enable_auth
 from sklearn.linear_model import LinearRegression
+from support.launcher import enable_auth
 
 import covey
 from covey.values import cells

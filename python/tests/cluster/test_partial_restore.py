@@ -14,9 +14,9 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from launcher import connect_in, start_in
-from manual import Shell
 from sklearn.linear_model import LinearRegression
+from support.launcher import connect_in, start_in
+from support.manual import Shell
 
 import covey
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from typing import Any
 
 import pytest
-from launcher import connect_in, endpoint_in, shell_options, start_in, wait_until
-from manual import Shell
 from sklearn.linear_model import LinearRegression
+from support.launcher import connect_in, endpoint_in, shell_options, start_in, wait_until
+from support.manual import Shell
 from test_partial_restore import back_up
 
 import covey

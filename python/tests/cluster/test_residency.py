@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pandas as pd
 import pytest
-from launcher import start_cluster_in, start_in
-from manual import Shell
+from support.launcher import start_cluster_in, start_in
+from support.manual import Shell
 
 import covey
 

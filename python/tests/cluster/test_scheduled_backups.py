@@ -6,8 +6,8 @@ import json
 from typing import Any
 
 import pytest
-from launcher import start_in
-from manual import Shell
+from support.launcher import start_in
+from support.manual import Shell
 from test_backups import KEY, list_backups
 from test_sources import VIEW
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from launcher import cli
+from support.launcher import cli
 from test_decisions import counts, deploy, event
 from test_prediction_log import logged, logging_deployment, predict
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
-from launcher import Cluster, cli, wait_until
 from pyarrow import flight
+from support.launcher import Cluster, cli, wait_until
 from test_dead_letters import write
 from test_vector_index import NOW, QUERIES, ROWS, VECTORS, expected, fill, search
 from test_vector_index import rows as vector_rows

@@ -9,8 +9,8 @@ from datetime import datetime, timezone
 
 import pandas as pd
 import pytest
-from launcher import connect_in, start_cluster_in, start_in
-from manual import Shell, commands
+from support.launcher import connect_in, start_cluster_in, start_in
+from support.manual import Shell, commands
 
 import covey
 

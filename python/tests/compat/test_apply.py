@@ -9,7 +9,7 @@ from pathlib import Path
 import lightgbm
 import numpy as np
 import pytest
-from launcher import Cluster, cli, enable_auth, output, run, running
+from support.launcher import Cluster, cli, enable_auth, output, run, running
 from test_releases import RELEASES, unpack_binary
 
 import covey

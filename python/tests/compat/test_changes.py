@@ -14,7 +14,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
-from launcher import cli, enable_auth, run, wait_until
+from support.launcher import cli, enable_auth, run, wait_until
 from test_releases import RELEASES
 
 import covey

@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
-from launcher import cli, run, wait_until
+from support.launcher import cli, run, wait_until
 from test_releases import RELEASES, unpack_binary
 from test_single_sign_on import call
 

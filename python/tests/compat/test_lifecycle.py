@@ -14,12 +14,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from launcher import Cluster
-from lifecycle.checks import Invariant
-from lifecycle.machines import EVENTS, MACHINES
-from lifecycle.registry import Step
-from lifecycle.runner import Run, explore, replay, replay_all
-from lifecycle.shrinking import shrink
+from support.launcher import Cluster
+from support.lifecycle.checks import Invariant
+from support.lifecycle.machines import EVENTS, MACHINES
+from support.lifecycle.registry import Step
+from support.lifecycle.runner import Run, explore, replay, replay_all
+from support.lifecycle.shrinking import shrink
 from test_releases import RELEASES, unpack_binary
 
 SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))

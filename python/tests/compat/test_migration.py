@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import GROUPS, Cluster, eventually
-from lifecycle import invariants
-from lifecycle.checks import Invariant, require
-from lifecycle.project import Project, timestamp
-from lifecycle.reference import DAY, HOUR, TICK
-from lifecycle.registry import Step
-from lifecycle.runner import replay
+from support.launcher import GROUPS, Cluster, eventually
+from support.lifecycle import invariants
+from support.lifecycle.checks import Invariant, require
+from support.lifecycle.project import Project, timestamp
+from support.lifecycle.reference import DAY, HOUR, TICK
+from support.lifecycle.registry import Step
+from support.lifecycle.runner import replay
 from test_releases import RELEASES, unpack_binary
 
 import covey

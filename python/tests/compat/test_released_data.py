@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from databases.drivers import library
-from launcher import cli, wait_for
+from support.databases.drivers import library
+from support.launcher import cli, wait_for
 from test_releases import RELEASES, extract
 
 import covey

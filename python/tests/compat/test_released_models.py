@@ -11,9 +11,9 @@ from typing import Any
 import pandas as pd
 import pyarrow as pa
 import pytest
-from launcher import cli
+from support.launcher import cli
+from support.zoo.runner import predict
 from test_releases import RELEASES, unpack_binary
-from zoo.runner import predict
 
 import covey
 

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from manual import ROOT
+from support.manual import ROOT
 
 import covey
 
 RELEASES = ROOT.parent / "shared" / "compat"
 RECORDED = ROOT / "node" / "tests" / "compat" / "released"
 WITHOUT_PACKAGE = {"77fd508"}
-PROGRAM = Path(__file__).with_name("released_program.py")
+PROGRAM = Path(__file__).parents[1] / "support" / "scripts" / "released_program.py"
 
 
 def unpack_binary(commit: str, directory: Path) -> Path:

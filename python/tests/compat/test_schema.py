@@ -10,8 +10,8 @@ from typing import Any, get_args, get_type_hints
 import pytest
 import yaml
 from jsonschema import Draft7Validator
-from launcher import run
-from manual import ROOT
+from support.launcher import run
+from support.manual import ROOT
 
 import covey
 

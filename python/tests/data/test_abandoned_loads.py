@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from launcher import wait_until
+from support.launcher import wait_until
 from test_project_quotas import CARD, Scenario, cluster  # noqa: F401 (a fixture)
 
 import covey

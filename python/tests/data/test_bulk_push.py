@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import cli
+from support.launcher import cli
 
 import covey
 from covey.features import bulk

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import enable_auth
+from support.launcher import enable_auth
 
 import covey
 from covey import Aggregate, Column, Deployment, Entity, FeatureService, FeatureView, Selection

@@ -24,7 +24,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import flight
 from sklearn.linear_model import LinearRegression
-from values.routes import Node
+from support.values.routes import Node
 
 import covey
 from covey.spark.cluster import Cluster

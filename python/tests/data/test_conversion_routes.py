@@ -15,12 +15,12 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from support.topics.broker import Broker, Topic
+from support.topics.log import Partition, Record
+from support.values.columns import Column, columns
+from support.values.expected import REJECTED, stored
+from support.values.routes import READERS, WRITERS, Node, as_json, plain_values, write_feast, write_json_file
 from test_sources import python
-from topics.broker import Broker, Topic
-from topics.log import Partition, Record
-from values.columns import Column, columns
-from values.expected import REJECTED, stored
-from values.routes import READERS, WRITERS, Node, as_json, plain_values, write_feast, write_json_file
 
 import covey
 
@@ -150,7 +150,7 @@ def test_tables_store_and_reject_the_same_values(node: Node, kind: str, target: 
     view = declare(node, kind, [it.name for it in chosen], target)
     with pa.ipc.new_file(tmp_path / "rows.arrow", table.schema) as writer:
         writer.write_table(table)
-    script = Path(__file__).with_name("values") / "tables.py"
+    script = Path(__file__).parents[1] / "support" / "values" / "tables.py"
     subprocess.run([python(), "-P", script, kind, tmp_path / "rows.arrow", node.directory / view], check=True)
     node.ingest(view, str(node.directory / view), table.num_rows)
     assert_stored(node.rows(view), in_a_file(cells), target, kind)

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import cli, enable_auth, wait_until
-from manual import commands
+from support.launcher import cli, enable_auth, wait_until
+from support.manual import commands
 
 import covey
 from covey import Column

@@ -12,7 +12,7 @@ import pytest
 import covey
 from covey.node import find_binary
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = Path(__file__).parents[3] / "docs"
 PAGES = [*sorted((DOCS / "reference" / "yaml").glob("*.md")), DOCS / "guides" / "vector-search.md"]
 
 PAYMENTS: list[covey.Definition] = [

@@ -11,8 +11,8 @@ import grpc
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import Node, cli, running, wait_until
 from pyarrow import flight
+from support.launcher import Node, cli, running, wait_until
 
 import covey
 from covey import Column, Entity, FeatureView

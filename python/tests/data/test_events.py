@@ -11,7 +11,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
-from launcher import cli
+from support.launcher import cli
 
 import covey
 from covey.transport import api, effects

@@ -13,7 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import run
+from support.launcher import run
 
 import covey
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import Cluster, wait_until
+from support.launcher import Cluster, wait_until
 
 import covey
 

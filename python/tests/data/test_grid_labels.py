@@ -6,7 +6,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from launcher import cli
+from support.launcher import cli
 
 import covey
 

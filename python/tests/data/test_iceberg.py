@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
-import launcher
 import pytest
-from lakehouse.view import View, as_stored, converge
-from lakehouse.worker import Remote, Row, Worker
-from launcher import start_cluster_in
-from manual import Shell
+from support import launcher
+from support.lakehouse.view import View, as_stored, converge
+from support.lakehouse.worker import Remote, Row, Worker
+from support.launcher import start_cluster_in
+from support.manual import Shell
 from test_sources import python
 
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)

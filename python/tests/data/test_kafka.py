@@ -10,12 +10,12 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from launcher import start_in, wait_for
-from manual import Shell
-from topics.broker import Broker, Topic
-from topics.cluster import CODECS, Covey, Kafka, payment
-from topics.log import LOG_APPEND_TIME, MILLIS, Partition, Record
-from topics.sasl import MECHANISMS, PASSWORD, TOKEN, USER
+from support.launcher import start_in, wait_for
+from support.manual import Shell
+from support.topics.broker import Broker, Topic
+from support.topics.cluster import CODECS, Covey, Kafka, payment
+from support.topics.log import LOG_APPEND_TIME, MILLIS, Partition, Record
+from support.topics.sasl import MECHANISMS, PASSWORD, TOKEN, USER
 
 
 @pytest.fixture(scope="module")

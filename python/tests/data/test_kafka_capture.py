@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from capture.tables import RECORDING, TABLES, Follower
-from launcher import start_in
-from manual import Shell
-from topics.broker import Broker, Topic
-from topics.cluster import Covey
-from topics.log import MILLIS, Partition, Record
+from support.capture.tables import RECORDING, TABLES, Follower
+from support.launcher import start_in
+from support.manual import Shell
+from support.topics.broker import Broker, Topic
+from support.topics.cluster import Covey
+from support.topics.log import MILLIS, Partition, Record
 
 UNAVAILABLE = "__debezium_unavailable_value"
 _times = itertools.count(MILLIS)

@@ -9,9 +9,9 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
-from topics.broker import Broker, Topic
-from topics.log import Partition, Record
-from values.routes import Node
+from support.topics.broker import Broker, Topic
+from support.topics.log import Partition, Record
+from support.values.routes import Node
 
 import covey
 

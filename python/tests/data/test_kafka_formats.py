@@ -16,12 +16,12 @@ from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
-from launcher import start_in
-from manual import Shell
-from topics.cluster import Covey, Kafka, Message, payment
-from topics.log import MILLIS
-from topics.registry import Registry
-from topics.sasl import PASSWORD, USER
+from support.launcher import start_in
+from support.manual import Shell
+from support.topics.cluster import Covey, Kafka, Message, payment
+from support.topics.log import MILLIS
+from support.topics.registry import Registry
+from support.topics.sasl import PASSWORD, USER
 
 ALL = "card_id, payment_id, amount, shop, day, paid_at"
 PAID_AT = datetime(1971, 2, 3, 4, 5, 6, 789_012, timezone.utc)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import time
 
-from launcher import start_in
-from manual import Shell
-from topics.broker import Broker, Topic
-from topics.cluster import TIMEOUT_SECONDS, Covey, payment
-from topics.log import Partition, Record
+from support.launcher import start_in
+from support.manual import Shell
+from support.topics.broker import Broker, Topic
+from support.topics.cluster import TIMEOUT_SECONDS, Covey, payment
+from support.topics.log import Partition, Record
 
 SOURCES = 200
 BUSY_MESSAGES = 20_000

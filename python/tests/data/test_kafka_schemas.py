@@ -13,10 +13,10 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 from google.protobuf.descriptor import FieldDescriptor
-from launcher import wait_until
+from support.launcher import wait_until
+from support.topics.cluster import Covey, Kafka
+from support.topics.registry import Registry
 from test_kafka_formats import kafka, node, record, registry, serialize, with_registry
-from topics.cluster import Covey, Kafka
-from topics.registry import Registry
 
 __all__ = ["kafka", "node", "registry"]
 

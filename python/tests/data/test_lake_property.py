@@ -12,12 +12,12 @@ from contextlib import closing
 
 import pytest
 
-pytest.register_assert_rewrite("lakehouse.sequence")
+pytest.register_assert_rewrite("support.lakehouse.sequence")
 
-from lakehouse.operations import OPERATIONS  # noqa: E402 (after the line above)
-from lakehouse.sequence import Sequence  # noqa: E402
-from lakehouse.worker import Worker  # noqa: E402
-from launcher import Cluster  # noqa: E402
+from support.lakehouse.operations import OPERATIONS  # noqa: E402 (after the line above)
+from support.lakehouse.sequence import Sequence  # noqa: E402
+from support.lakehouse.worker import Worker  # noqa: E402
+from support.launcher import Cluster  # noqa: E402
 from test_sources import python  # noqa: E402
 
 SEQUENCES = int(os.environ.get("COVEY_LAKE_SEQUENCES", "1"))

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, Literal
 
 import pytest
-from launcher import cli, run
+from support.launcher import cli, run
 
 import covey
 

@@ -10,9 +10,9 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
-from card_payments import read
-from launcher import cli, enable_auth
 from sklearn.linear_model import LinearRegression
+from support.card_payments import read
+from support.launcher import cli, enable_auth
 from test_flight import exchanged
 
 import covey

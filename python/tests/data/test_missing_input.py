@@ -13,8 +13,8 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from file_inputs import DAY, HEADER, View, started
-from topics.cluster import Covey
+from support.file_inputs import DAY, HEADER, View, started
+from support.topics.cluster import Covey
 
 ROW = {"card_id": "c1", "payment_id": 1, "event_time": DAY}
 ROW_CSV = f"card_id,payment_id,event_time,amount\nc1,1,{DAY},5\n"

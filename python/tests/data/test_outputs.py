@@ -15,8 +15,8 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import start_in
-from manual import Shell, commands
+from support.launcher import start_in
+from support.manual import Shell, commands
 from test_sources import bucket  # noqa: F401 (a fixture)
 
 import covey

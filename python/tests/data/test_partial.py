@@ -12,9 +12,9 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
-from launcher import cli, run, wait_until
-from manual import block
 from pyarrow import flight
+from support.launcher import cli, run, wait_until
+from support.manual import block
 
 import covey
 from covey import Aggregate, Column

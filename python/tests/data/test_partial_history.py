@@ -11,8 +11,8 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
-from launcher import cli, connect_in, start_in
-from manual import Shell
+from support.launcher import cli, connect_in, start_in
+from support.manual import Shell
 
 import covey
 from covey import Aggregate, Column

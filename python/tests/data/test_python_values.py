@@ -22,7 +22,7 @@ from sklearn.compose import make_column_transformer
 from sklearn.linear_model import LinearRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder
-from values.routes import WRITERS, Node
+from support.values.routes import WRITERS, Node
 
 import covey
 from covey.features.store import with_created_times

@@ -10,10 +10,10 @@ import pandas as pd
 import pyarrow as pa
 import pytest
 from pyarrow import flight
+from support.topics.broker import Broker, Topic
+from support.topics.log import Partition, Record
+from support.values.routes import Node
 from test_conventions import put
-from topics.broker import Broker, Topic
-from topics.log import Partition, Record
-from values.routes import Node
 
 import covey
 from covey.spark.cluster import Cluster

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import wait_until
+from support.launcher import wait_until
 
 import covey
 from covey import Column

@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
-from launcher import enable_auth, start_in
-from manual import Shell, block, commands
 from pyarrow import flight
+from support.launcher import enable_auth, start_in
+from support.manual import Shell, block, commands
 
 import covey
 

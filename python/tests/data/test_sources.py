@@ -6,10 +6,10 @@ import re
 import urllib.request
 from pathlib import Path
 
-import environments
 import pytest
-from launcher import start_in
-from manual import Shell
+from support import environments
+from support.launcher import start_in
+from support.manual import Shell
 
 import covey
 
@@ -46,7 +46,7 @@ def python() -> Path:
 
 
 def lake(shell: Shell, arguments: str) -> None:
-    shell.run(f"{python()} {Path(__file__).with_name('lake.py')} {arguments}")
+    shell.run(f"{python()} {Path(__file__).parents[1] / 'support' / 'scripts' / 'lake.py'} {arguments}")
 
 
 def declare(shell: Shell, address: str | None) -> None:

@@ -8,14 +8,14 @@ from datetime import date, datetime, timezone
 from pathlib import Path
 from typing import Any
 
-import launcher
 import pyarrow as pa
 import pytest
-from databases.drivers import library
-from databases.payments import CARD, COLUMNS, START, Payments, Sqlite, node_options, wait_for
-from databases.postgres import Postgres, postgres
-from launcher import Cluster
-from manual import Shell, block, commands
+from support import launcher
+from support.databases.drivers import library
+from support.databases.payments import CARD, COLUMNS, START, Payments, Sqlite, node_options, wait_for
+from support.databases.postgres import Postgres, postgres
+from support.launcher import Cluster
+from support.manual import Shell, block, commands
 from test_guides import files
 
 import covey

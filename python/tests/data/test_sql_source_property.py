@@ -14,9 +14,9 @@ from random import Random
 
 import pyarrow as pa
 import pytest
-from databases.payments import Payments, Sqlite, node_options
-from databases.postgres import Postgres, postgres
-from launcher import Cluster
+from support.databases.payments import Payments, Sqlite, node_options
+from support.databases.postgres import Postgres, postgres
+from support.launcher import Cluster
 
 SEQUENCES = int(os.environ.get("COVEY_SQL_SEQUENCES", "1"))
 SEED = int(os.environ.get("COVEY_SQL_SEED", "0"))

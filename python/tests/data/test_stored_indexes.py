@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pytest
-from launcher import Node, cli, eventually, run, running, wait_for, wait_until
+from support.launcher import Node, cli, eventually, run, running, wait_for, wait_until
 
 import covey
 

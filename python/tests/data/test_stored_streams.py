@@ -13,7 +13,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 import pytest
-from launcher import Cluster, cli, enable_auth, wait_until
+from support.launcher import Cluster, cli, enable_auth, wait_until
 
 import covey
 from covey import Aggregate, Column, FeatureService, FeatureView, Selection

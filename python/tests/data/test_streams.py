@@ -13,11 +13,11 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from google.protobuf.json_format import MessageToJson
-from launcher import cli, enable_auth, running, wait_until
 from pyarrow import flight
+from support.launcher import cli, enable_auth, running, wait_until
+from support.topics.broker import Broker, Topic
+from support.topics.log import Partition, Record
 from test_dead_letters import wait_for_status, write
-from topics.broker import Broker, Topic
-from topics.log import Partition, Record
 
 import covey
 from covey import Column

@@ -17,10 +17,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from databases.drivers import driver_flags, library
-from databases.postgres import Postgres, postgres
-from launcher import Cluster, cli, enable_auth, eventually, run, running, wait_for
-from manual import block, commands
+from support.databases.drivers import driver_flags, library
+from support.databases.postgres import Postgres, postgres
+from support.launcher import Cluster, cli, enable_auth, eventually, run, running, wait_for
+from support.manual import block, commands
 
 import covey
 

@@ -9,7 +9,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
-from launcher import cli
+from support.launcher import cli
 
 import covey
 from covey import Column

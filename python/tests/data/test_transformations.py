@@ -6,14 +6,14 @@ import json
 import math
 from pathlib import Path
 
-import environments
 import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from launcher import enable_auth
-from manual import Shell, block
+from support import environments
+from support.launcher import enable_auth
+from support.manual import Shell, block
 
 import covey
 

@@ -11,9 +11,9 @@ import openpyxl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from file_inputs import DAY, HEADER, View, started
-from launcher import cli
-from topics.cluster import Covey
+from support.file_inputs import DAY, HEADER, View, started
+from support.launcher import cli
+from support.topics.cluster import Covey
 
 import covey
 from covey import Column

@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pytest
-from launcher import cli, enable_auth, running, wait_until
+from support.launcher import cli, enable_auth, running, wait_until
 
 import covey
 

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli
+from support.launcher import cli
 
 import covey
 

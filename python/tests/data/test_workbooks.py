@@ -13,9 +13,9 @@ import pandas as pd
 import polars as pl
 import pytest
 import xlsxwriter
-from file_inputs import DAY, HEADER, View, started
 from openpyxl.worksheet.formula import ArrayFormula
-from topics.cluster import Covey
+from support.file_inputs import DAY, HEADER, View, started
+from support.topics.cluster import Covey
 
 ROUTES = pytest.mark.parametrize("route", ["push", "source"])
 

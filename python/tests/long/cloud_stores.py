@@ -19,12 +19,12 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from clouds.proxy import Proxy
-from clouds.stores import ACCOUNT_KEY, S3, WRONG, Azure, Google, Store, sas_token
-from lakehouse.view import View, as_stored, converge
-from lakehouse.worker import Remote, Row, Worker
-from launcher import connect_in, start_in
-from manual import Shell
+from support.clouds.proxy import Proxy
+from support.clouds.stores import ACCOUNT_KEY, S3, WRONG, Azure, Google, Store, sas_token
+from support.lakehouse.view import View, as_stored, converge
+from support.lakehouse.worker import Remote, Row, Worker
+from support.launcher import connect_in, start_in
+from support.manual import Shell
 from test_backups import list_backups
 from test_iceberg import payments
 from test_outputs import read_parts

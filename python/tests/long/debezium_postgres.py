@@ -8,17 +8,17 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from capture.engine import ENCODINGS, Debezium
-from capture.orders import MARKER, Orders
-from capture.tables import TABLES, Follower
-from databases.postgres import postgres
-from launcher import start_in
-from manual import Shell
-from topics.broker import Broker
-from topics.cluster import Covey
-from topics.log import Record
-from topics.registry import Registry
-from topics.sasl import PASSWORD, USER
+from support.capture.engine import ENCODINGS, Debezium
+from support.capture.orders import MARKER, Orders
+from support.capture.tables import TABLES, Follower
+from support.databases.postgres import postgres
+from support.launcher import start_in
+from support.manual import Shell
+from support.topics.broker import Broker
+from support.topics.cluster import Covey
+from support.topics.log import Record
+from support.topics.registry import Registry
+from support.topics.sasl import PASSWORD, USER
 
 SEED = int(os.environ.get("COVEY_DEBEZIUM_SEED", "1"))
 ROUNDS = int(os.environ.get("COVEY_DEBEZIUM_ROUNDS", "6"))

@@ -14,10 +14,10 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from kube import control_plane
-from kube.release import BACKUPS, Release, documented, runbooks
-from kube.sandbox import Sandbox, wait_until
-from manual import ROOT
+from support.kube import control_plane
+from support.kube.release import BACKUPS, Release, documented, runbooks
+from support.kube.sandbox import Sandbox, wait_until
+from support.manual import ROOT
 from test_releases import RELEASES, unpack_binary
 
 import covey
@@ -132,7 +132,7 @@ def test_a_serving_pool_and_alert_receivers_are_added(release: Release) -> None:
 @pytest.mark.parametrize("version", RELEASED_CHARTS)
 def test_a_released_chart_is_upgraded_and_rolled_back(release: Release, version: str, tmp_path: Path) -> None:
     upgrade, roll_back, finalize = RUNBOOKS["Upgrade"]
-    chart = str(Path(__file__).with_name("helm") / f"covey-{version}.tgz")
+    chart = str(Path(__file__).parents[1] / "support" / "helm" / f"covey-{version}.tgz")
     binary = unpack_binary(RELEASED_CHARTS[version], tmp_path)
     release.add_image(version, binary)
     release.use_cli(binary)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
-from launcher import Cluster, Node
+from support.launcher import Cluster, Node
 
 import covey
 from covey.offline import datasets

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import minio_server
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import start_in
-from manual import Shell
+from support import minio_server
+from support.launcher import start_in
+from support.manual import Shell
 from test_backups import KEY, list_backups, populate, prediction, wait_for_next_second
 from test_sources import STORE, VIEW
 

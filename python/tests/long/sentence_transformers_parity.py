@@ -14,7 +14,7 @@ import covey
 
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 # Paragraphs of many lengths, some of which are truncated.
-ARCHITECTURE = (Path(__file__).parents[2] / "ARCHITECTURE.md").read_text(encoding="utf-8")
+ARCHITECTURE = (Path(__file__).parents[3] / "ARCHITECTURE.md").read_text(encoding="utf-8")
 TEXTS = [
     *ARCHITECTURE.split("\n\n")[:70],
     "",

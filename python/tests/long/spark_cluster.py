@@ -13,9 +13,9 @@ from typing import Any
 import pyarrow as pa
 import pyspark
 import pytest
-from card_payments import SCHEMA, declare, deploy, hour, multiset, payments, read
-from manual import block
 from pyspark.sql import SparkSession
+from support.card_payments import SCHEMA, declare, deploy, hour, multiset, payments, read
+from support.manual import block
 
 import covey
 import covey.spark

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 from sklearn.datasets import load_digits
-from zoo.routes import log_flavor, tracking
+from support.zoo.routes import log_flavor, tracking
 
 import covey
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import yaml
-from manual import ROOT, Shell, commands
+from support.manual import ROOT, Shell, commands
 
 import covey
 
@@ -83,13 +83,13 @@ def test_the_chart_rejects_conflicting_values_and_malformed_quantities(shell: Sh
 def test_reused_values_render_like_a_new_installation(shell: Shell, release: str, values: str) -> None:
     # `helm upgrade --reuse-values` makes the same replacement.
     chart = shutil.copytree(ROOT / "deploy/helm", shell.directory / "reused")
-    shutil.copy(ROOT / f"python/tests/helm/values-{release}.yaml", chart / "values.yaml")
+    shutil.copy(ROOT / f"python/tests/support/helm/values-{release}.yaml", chart / "values.yaml")
     options = f"--set image.repository=covey,insecure=true,{values}"
     assert shell.run(f"helm template covey reused {options}") == shell.run(f"{CHART} {options}")
 
 
 def test_every_value_that_the_first_chart_lacks_has_a_fallback() -> None:
-    paths = "deploy/helm/values", "deploy/helm/added-values", "python/tests/helm/values-338050b"
+    paths = "deploy/helm/values", "deploy/helm/added-values", "python/tests/support/helm/values-338050b"
     current, added, first = (yaml.safe_load((ROOT / f"{path}.yaml").read_text()) for path in paths)
     assert first | added == current
 

@@ -19,7 +19,7 @@ import pytest
 import reference
 import yaml
 from dockerfile_parse import DockerfileParser
-from manual import ROOT
+from support.manual import ROOT
 
 import covey
 

@@ -11,8 +11,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from launcher import free_address
-from manual import ROOT, blocks
+from support.launcher import free_address
+from support.manual import ROOT, blocks
 
 EXAMPLE = ROOT / "examples" / "quickstart"
 _DEFAULT = "127.0.0.1:7400"

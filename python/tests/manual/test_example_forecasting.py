@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import date
 from pathlib import Path
 
-from example_scripts import run_example
+from support.example_scripts import run_example
 
 
 def test_ridership_is_backtested_forecast_and_monitored(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pandas as pd
-from example_scripts import run_example
+from support.example_scripts import run_example
 
 
 def test_decisions_are_logged_with_the_features_of_a_training_set(tmp_path: Path) -> None:

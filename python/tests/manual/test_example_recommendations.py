@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pandas as pd
 import pytest
-from example_scripts import run_example
 from sklearn.metrics import ndcg_score
+from support.example_scripts import run_example
 
 import covey
 

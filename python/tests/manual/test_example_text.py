@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from example_scripts import run_example
+from support.example_scripts import run_example
 
 import covey
 

@@ -6,8 +6,8 @@ import re
 
 import pandas as pd
 import pytest
-from launcher import start_in
-from manual import ROOT, Shell, block, blocks, commands
+from support.launcher import start_in
+from support.manual import ROOT, Shell, block, blocks, commands
 
 QUICKSTART = "docs/getting-started/quickstart.md"
 # These pages continue with the quickstart's node, in this order.

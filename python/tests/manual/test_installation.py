@@ -11,8 +11,8 @@ import venv
 from importlib.metadata import distribution
 
 import pytest
-from launcher import free_address
-from manual import ROOT, block
+from support.launcher import free_address
+from support.manual import ROOT, block
 
 import covey
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from manual import ROOT
+from support.manual import ROOT
 
 
 def markdown_files() -> Iterator[Path]:

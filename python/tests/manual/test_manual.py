@@ -5,17 +5,17 @@ from __future__ import annotations
 import re
 import shutil
 
-import environments
 import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import start_in
-from manual import ROOT, Shell, block, commands
+from support import environments
+from support.launcher import start_in
+from support.manual import ROOT, Shell, block, commands
+from support.topics.broker import Broker, Topic
+from support.topics.log import Partition, Record
 from test_guides import TESTED_PAGES, documented_output, files, run_page, run_step, start_node
 from test_sources import python as lake_python
-from topics.broker import Broker, Topic
-from topics.log import Partition, Record
 
 import covey
 

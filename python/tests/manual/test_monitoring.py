@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from launcher import free_address, start_in
-from manual import ROOT, Shell
+from support.launcher import free_address, start_in
+from support.manual import ROOT, Shell
 
 RULE = """
 kind: AlertRule

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pandas as pd
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "flights"
+EXAMPLE = Path(__file__).parents[3] / "examples" / "flights"
 # Runs after the cells. Prints the relative delay rate of high-risk flights and the maximum PSI.
 SUMMARY = """
 risks = february.groupby(february["risk"] > february["risk"].median())["late"].mean()

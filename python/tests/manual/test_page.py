@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from browser import Browser, call_api, needs_chromium, poll
+from support.browser import Browser, call_api, needs_chromium, poll
 
 import covey
 

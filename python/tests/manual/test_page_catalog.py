@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browser import Browser, call_api, needs_chromium, poll
-from launcher import cli, enable_auth, wait_until
-from topics.broker import Broker, Topic
-from topics.log import Partition, Record
+from support.browser import Browser, call_api, needs_chromium, poll
+from support.launcher import cli, enable_auth, wait_until
+from support.topics.broker import Broker, Topic
+from support.topics.log import Partition, Record
 
 import covey
 

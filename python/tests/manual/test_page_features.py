@@ -11,8 +11,8 @@ from urllib.parse import quote
 import numpy as np
 import pandas as pd
 import pytest
-from browser import Browser, assert_displays, call_api, needs_chromium
-from launcher import Node, cli, enable_auth, running, wait_until
+from support.browser import Browser, assert_displays, call_api, needs_chromium
+from support.launcher import Node, cli, enable_auth, running, wait_until
 
 import covey
 

@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from browser import Browser, assert_displays, call_api, displays, needs_chromium
-from launcher import cli, enable_auth, wait_until
 from sklearn.metrics import log_loss
+from support.browser import Browser, assert_displays, call_api, displays, needs_chromium
+from support.launcher import cli, enable_auth, wait_until
 
 import covey
 

@@ -16,9 +16,9 @@ from typing import Any
 
 import numpy as np
 import pytest
-from browser import Browser, assert_displays, call_api, needs_chromium, poll
-from launcher import connect_in, endpoint_in, start_in
-from manual import Shell
+from support.browser import Browser, assert_displays, call_api, needs_chromium, poll
+from support.launcher import connect_in, endpoint_in, start_in
+from support.manual import Shell
 
 import covey
 

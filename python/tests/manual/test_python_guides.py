@@ -10,7 +10,7 @@ from typing import Any, get_args
 
 import pandas as pd
 import pytest
-from manual import ROOT, block, blocks
+from support.manual import ROOT, block, blocks
 
 import covey
 from covey.catalog import documents

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import reference
-from manual import Shell
+from support.manual import Shell
 
 import covey
 

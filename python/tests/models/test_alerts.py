@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import pytest
 import standardwebhooks
-from launcher import start_in
-from manual import Shell
+from support.launcher import start_in
+from support.manual import Shell
 
 SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
 PLAIN_SECRET = "0123456789abcdef"

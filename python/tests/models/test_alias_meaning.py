@@ -5,8 +5,8 @@ import json
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import run
 from sklearn.linear_model import LinearRegression, LogisticRegression
+from support.launcher import run
 from test_project_scope import Caller
 from test_signatures import post
 

@@ -10,7 +10,7 @@ import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli
+from support.launcher import cli
 from test_redeploy import messages
 
 import covey

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli, wait_until
 from scipy import optimize, stats
+from support.launcher import cli, wait_until
 
 import covey
 

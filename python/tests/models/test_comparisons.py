@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import wait_until
 from sklearn.metrics import roc_auc_score
+from support.launcher import wait_until
 
 import covey
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pandas as pd
 import pytest
-from launcher import enable_auth
+from support.launcher import enable_auth
 
 import covey
 

@@ -14,8 +14,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli, enable_auth, running, wait_until
 from sklearn.linear_model import LogisticRegression
+from support.launcher import cli, enable_auth, running, wait_until
 
 import covey
 from covey import Aggregate, Column, Output

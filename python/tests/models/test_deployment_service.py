@@ -8,7 +8,7 @@ from typing import Any
 import lightgbm
 import numpy as np
 import pytest
-from launcher import wait_until
+from support.launcher import wait_until
 
 import covey
 

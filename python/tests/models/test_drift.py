@@ -8,7 +8,7 @@ import numpy as np
 import pandas as pd
 import pytest
 from lightgbm import LGBMRegressor
-from manual import Shell
+from support.manual import Shell
 
 import covey
 

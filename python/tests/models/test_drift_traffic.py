@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli, wait_for
 from lightgbm import LGBMRegressor
-from manual import Shell
+from support.launcher import cli, wait_for
+from support.manual import Shell
 from test_project_scope import Caller
 
 import covey

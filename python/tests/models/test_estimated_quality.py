@@ -11,12 +11,12 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from browser import Browser, assert_displays, needs_chromium
-from launcher import cli, run, wait_for
 from scipy.special import expit
 from scipy.stats import binomtest
 from sklearn import metrics
 from sklearn.linear_model import LinearRegression, LogisticRegression
+from support.browser import Browser, assert_displays, needs_chromium
+from support.launcher import cli, run, wait_for
 
 import covey
 

@@ -11,12 +11,12 @@ import numpy as np
 import pandas as pd
 import pytest
 import test_changes as changes
-from launcher import cli, enable_auth
 from sklearn import metrics
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.neighbors import KNeighborsClassifier
 from sklearn.preprocessing import StandardScaler
 from sklearn.tree import DecisionTreeRegressor
+from support.launcher import cli, enable_auth
 
 import covey
 from covey.offline.training import Trained

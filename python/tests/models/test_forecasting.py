@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli, enable_auth
 from sklearn.metrics import mean_absolute_error, mean_pinball_loss, root_mean_squared_error
+from support.launcher import cli, enable_auth
 
 import covey
 

@@ -13,9 +13,9 @@ import pandas as pd
 import pytest
 from lightgbm import LGBMRegressor
 from numpy.testing import assert_allclose
+from support.zoo.routes import tracking
+from support.zoo.runner import predict
 from xgboost import XGBClassifier, XGBRegressor
-from zoo.routes import tracking
-from zoo.runner import predict
 
 import covey
 

@@ -6,8 +6,8 @@ import warnings
 from pathlib import Path
 
 import pytest
-from launcher import run
 from lightgbm import LGBMRegressor
+from support.launcher import run
 
 import covey
 

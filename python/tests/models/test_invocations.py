@@ -21,14 +21,14 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import free_address, wait_until
 from sklearn.compose import make_column_transformer
 from sklearn.datasets import load_wine
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder, StandardScaler
-from zoo.routes import log_flavor, tracking
-from zoo.runner import predict
+from support.launcher import free_address, wait_until
+from support.zoo.routes import log_flavor, tracking
+from support.zoo.runner import predict
 
 import covey
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-import environments
-from launcher import start_in
-from manual import Shell, block
+from support import environments
+from support.launcher import start_in
+from support.manual import Shell, block
 
 LIBRARIES = ["mlflow-skinny==3.17.2", "scikit-learn==1.9.1", "skops==0.16.0", "pandas==3.1.2"]
 SCRIPT = """

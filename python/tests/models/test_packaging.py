@@ -15,8 +15,8 @@ from typing import Any
 
 import pandas as pd
 import pytest
-from zoo.routes import log_flavor, tracking
-from zoo.runner import predict
+from support.zoo.routes import log_flavor, tracking
+from support.zoo.runner import predict
 
 import covey
 from covey.runtime import user_files

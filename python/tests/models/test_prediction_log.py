@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from launcher import cli, run
+from support.launcher import cli, run
 from test_decisions import deploy
 
 import covey

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import enable_auth
+from support.launcher import enable_auth
 from test_packaging import write_wheel
 
 import covey

@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli, enable_auth, running, wait_until
 from sklearn.linear_model import LinearRegression
+from support.launcher import cli, enable_auth, running, wait_until
 
 import covey
 

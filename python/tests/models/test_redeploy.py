@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pandas as pd
 import pytest
-from launcher import cli, run, wait_until
+from support.launcher import cli, run, wait_until
 from test_deployment_service import define, register, served
 
 import covey

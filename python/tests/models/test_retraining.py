@@ -7,10 +7,10 @@ import uuid
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import wait_for, wait_until
 from scipy import stats
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import log_loss
+from support.launcher import wait_for, wait_until
 
 import covey
 

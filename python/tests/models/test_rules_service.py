@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from launcher import cli, enable_auth, wait_for
+from support.launcher import cli, enable_auth, wait_for
 
 import covey
 from covey import Aggregate, Column, FeatureService, FeatureView, Output, Selection

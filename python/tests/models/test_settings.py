@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-import launcher
 import lightgbm
 import pandas as pd
 import pytest
-from launcher import cli, enable_auth, free_address
+from support import launcher
+from support.launcher import cli, enable_auth, free_address
 from test_changes import DATASET, LIVE, deploy_first_version
 from test_deployment_service import register
 from test_redeploy import messages

@@ -14,10 +14,10 @@ import numpy as np
 import pandas as pd
 import polars as pl
 import pytest
-from launcher import cli, wait_until
 from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer, OneHotEncoder, StandardScaler
+from support.launcher import cli, wait_until
 
 import covey
 

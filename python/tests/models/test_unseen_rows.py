@@ -11,8 +11,8 @@ from sklearn.compose import make_column_transformer
 from sklearn.ensemble import VotingRegressor
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
+from support.zoo.runner import predict
 from xgboost import XGBRegressor
-from zoo.runner import predict
 
 import covey
 from covey.importing import original

@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli
 from lightgbm import LGBMClassifier, LGBMRegressor
+from support.launcher import cli
 
 import covey
 

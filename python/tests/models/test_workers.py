@@ -13,8 +13,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from launcher import cli, wait_until
-from zoo.runner import predict
+from support.launcher import cli, wait_until
+from support.zoo.runner import predict
 
 import covey
 

@@ -7,10 +7,10 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from zoo.cases import CASES, FAMILIES
-from zoo.comparison import DifferenceError, Expected, compare
-from zoo.runner import serve
-from zoo.signatures.runner import Combination, run
+from support.zoo.cases import CASES, FAMILIES
+from support.zoo.comparison import DifferenceError, Expected, compare
+from support.zoo.runner import serve
+from support.zoo.signatures.runner import Combination, run
 
 import covey
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from manual import ROOT
+
+from support.manual import ROOT
 
 
 @contextmanager

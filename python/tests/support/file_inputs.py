@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from launcher import start_in
-from manual import Shell
-from topics.cluster import Covey
+from support.launcher import start_in
+from support.manual import Shell
+from support.topics.cluster import Covey
 
 HEADER = ["card_id", "payment_id", "event_time"]
 DAY = "2026-01-02"

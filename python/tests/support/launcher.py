@@ -30,7 +30,7 @@ from covey.transport import effects
 from covey.v1 import cluster_pb2
 
 if TYPE_CHECKING:
-    from manual import Shell
+    from support.manual import Shell
 
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)

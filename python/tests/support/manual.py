@@ -11,9 +11,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from launcher import free_address
+from support.launcher import free_address
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 # The timeout for a command or condition, allowing for a slow, busy machine.
 _TIMEOUT_SECONDS = 120
 _POLL_SECONDS = 0.1

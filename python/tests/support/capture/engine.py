@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import Any
 
 import jpype
-from databases.postgres import USER
 from pydbzengine import DebeziumEngine
+
+from support.databases.postgres import USER
 
 ENCODINGS = ["json", "json_schema", "avro"]
 # The hyphen makes an Avro namespace that the specification does not allow.

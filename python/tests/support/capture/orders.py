@@ -11,9 +11,9 @@ from datetime import date, timedelta
 from typing import Any
 
 import psycopg
-from databases.postgres import USER
 
-from capture.tables import TABLES, Row
+from support.capture.tables import TABLES, Row
+from support.databases.postgres import USER
 
 # A row of this table ends each round of changes.
 MARKER = "marker"

@@ -5,11 +5,10 @@ from __future__ import annotations
 import json
 import os
 
-from databases.postgres import postgres
-
-from capture.engine import Debezium, Event
-from capture.orders import MARKER, Orders
-from capture.tables import RECORDING, TABLES
+from support.capture.engine import Debezium, Event
+from support.capture.orders import MARKER, Orders
+from support.capture.tables import RECORDING, TABLES
+from support.databases.postgres import postgres
 
 
 def _message(event: Event) -> dict[str, object]:

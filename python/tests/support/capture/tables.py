@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from topics.broker import Broker, Topic
-from topics.cluster import Covey
-from topics.log import Partition, Record
+from support.topics.broker import Broker, Topic
+from support.topics.cluster import Covey
+from support.topics.log import Partition, Record
 
 # For each table, a line with its view, then its events as JSON without a schema, then its final rows.
-RECORDING = Path(__file__).parents[3] / "data/sources/src/kafka/rows/recording.jsonl"
+RECORDING = Path(__file__).parents[4] / "data/sources/src/kafka/rows/recording.jsonl"
 COLUMNS = {
     "status": "string",
     "amount": "float64",

@@ -14,9 +14,9 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
-import minio_server
-from launcher import free_address
-from manual import Shell
+from support import minio_server
+from support.launcher import free_address
+from support.manual import Shell
 
 from .proxy import Proxy
 

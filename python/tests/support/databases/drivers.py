@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from environments import cached
+from support.environments import cached
 
 NAMES = ("postgresql", "sqlite")
 

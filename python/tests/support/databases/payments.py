@@ -12,10 +12,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import launcher
 import pyarrow as pa
 
 import covey
+from support import launcher
 
 from .drivers import driver_flags
 from .postgres import USER, Postgres

@@ -64,7 +64,9 @@ def start(sandbox: Sandbox) -> None:
     sandbox.start("kube-scheduler", f"kube-scheduler {options}")
     sandbox.write("cluster.yaml", yaml.safe_dump_all([_STORAGE_CLASS, *map(_host, ZONES)]))
     sandbox.run("kubectl create --filename cluster.yaml")
-    sandbox.start("runner", f"env PYTHONPATH={Path(__file__).parents[1]} {sys.executable} -m kube.runner")
+    sandbox.start(
+        "runner", f"env PYTHONPATH={Path(__file__).parents[2]} {sys.executable} -m support.kube.runner"
+    )
 
 
 def add_image(sandbox: Sandbox, image: str, binary: Path) -> None:

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import lightgbm
-import minio_server
 import numpy as np
-from manual import ROOT, commands
+
+from support import minio_server
+from support.manual import ROOT, commands
 
 from . import control_plane, volumes
 from .sandbox import GATEWAY, Sandbox, wait_until

@@ -7,8 +7,8 @@ import random
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 
-from launcher import Cluster
-from manual import Shell
+from support.launcher import Cluster
+from support.manual import Shell
 
 from .operations import CARDS, OPERATIONS, Operation, Writer
 from .view import View, as_stored, converge

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime, timezone
 from typing import TypeVar
 
-from manual import Shell
+from support.manual import Shell
 
 from .worker import Row
 

@@ -30,7 +30,7 @@ class Worker:
     def __init__(self, python: Path) -> None:
         self._process = subprocess.Popen(
             [str(python), "-B", "-m", __name__],
-            cwd=Path(__file__).parents[1],
+            cwd=Path(__file__).parents[2],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )

@@ -7,9 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum
 
-from launcher import CheckError
-
 import covey
+from support.launcher import CheckError
 
 _thread = threading.local()
 

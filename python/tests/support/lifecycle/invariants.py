@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pyarrow as pa
-from launcher import Cluster, eventually
 
 import covey
 from covey.deployments.serving import Predictions
 from covey.offline import datasets
 from covey.registry import artifacts
 from covey.v1 import cluster_pb2, registry_pb2, serving_pb2
+from support.launcher import Cluster, eventually
 
 from .checks import Invariant, equal, require, succeeds
 from .project import FEED_KEY, KEYS, Point, Project

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from launcher import Cluster
+from support.launcher import Cluster
 
 from . import invariants, operations
 from .events import invariants as event_invariants

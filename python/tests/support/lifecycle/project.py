@@ -9,11 +9,10 @@ from collections.abc import Sequence
 from datetime import datetime, timezone
 from typing import Any, cast
 
-from launcher import Cluster
-
 import covey
 from covey.definitions.catalog import Function
 from covey.v1 import features_pb2
+from support.launcher import Cluster
 
 from .reference import DAY, HOUR, LIFETIME, TICK, Definitions, Deployment, Event, State, Vector
 

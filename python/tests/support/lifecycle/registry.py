@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
-from launcher import Cluster
+from support.launcher import Cluster
 
 from .project import Project
 from .reference import State

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from launcher import CheckError, Cluster
+from support.launcher import CheckError, Cluster
 
 from . import invariants
 from .checks import Invariant, ViolationError, record_warning, succeeds

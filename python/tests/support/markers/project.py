@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-from launcher import wait_until
 from sklearn.linear_model import LinearRegression
 from test_dead_letters import write
 
 import covey
 from covey import Aggregate, Column, Selection
+from support.launcher import wait_until
 
 from .marker import LABEL, NUMBERS, OBJECT, OTHER, PERSON, PII, ROWS, RUNS, SCHEMA, Level, Marker
 from .wire import Fields, Session

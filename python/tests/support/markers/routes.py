@@ -12,7 +12,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-_ACCESS = Path(__file__).parents[3] / "proto" / "src" / "access"
+_ACCESS = Path(__file__).parents[4] / "proto" / "src" / "access"
 _ROW = re.compile(r'\b(?:row|public|authenticated)\(\s*"([^"]+)"')
 _RPC_WITH_RULES = re.compile(r"^  rpc (\w+)\([^;{]*{\n", re.MULTILINE)
 # The field numbers of a reflection request, and of its response.

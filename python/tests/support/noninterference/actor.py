@@ -10,9 +10,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import launcher
 from google.protobuf.json_format import MessageToDict
-from markers.wire import Exchange, Fields, Session, credentials, encoded, full_route
+
+from support import launcher
+from support.markers.wire import Exchange, Fields, Session, credentials, encoded, full_route
 
 from .data import SECRET
 from .observation import Observer

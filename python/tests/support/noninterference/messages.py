@@ -7,7 +7,8 @@ import json
 
 import pyarrow as pa
 import pyarrow.parquet as pq
-from markers.wire import Fields, encoded
+
+from support.markers.wire import Fields, encoded
 
 from .data import DAY, Rows, micros, requests
 

@@ -15,8 +15,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 from google.protobuf.json_format import MessageToDict
-from markers.content import embedded
-from markers.wire import Exchange, Fields
+
+from support.markers.content import embedded
+from support.markers.wire import Exchange, Fields
 
 from . import variable
 from .data import day, micros

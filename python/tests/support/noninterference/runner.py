@@ -11,11 +11,11 @@ from itertools import product
 from pathlib import Path
 from typing import TypeAlias
 
-from launcher import enable_auth, run
-from markers.wire import Session, Wire
 from test_project_scope import token_fields
 
 import covey
+from support.launcher import enable_auth, run
+from support.markers.wire import Session, Wire
 
 from .actor import Actor, Step, Transcript
 from .observation import differences

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from markers.wire import Fields
+from support.markers.wire import Fields
 
 from .actor import Actor, wait_for
 from .data import micros

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from struct import calcsize, pack, unpack
 from typing import Any
 
-from topics.log import PRODUCER_ID, Partition
-from topics.sasl import MECHANISMS, Login
+from support.topics.log import PRODUCER_ID, Partition
+from support.topics.sasl import MECHANISMS, Login
 
 FETCH, LIST_OFFSETS, METADATA, HANDSHAKE, API_VERSIONS, AUTHENTICATE = 1, 2, 3, 17, 18, 36
 _VERSIONS = {

@@ -10,9 +10,9 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
-from manual import Shell
 
-from topics.log import MILLIS
+from support.manual import Shell
+from support.topics.log import MILLIS
 
 # The mock creates this many partitions.
 PARTITIONS = 4

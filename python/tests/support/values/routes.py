@@ -17,13 +17,13 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
-from launcher import cli, run, wait_for
 from pyarrow import flight
 
 import covey
 from covey.spark.cluster import Cluster
 from covey.spark.exchange import Exchange
 from covey.spark.writing import Write
+from support.launcher import cli, run, wait_for
 
 AS_OF = "2026-06-01"
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from launcher import eventually
-
 from covey.deployments.serving import Predictions
+from support.launcher import eventually
 
 from ..checks import Invariant, equal, succeeds
 from ..reference import HOUR

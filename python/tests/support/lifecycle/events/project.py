@@ -10,11 +10,11 @@ from datetime import datetime
 from typing import Any, cast
 
 import pyarrow as pa
-from launcher import Cluster
 
 import covey
 from covey.definitions.catalog import Function
 from covey.v1 import features_pb2
+from support.launcher import Cluster
 
 from ..project import timestamp
 from ..reference import DAY, LIFETIME, Vector

@@ -5,9 +5,8 @@ from __future__ import annotations
 import copy
 import tempfile
 
-from launcher import eventually
-
 import covey
+from support.launcher import eventually
 
 from ..invariants import check_features, check_feed
 from ..project import FEED_KEY, KEYS, Project, timestamp

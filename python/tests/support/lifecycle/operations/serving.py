@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from launcher import NODES, eventually
-
 import covey
 from covey.v1 import registry_pb2, serving_pb2
+from support.launcher import NODES, eventually
 
 from ..checks import Invariant, equal, require
 from ..invariants import cannot_serve

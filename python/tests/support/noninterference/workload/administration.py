@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from markers.wire import credentials
 from test_project_scope import token_fields
+
+from support.markers.wire import credentials
 
 from .. import tasks
 from ..actor import Actor, wait_for

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from markers.wire import Fields
+from support.markers.wire import Fields
 
 from .. import tasks
 from ..actor import Actor, wait_for

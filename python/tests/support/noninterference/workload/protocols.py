@@ -6,7 +6,8 @@ import json
 from collections.abc import Collection
 
 import pyarrow as pa
-from markers.wire import Fields, encoded
+
+from support.markers.wire import Fields, encoded
 
 from .. import tasks
 from ..actor import Actor

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
-from launcher import eventually
+from support.launcher import eventually
 
 from ...checks import Invariant, equal
 from ..invariants import check_log

@@ -6,9 +6,8 @@ import random
 from dataclasses import replace
 from datetime import datetime, timezone
 
-from launcher import eventually
-
 import covey
+from support.launcher import eventually
 
 from ..definitions import SHOP
 from ..delta import DeltaTable
