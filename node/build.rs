@@ -17,7 +17,8 @@ fn main() {
 
 /// Whether an empty program links with this flag. GNU ld, for example, rejects it.
 fn links_with(flag: &str) -> io::Result<bool> {
-    let (directory, flags) = (variable("OUT_DIR"), variable("CARGO_ENCODED_RUSTFLAGS"));
+    let directory = variable("OUT_DIR");
+    let flags = variable("CARGO_ENCODED_RUSTFLAGS");
     let source = Path::new(&directory).join("probe.rs");
     fs::write(&source, "fn main() {}")?;
     let output = Command::new(variable("RUSTC"))

@@ -199,7 +199,8 @@ impl Access {
         }
         match (&context.ca, &context.certificate) {
             (Some(ca), own) => {
-                let (ca, own) = (ca.clone(), own.clone());
+                let ca = ca.clone();
+                let own = own.clone();
                 client = client.tls(Identity::open(Files { ca, own })?);
             }
             (None, Some(_)) => {
@@ -217,7 +218,8 @@ impl Access {
 /// Whether a certificate and its key are readable, unexpired and signed by the CA.
 pub(crate) fn is_usable(certificate: &(PathBuf, PathBuf), ca: Option<&Path>) -> bool {
     let subject = ca.and_then(|ca| {
-        let (ca, own) = (ca.to_owned(), Some(certificate.clone()));
+        let ca = ca.to_owned();
+        let own = Some(certificate.clone());
         Identity::open(Files { ca, own }).ok()?.subject()
     });
     subject.is_some_and(|it| it.expires_at > now().micros() / 1_000_000)

@@ -21,7 +21,8 @@ pub(crate) fn split(
     metrics: &BTreeMap<String, f64>,
     output: Output,
 ) -> (Map<String, Json>, Map<String, Json>) {
-    let (mut holdout, mut in_sample) = (Map::new(), Map::new());
+    let mut holdout = Map::new();
+    let mut in_sample = Map::new();
     for (name, value) in format(metrics, output) {
         match name.strip_prefix(HOLDOUT) {
             Some(name) => holdout.insert(name.to_owned(), value),

@@ -64,7 +64,8 @@ impl Session {
         let client = session.client(offered.scopes)?;
         let tokens = if client.has_device_login().await.map_err(provider_error)? {
             let login = client.start_device_login().await.map_err(provider_error)?;
-            let (url, code) = (login.url(), login.user_code());
+            let url = login.url();
+            let code = login.user_code();
             print_notice(&format!("open {url} in a browser, and confirm the code {code}"));
             client.finish_device_login(&login).await
         } else {

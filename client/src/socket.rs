@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn only_headers_without_their_body_yield() {
-        let (mut socket, mut context) = (socket(), Context::from_waker(Waker::noop()));
+        let mut socket = socket();
+        let mut context = Context::from_waker(Waker::noop());
         let mut writes = |bytes: &[u8]| Pin::new(&mut socket).poll_write(&mut context, bytes).is_ready();
         let request = [HEADERS, DATA].concat();
         assert!(writes(&request));

@@ -152,7 +152,8 @@ impl Shared {
             request.headers_mut().entry(AUTHORIZATION).or_insert(token);
         }
         let path = request.uri().path();
-        let (sends, receives) = (CLIENT_STREAMS.contains(&path), SERVER_STREAMS.contains(&path));
+        let sends = CLIENT_STREAMS.contains(&path);
+        let receives = SERVER_STREAMS.contains(&path);
         self.complete(request.headers_mut(), sends || receives);
         if sends || !(self.settings.retries || self.settings.waits_while_busy) {
             let node = self.preferred.load(Ordering::Relaxed);
@@ -161,7 +162,8 @@ impl Shared {
         let deadline = timeout_of(request.headers()).map(|timeout| Instant::now() + timeout);
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let (started, mut attempts) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut attempts = 0;
         loop {
             let node = self.preferred.load(Ordering::Relaxed);
             let result = send_to(&self.nodes[node], again(&head, body.clone(), deadline)).await;

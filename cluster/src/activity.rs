@@ -46,8 +46,10 @@ mod tests {
 
     #[test]
     fn each_cursor_sees_each_change_once() {
-        let (activity, [one, two]) = (Activity::default(), [1, 2].map(GroupId::new));
-        let (mut early, mut late) = (ActivityCursor::default(), ActivityCursor::default());
+        let activity = Activity::default();
+        let [one, two] = [1, 2].map(GroupId::new);
+        let mut early = ActivityCursor::default();
+        let mut late = ActivityCursor::default();
         [two, one, two]
             .into_iter()
             .for_each(|group| activity.record(group));

@@ -154,7 +154,8 @@ pub(crate) async fn call_leader<C: LeaderCall>(
             }
             Outcome::Rejected(reason) => return Err(Error::Rejected { group, reason }),
             Outcome::Ahead(ahead) if search.indeterminate == 0 => {
-                let (node, leader) = (inner.identity.node, target);
+                let node = inner.identity.node;
+                let leader = target;
                 return Err(Error::ClockAhead {
                     group,
                     node,
@@ -196,7 +197,8 @@ async fn wait_for_election(inner: &Inner, group: GroupId, until: Instant) -> Opt
         tokio::time::sleep_until(until).await;
         return None;
     };
-    let (before, mut metrics) = (replica.leader(), replica.metrics());
+    let before = replica.leader();
+    let mut metrics = replica.metrics();
     loop {
         let changed = tokio::time::timeout_at(until, metrics.changed()).await;
         let leader = replica.leader().filter(|leader| Some(*leader) != before);

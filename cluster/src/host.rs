@@ -262,7 +262,8 @@ impl Host {
         entry: Bytes,
         deadline: impl Into<Instant> + Send,
     ) -> Result<Committed, Error> {
-        let (bytes, limit) = (entry.len(), self.inner.config.entry_bytes_max);
+        let bytes = entry.len();
+        let limit = self.inner.config.entry_bytes_max;
         if bytes > limit {
             return Err(Error::TooLarge { group, bytes, limit });
         }
@@ -272,7 +273,8 @@ impl Host {
             entry,
             request,
         };
-        let (fence, deadline) = (&self.inner.transport.fence, deadline.into());
+        let fence = &self.inner.transport.fence;
+        let deadline = deadline.into();
         fence.check(group, deadline).await?;
         let committed = call_leader(&self.inner, group, &proposal, deadline).await?;
         // The process may have been paused since.

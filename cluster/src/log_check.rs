@@ -21,7 +21,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Verifies the logs of all groups that are open, one after the other, until the host shuts down or is dropped.
 pub(crate) fn start(inner: &Arc<Inner>) {
     let groups = inner.replicas().iter().map(|replica| replica.group).collect();
-    let (bytes_per_second, mut closing) = (inner.config.log_check_bytes_per_second, inner.closing());
+    let bytes_per_second = inner.config.log_check_bytes_per_second;
+    let mut closing = inner.closing();
     let inner = Arc::downgrade(inner);
     tokio::spawn(async move {
         tokio::select! {

@@ -267,7 +267,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // A rejected job drops its callback without calling it, so the library's callback is kept until a job is accepted.
         let callback = Arc::new(Mutex::new(Some(callback)));
         loop {
-            let (waiting, corruption) = (Arc::clone(&callback), self.corruption.clone());
+            let waiting = Arc::clone(&callback);
+            let corruption = self.corruption.clone();
             let done: WriteCallback = Box::new(move |outcome| {
                 let callback = waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
                 if let Some(callback) = callback {

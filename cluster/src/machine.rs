@@ -45,7 +45,8 @@ pub struct ClockAhead {
 
 impl fmt::Display for ClockAhead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (by, limit) = (self.by.as_secs_f64(), self.limit.as_secs_f64());
+        let by = self.by.as_secs_f64();
+        let limit = self.limit.as_secs_f64();
         write!(f, "{by:.1} s ahead, and the limit is {limit:.1} s")
     }
 }

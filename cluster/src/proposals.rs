@@ -119,7 +119,8 @@ impl Proposals {
     fn next_round(&self) -> Vec<Proposal> {
         let mut queue = self.lock();
         queue.waiting.retain(|proposal| !proposal.reply.is_closed());
-        let (mut round, mut bytes) = (Vec::new(), 0);
+        let mut round = Vec::new();
+        let mut bytes = 0;
         while let Some(proposal) = queue.waiting.front()
             && round.len() < self.entries_max
             && (round.is_empty() || bytes + proposal.request.bytes() <= self.bytes_max)

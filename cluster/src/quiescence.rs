@@ -226,7 +226,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_heartbeat_forbids_votes_for_a_lease_and_pauses_the_timer_for_an_election_timeout_more() {
-        let (quiescence, config) = (following(), HostConfig::default());
+        let quiescence = following();
+        let config = HostConfig::default();
         assert!(!quiescence.renew(LATER));
         assert!(quiescence.renew(LEADER));
         advance(config.election_max).await;
@@ -256,7 +257,8 @@ mod tests {
 
     #[tokio::test]
     async fn regular_heartbeats_continue_until_every_member_acknowledges_idle_ones() {
-        let (quiescence, now) = (following(), Instant::now());
+        let quiescence = following();
+        let now = Instant::now();
         let quiesce = |leader, at| quiescence.quiesce(leader, [2, 3].into_iter(), at);
         quiescence.record_ack(2, LEADER, now);
         assert!(!quiesce(LEADER, now), "an older release never responds");
@@ -272,7 +274,8 @@ mod tests {
 
     #[tokio::test]
     async fn leader_is_not_idle_after_a_request_a_lost_lease_or_a_transfer() {
-        let (quiescence, now) = (following(), Instant::now());
+        let quiescence = following();
+        let now = Instant::now();
         let later = now + Duration::from_secs(60);
         assert!(!quiescence.is_idle(LEADER, now, now));
         assert!(!quiescence.is_idle(LEADER, now, later));

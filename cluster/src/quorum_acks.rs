@@ -95,10 +95,12 @@ mod tests {
 
     #[tokio::test]
     async fn quorum_time_is_that_of_the_latest_majority() {
-        let (acks, start) = (QuorumAcks::default(), Instant::now());
+        let acks = QuorumAcks::default();
+        let start = Instant::now();
         // All of these times are in the past when the quorum is computed.
         let at = |nanos| start + Duration::from_nanos(nanos);
-        let (three, five) = (members(&[&[1, 2, 3]]), members(&[&[1, 2, 3, 4, 5]]));
+        let three = members(&[&[1, 2, 3]]);
+        let five = members(&[&[1, 2, 3, 4, 5]]);
         assert_eq!(acks.quorum(LEADER, &three), None, "no acks yet");
         acks.record(2, LEADER, at(5));
         assert_eq!(acks.quorum(LEADER, &three), Some(at(5)));

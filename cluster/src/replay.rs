@@ -83,10 +83,13 @@ pub fn replay(plan: PlanFn, state: &GroupState, entries: &[Bytes], until: Timest
         .applied()
         .map_err(Error::storage("read the position", group))?;
     let (before, membership) = codec::load_applied(applied.as_ref())?;
-    let (mut batch, mut last, mut is_complete) = (state.batch(), before, true);
+    let mut batch = state.batch();
+    let mut last = before;
+    let mut is_complete = true;
     for stored in entries {
         let entry = codec::load_entry(stored)?;
-        let (id, next) = (entry.log_id, last.map_or(0, |last| last.index + 1));
+        let id = entry.log_id;
+        let next = last.map_or(0, |last| last.index + 1);
         if id.index < next {
             continue;
         }

@@ -115,12 +115,14 @@ impl Replica {
     ) -> Result<Arc<Self>, Error> {
         let stores = &inner.stores;
         let (snapshots, machine) = open_state(inner, group, corruption).await?;
-        let (applied, member_at) = (machine.applied(), machine.member_at());
+        let applied = machine.applied();
+        let member_at = machine.member_at();
         let log = stores.raftdb.group(group);
         // A state that was lost as a whole is restored from the snapshot, if there is one.
         let saved = snapshots.saved().and_then(|saved| saved.meta.last_log_id);
         check_no_gap(&log, machine.last_applied().max(saved), corruption)?;
-        let (flush, append_bytes_max) = (inner.flush.clone(), inner.config.append_bytes_max);
+        let flush = inner.flush.clone();
+        let append_bytes_max = inner.config.append_bytes_max;
         let log_store = LogStore::new(log.clone(), flush, corruption.clone(), append_bytes_max);
         let network = NetworkFactory::new(Arc::clone(&inner.transport), group);
         let shared = network.clone();

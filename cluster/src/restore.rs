@@ -72,7 +72,8 @@ pub fn reinitialize(
     let written = written.and_then(|()| statedb.flush());
     written.map_err(Error::storage("write the state", group))?;
 
-    let (log, vote) = (raftdb.group(group), own_vote(last.leader_id.term, me));
+    let log = raftdb.group(group);
+    let vote = own_vote(last.leader_id.term, me);
     submit_durably(group, |done| log.save_vote(codec::store_vote(&vote), done))?;
     let marker: Bytes = codec::store_log_id(&last);
     submit_durably(group, |done| log.purge(last.index, marker, done))

@@ -117,12 +117,16 @@ mod tests {
     #[tokio::test]
     async fn callers_share_the_next_round() {
         let rounds: Arc<Rounds<u64>> = Rounds::new(10);
-        let (calls, gate) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
+        let calls = Arc::new(AtomicU64::new(0));
+        let gate = Arc::new(Semaphore::new(0));
         let call = || {
-            let (rounds, calls, gate) = (Arc::clone(&rounds), Arc::clone(&calls), Arc::clone(&gate));
+            let rounds = Arc::clone(&rounds);
+            let calls = Arc::clone(&calls);
+            let gate = Arc::clone(&gate);
             tokio::spawn(async move {
                 let operation = move || {
-                    let (calls, gate) = (Arc::clone(&calls), Arc::clone(&gate));
+                    let calls = Arc::clone(&calls);
+                    let gate = Arc::clone(&gate);
                     async move {
                         let number = calls.fetch_add(1, Ordering::SeqCst);
                         gate.acquire().await.unwrap().forget();

@@ -112,7 +112,8 @@ impl RoundScheduler {
     async fn join(self: &Arc<Self>) -> BatchSlot {
         let (sender, mut slot) = oneshot::channel();
         let (number, until) = {
-            let (mut state, now) = (self.lock(), Instant::now());
+            let mut state = self.lock();
+            let now = Instant::now();
             if state.start.is_some_and(|start| start > now) {
                 return self.add_round(&mut state, now);
             }
@@ -134,7 +135,8 @@ impl RoundScheduler {
         if state.number != number {
             return;
         }
-        let (waiting, start) = (std::mem::take(&mut state.waiting), Instant::now() + pause);
+        let waiting = std::mem::take(&mut state.waiting);
+        let start = Instant::now() + pause;
         state.begin(start, self.timeout(), waiting.len());
         let paused_until = (!pause.is_zero()).then_some(start);
         state.open_until = paused_until;
@@ -157,8 +159,10 @@ impl RoundScheduler {
 impl State {
     fn begin(&mut self, start: Instant, timeout: Duration, rounds: usize) {
         self.number += 1;
-        (self.start, self.until) = (Some(start), Some(start + timeout));
-        (self.size, self.in_flight) = (rounds, rounds);
+        self.start = Some(start);
+        self.until = Some(start + timeout);
+        self.size = rounds;
+        self.in_flight = rounds;
     }
 
     const fn is_finished(&self) -> bool {
@@ -243,12 +247,14 @@ mod tests {
     async fn queued_rounds_start_together_after_current_batch() {
         let [first, second, third] = members();
         let slot = first.next().await;
-        let (mut second, mut third) = (Box::pin(second.next()), Box::pin(third.next()));
+        let mut second = Box::pin(second.next());
+        let mut third = Box::pin(third.next());
         assert!(poll!(&mut second).is_pending());
         assert!(poll!(&mut third).is_pending());
         assert!(!first.is_alone());
         drop(slot);
-        let (second, third) = (second.now_or_never().unwrap(), third.now_or_never().unwrap());
+        let second = second.now_or_never().unwrap();
+        let third = third.now_or_never().unwrap();
         assert_eq!(second.number, third.number);
 
         // The next one waits for both of them.

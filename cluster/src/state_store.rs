@@ -341,7 +341,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             let reason = format!("it ends at {last_applied:?} instead of {:?}", meta.last_log_id);
             return Err(Error::decode("snapshot", reason).into());
         }
-        let (state, corruption) = (self.state.clone(), self.corruption.clone());
+        let state = self.state.clone();
+        let corruption = self.corruption.clone();
         let installed = on_disk(move || {
             state
                 .install(&files.manifest, files.path())
@@ -362,7 +363,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         if saved.is_some() || self.position.last.is_none() {
             return Ok(saved.map(into_raft));
         }
-        let (state, snapshots) = (self.state.clone(), Arc::clone(&self.snapshots));
+        let state = self.state.clone();
+        let snapshots = Arc::clone(&self.snapshots);
         let meta = self.position.meta();
         let snapshot = on_disk(move || Ok(snapshots.for_transfer(meta, &state)?)).await?;
         Ok(Some(into_raft(snapshot)))

@@ -36,7 +36,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
         let dir = tempfile::tempdir().unwrap();
         let raftdb = RaftDb::open(&dir.path().join("raft"), RaftDbConfig::default()).unwrap();
         let statedb = StateDb::open(&dir.path().join("state"), StateDbConfig::default()).unwrap();
-        let (log, corruption) = (raftdb.group(group), CorruptionTracker::default());
+        let log = raftdb.group(group);
+        let corruption = CorruptionTracker::default();
         let snapshots = SnapshotStore::open(
             &dir.path().join("snapshots"),
             log,

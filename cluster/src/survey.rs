@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn group_is_lost_only_if_no_replica_can_be_elected() {
-        let (three, joint): (&[&[u64]], &[&[u64]]) = (&[&[1, 2, 3]], &[&[1, 2, 3], &[1, 4, 5]]);
+        let three: &[&[u64]] = &[&[1, 2, 3]];
+        let joint: &[&[u64]] = &[&[1, 2, 3], &[1, 4, 5]];
         assert!(survey(&[]).is_lost());
         assert!(survey(&[(1, (2, 9), three)]).is_lost());
         assert!(

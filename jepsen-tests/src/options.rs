@@ -130,7 +130,8 @@ impl Options {
             JepsenCommand::Plan(schedule) => {
                 let kinds = schedule.kinds()?;
                 for step in plan(schedule.seed(), &kinds, schedule.length()) {
-                    let (kind, from) = (step.kind.name(), step.at_ms);
+                    let kind = step.kind.name();
+                    let from = step.at_ms;
                     println!(
                         "{:3}  {kind:10} {from:7} ms, for {} ms",
                         step.number, step.lasts_ms
@@ -241,7 +242,8 @@ impl Run {
             let groups = self.groups.unwrap_or(4);
             return Ok((groups, groups));
         }
-        let (groups, split_to) = (self.groups.unwrap_or(1), self.split_to);
+        let groups = self.groups.unwrap_or(1);
+        let split_to = self.split_to;
         ensure!(
             split_to.is_power_of_two() && split_to > groups,
             "--split-to: {split_to} is not a power of two above the {groups} initial groups"
@@ -280,7 +282,9 @@ impl Soak {
     async fn execute(&self) -> Result<bool> {
         let end = tokio::time::Instant::now() + Duration::from_secs_f64(self.hours * 3_600.0);
         let first = self.run.schedule.seed();
-        let (mut passed, mut number, mut aborts) = (true, 0, 0);
+        let mut passed = true;
+        let mut number = 0;
+        let mut aborts = 0;
         while tokio::time::Instant::now() < end && aborts < ABORTS_MAX {
             let mut run = self.run.clone();
             let seed = first.wrapping_add(number);

@@ -111,7 +111,9 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
         .extend(errors.iter().map(|error| format!("{error:#}")));
     run.compare_replicas().await?;
     run.fleet.stop().await;
-    let (history, verdict, injected) = (run.recorder.history()?, run.verdict, run.injected);
+    let history = run.recorder.history()?;
+    let verdict = run.verdict;
+    let injected = run.injected;
     write_json(&output.join(FAULTS), &injected)?;
     conclude(
         output,

@@ -70,7 +70,8 @@ fn list_check_detects_lost_and_duplicate_items_and_broken_chains() {
     let kind = WorkloadKind::Append;
     let append = |item| (Call::Append { item }, ok(OpResponse::Done));
     let read = |items: &[u64], previous: &[u64]| {
-        let (items, previous) = (items.to_vec(), previous.to_vec());
+        let items = items.to_vec();
+        let previous = previous.to_vec();
         (LINEARIZABLE, ok(OpResponse::Items { items, previous }))
     };
     assert!(analyze(kind, &[append(1), append(2), read(&[1, 2], &[0, 1])]).passes());

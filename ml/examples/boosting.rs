@@ -39,7 +39,8 @@ fn main() {
         let [training, test] = if path == "made" { generate() } else { read(&path) };
         println!("{path}: {} rows", training.rows());
         let model = Model::new(train(&training).artifact).unwrap();
-        let (labels, predictions) = (test.floats(LABEL).unwrap(), model.predict(&test).unwrap());
+        let labels = test.floats(LABEL).unwrap();
+        let predictions = model.predict(&test).unwrap();
         let auc = metrics::auc(labels, &predictions).unwrap();
         let loss = metrics::log_loss(labels, &predictions).unwrap();
         let digest = Sha256::digest(model.artifact().to_bytes().unwrap());
@@ -148,7 +149,8 @@ fn train(rows: &Frame) -> TrainedModel {
         }
         println!("{}: {:.3} s", task.name(), started.elapsed().as_secs_f64());
     }
-    let (started, trained) = (Instant::now(), trainer.trained().unwrap().clone());
+    let started = Instant::now();
+    let trained = trainer.trained().unwrap().clone();
     let report = execute(&Task::Report {
         spec: trainer.spec().clone(),
         artifact: trained.artifact,

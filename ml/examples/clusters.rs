@@ -17,7 +17,8 @@ fn main() {
     let mut arguments = std::env::args()
         .skip(1)
         .map(|argument| argument.parse::<usize>().unwrap());
-    let (rows, clusters) = (arguments.next().unwrap(), arguments.next().unwrap());
+    let rows = arguments.next().unwrap();
+    let clusters = arguments.next().unwrap();
     let spread =
         |row: usize, column: usize| ((row + 1) as f64 * (0.618_033_988 + column as f64 * 0.0713)).fract();
     let number = |row: usize, column: usize| spread(row, column) + (row % 7 * (column + 1) % 5) as f64;

@@ -44,7 +44,8 @@ struct Trial {
 
 impl Rows {
     fn sample(&self, model: &str, range: Range<usize>) -> Sample<'_> {
-        let (labels, scores) = (&self.labels[range.clone()], &self.scores[model][range.clone()]);
+        let labels = &self.labels[range.clone()];
+        let scores = &self.scores[model][range.clone()];
         Sample {
             entities: &self.entities[range.clone()],
             times: &self.times[range],

@@ -213,7 +213,9 @@ impl Algorithm {
 
     /// A function that returns the reason if a label is invalid for this algorithm.
     pub(crate) fn label_check(&self) -> impl Fn(f64) -> Option<&'static str> {
-        let (has_classes, base, output) = (!self.classes().is_empty(), self.base(), self.output());
+        let has_classes = !self.classes().is_empty();
+        let base = self.base();
+        let output = self.output();
         move |label: f64| match (base, output) {
             _ if has_classes => None,
             (Algorithm::GrownTrees { settings, .. }, _) => settings.objective.label_error(label),

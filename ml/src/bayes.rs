@@ -44,7 +44,8 @@ impl ClassMoments {
         };
         let mut moments = vec![zero; classes];
         for (row, label) in labels.iter().enumerate() {
-            let (class, row) = (&mut moments[*label as usize], design.row(row));
+            let class = &mut moments[*label as usize];
+            let row = design.row(row);
             class.rows += 1;
             for (sum, value) in class.means.iter_mut().zip(row.numeric) {
                 *sum += value;
@@ -81,7 +82,8 @@ impl ClassMoments {
             let columns = moments.0.first().map_or(0, |class| class.means.len());
             moments.0.len() * columns
         };
-        let (expected, actual) = (shape(self), shape(next));
+        let expected = shape(self);
+        let actual = shape(next);
         if expected != actual {
             return Err(Error::Shape {
                 what: "moments of the classes",
@@ -170,7 +172,8 @@ impl Moments {
         if next.rows == 0 {
             return;
         }
-        let (own, other) = (self.rows as f64, next.rows as f64);
+        let own = self.rows as f64;
+        let other = next.rows as f64;
         let columns = self.means.iter_mut().zip(&mut self.deviations);
         let others = next.means.iter().zip(&next.deviations);
         for ((mean, deviation), (next_mean, next_deviation)) in columns.zip(others) {

@@ -60,7 +60,8 @@ impl Clustering {
 
     /// The sample from which to choose the initial centres, or `None` once they are chosen.
     pub fn initial_sample(&self) -> Option<SeedingSample> {
-        let (seed, share) = (self.seed, self.share);
+        let seed = self.seed;
+        let share = self.share;
         self.centres.is_empty().then_some(SeedingSample { seed, share })
     }
 
@@ -228,7 +229,8 @@ mod tests {
 
     #[test]
     fn cached_worker_state_does_not_change_the_result() {
-        let (rows, ends) = (rows(3_000), [0, 700, 2_100, 3_000]);
+        let rows = rows(3_000);
+        let ends = [0, 700, 2_100, 3_000];
         let designs = || ends.windows(2).map(|ends| design(&rows, ends[0]..ends[1]));
         let run = |cached: bool| {
             let mut clustering = Clustering::new(7, 100, 3, 3_000).unwrap();
@@ -256,7 +258,8 @@ mod tests {
         let result = run(true);
         assert_eq!(result, run(false));
         assert!(result.rounds() > 3, "{} rounds", result.rounds());
-        let (mut expected, mut dense) = (0.0, vec![0.0; 5]);
+        let mut expected = 0.0;
+        let mut dense = vec![0.0; 5];
         for design in designs() {
             for row in 0..design.rows() {
                 design.row(row).write_dense(&mut dense);

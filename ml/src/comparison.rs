@@ -167,10 +167,8 @@ impl Criterion {
     /// # Errors
     /// [`Error::Shape`] if the samples differ in size, and those of [`Metric::estimate`].
     pub fn paired(&self, candidate: &Sample<'_>, baseline: &Sample<'_>) -> Result<Comparison> {
-        let (new, old) = (
-            self.metric.influence(candidate)?,
-            self.metric.influence(baseline)?,
-        );
+        let new = self.metric.influence(candidate)?;
+        let old = self.metric.influence(baseline)?;
         if new.terms.len() != old.terms.len() {
             return Err(Error::Shape {
                 what: "the candidate's sample",
@@ -179,10 +177,8 @@ impl Criterion {
             });
         }
         let dependence = self.metric.dependence(candidate)?;
-        let (new, old) = (
-            Measured::new(new, candidate.labels, &dependence),
-            Measured::new(old, baseline.labels, &dependence),
-        );
+        let new = Measured::new(new, candidate.labels, &dependence);
+        let old = Measured::new(old, baseline.labels, &dependence);
         let gains = self.gains(&new, &old);
         let spread = match &gains {
             Some(gains) => self.spread(&dependence, gains),
@@ -209,10 +205,8 @@ impl Criterion {
     /// # Errors
     /// Those of [`Metric::estimate`].
     pub fn separate(&self, candidate: &Sample<'_>, baseline: &Sample<'_>) -> Result<Comparison> {
-        let (new, old) = (
-            self.metric.influence(candidate)?,
-            self.metric.influence(baseline)?,
-        );
+        let new = self.metric.influence(candidate)?;
+        let old = self.metric.influence(baseline)?;
         let dependence = self.metric.dependence(candidate)?;
         let new = Measured::new(new, candidate.labels, &dependence);
         let old = Measured::new(old, baseline.labels, &self.metric.dependence(baseline)?);

@@ -94,7 +94,8 @@ impl Dependence {
             .iter()
             .min_by_key(|key| (key.is_segment(), key.entities.count()));
         let blocks = |micros: i64| Partition::by(times.iter().map(|time| time.div_euclid(micros)));
-        let (hours, days) = (blocks(HOUR_MICROS), blocks(DAY_MICROS));
+        let hours = blocks(HOUR_MICROS);
+        let days = blocks(DAY_MICROS);
         let coverage = Coverage {
             days: (!times.is_empty()).then_some(days.count() as u64),
             entities: limiting.map(|key| key.entities.count() as u64),
@@ -124,8 +125,9 @@ impl Dependence {
         let width = keys_per_row(queries.len(), entities, times)?;
         let mut order: Vec<usize> = (0..queries.len()).collect();
         order.sort_by_key(|row| queries[*row]);
-        let (mut distinct, mut shared, mut starts) =
-            (Vec::<u64>::new(), Vec::<u64>::new(), Vec::<i64>::new());
+        let mut distinct = Vec::<u64>::new();
+        let mut shared = Vec::<u64>::new();
+        let mut starts = Vec::<i64>::new();
         for rows in order.chunk_by(|one, other| queries[*one] == queries[*other]) {
             distinct.push(queries[rows[0]]);
             starts.extend(times.get(rows[0]));

@@ -51,7 +51,8 @@ impl<'a> Dictionary<'a> {
 
     /// The slot that holds, or would hold, a string.
     fn slot(&self, text: &str) -> usize {
-        let (key, mask) = (key(text), self.slots.len() - 1);
+        let key = key(text);
+        let mask = self.slots.len() - 1;
         let holds =
             |index: usize| self.keys[index] == key && (key & HASHED == 0 || self.strings[index] == text);
         let product = u128::from(key) * 0x9e37_79b9_7f4a_7c15;
@@ -83,7 +84,8 @@ fn key(text: &str) -> u64 {
 
 /// The count of each string, in no particular order.
 pub(crate) fn counts(values: &StringValues) -> Vec<(&str, u64)> {
-    let (mut dictionary, mut counts) = (Dictionary::default(), Vec::new());
+    let mut dictionary = Dictionary::default();
+    let mut counts = Vec::new();
     for text in values.iter().flatten() {
         let index = dictionary.intern(text);
         if index == counts.len() {

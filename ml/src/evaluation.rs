@@ -66,7 +66,8 @@ impl EvaluationSums {
     pub fn of(output: Output, labels: &[f64], outputs: &ModelOutputs) -> Result<EvaluationSums> {
         let predictions = &outputs.predictions;
         if output != Output::Cluster && labels.len() != predictions.len() {
-            let (expected, actual) = (predictions.len(), labels.len());
+            let expected = predictions.len();
+            let actual = labels.len();
             return Err(Error::Shape {
                 what: "label vector",
                 expected,
@@ -289,8 +290,8 @@ impl ProbabilitySums {
     /// Row counts for labels 0 and 1. A probability of at least 0.5 predicts 1.
     fn classes(&self) -> [ClassRows; 2] {
         let above = |by_score: &[u64]| by_score[SCORE_BINS / 2..].iter().sum::<u64>();
-        let (false_positives, true_positives) =
-            (above(&self.negatives_by_score), above(&self.positives_by_score));
+        let false_positives = above(&self.negatives_by_score);
+        let true_positives = above(&self.positives_by_score);
         let negatives = self.rows - self.positives;
         [
             ClassRows {
@@ -311,7 +312,8 @@ impl ProbabilitySums {
         let mut negatives_below: u128 = 0;
         let mut twice_ordered: u128 = 0;
         for (negatives, positives) in self.negatives_by_score.iter().zip(&self.positives_by_score) {
-            let (negatives, positives) = (u128::from(*negatives), u128::from(*positives));
+            let negatives = u128::from(*negatives);
+            let positives = u128::from(*positives);
             twice_ordered += positives * (2 * negatives_below + negatives);
             negatives_below += negatives;
         }

@@ -185,7 +185,8 @@ impl NewtonSolver {
     /// Takes a step using the merged sums at the trial point. The point's last `intercepts` elements are intercepts.
     pub fn step(&mut self, mut sums: LogisticSums, intercepts: usize) -> Result<()> {
         if sums.gradient.len() != self.point.len() {
-            let (expected, actual) = (self.point.len(), sums.gradient.len());
+            let expected = self.point.len();
+            let actual = sums.gradient.len();
             return Err(Error::Shape {
                 what: "gradient",
                 expected,

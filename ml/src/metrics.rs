@@ -56,7 +56,8 @@ pub fn inertia(model: &Artifact, rows: &Frame) -> Result<Option<f64>> {
         return Ok(None);
     };
     let design = Encoder::new(&model.preprocessor).encode(rows)?;
-    let (mut sum, mut dense) = (0.0, vec![0.0; design.columns()]);
+    let mut sum = 0.0;
+    let mut dense = vec![0.0; design.columns()];
     for row in 0..design.rows() {
         design.row(row).write_dense(&mut dense);
         let distances = centres.iter().map(|centre| squared_distance(centre, &dense));
@@ -96,7 +97,8 @@ fn check_binary(labels: &[f64]) -> Result<()> {
 /// Rejects empty input, vectors of different lengths and values that are not finite.
 pub(crate) fn check(labels: &[f64], predictions: &[f64]) -> Result<()> {
     if labels.len() != predictions.len() {
-        let (expected, actual) = (labels.len(), predictions.len());
+        let expected = labels.len();
+        let actual = predictions.len();
         return Err(Error::Shape {
             what: "prediction vector",
             expected,

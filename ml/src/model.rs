@@ -129,7 +129,8 @@ impl Artifact {
                 reason,
             });
         }
-        let (names, classes) = (self.algorithm.classes().len(), self.parameters.classes());
+        let names = self.algorithm.classes().len();
+        let classes = self.parameters.classes();
         if names > 0 && names != classes {
             return Err(Error::Shape {
                 what: "list of classes",

@@ -103,7 +103,8 @@ impl Preprocessor {
         columns_max: usize,
     ) -> Result<Preprocessor> {
         if sums.features.len() != features.len() {
-            let (expected, actual) = (features.len(), sums.features.len());
+            let expected = features.len();
+            let actual = sums.features.len();
             return Err(Error::Shape {
                 what: "preprocessing sums",
                 expected,
@@ -262,7 +263,8 @@ fn check_has_values(sums: &PreprocessSums) -> Result<()> {
 }
 
 fn fit_numeric(name: &str, sums: &NumericSums) -> FittedFeature {
-    let (mean, variance) = (sums.mean, sums.variance());
+    let mean = sums.mean;
+    let variance = sums.variance();
     // Below this bound, scikit-learn treats the variance as rounding noise in a constant column.
     let count = sums.count as f64;
     let noise =

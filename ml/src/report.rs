@@ -227,7 +227,8 @@ fn importance(artifact: &Artifact, sums: &ReportSums) -> Vec<Importance> {
 
 /// The slices by descending mean loss.
 fn slices(profile: &ReferenceProfile, sums: &ReportSums) -> Vec<Slice> {
-    let (mut slices, rows_min) = (Vec::new(), sums.slice_rows_min());
+    let mut slices = Vec::new();
+    let rows_min = sums.slice_rows_min();
     for (feature, feature_slices) in profile.features.iter().zip(&sums.slices) {
         let FeatureShape::Categorical(shape) = &feature.shape else {
             continue;

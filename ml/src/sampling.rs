@@ -104,9 +104,12 @@ impl WeightedRanking {
 
     /// As [`crate::metrics::average_precision`]; NaN without positive rows.
     pub fn average_precision(&self) -> f64 {
-        let (mut above, mut found, mut sum) = (0.0, 0.0, 0.0);
+        let mut above = 0.0;
+        let mut found = 0.0;
+        let mut sum = 0.0;
         for (all, positive) in &self.ties {
-            (above, found) = (above + all, found + positive);
+            above = above + all;
+            found = found + positive;
             sum += positive * found / above;
         }
         sum / self.total.1
@@ -114,7 +117,8 @@ impl WeightedRanking {
 
     /// As [`crate::metrics::recall_at`]; NaN without positive rows.
     pub fn recall_at(&self, rate: f64) -> f64 {
-        let (mut remaining, mut found) = (rate * self.total.0, 0.0);
+        let mut remaining = rate * self.total.0;
+        let mut found = 0.0;
         for (all, positive) in &self.ties {
             found += positive * (remaining / all).clamp(0.0, 1.0);
             remaining -= all;

@@ -129,7 +129,8 @@ pub(crate) fn distinct(sorted: impl Iterator<Item = Point>) -> Vec<Point> {
 
 /// Merges two sorted lists of points in place.
 pub(crate) fn merge_points(points: &mut Vec<Point>, more: &[Point]) {
-    let (mut own, mut left) = (points.len(), more.len());
+    let mut own = points.len();
+    let mut left = more.len();
     points.extend_from_slice(more);
     while left > 0 {
         if own > 0 && points[own - 1].value.total_cmp(&more[left - 1].value).is_gt() {
@@ -154,7 +155,8 @@ fn shrink(points: Vec<Point>, limit: usize) -> Vec<Point> {
     }
     let total: u64 = points.iter().map(|point| point.weight).sum();
     let mut retained = Vec::with_capacity(limit);
-    let (mut position, mut below) = (0, 0);
+    let mut position = 0;
+    let mut below = 0;
     for share in 0..limit as u64 {
         let start = share_start(total, share, limit);
         let end = share_start(total, share + 1, limit);
@@ -183,7 +185,8 @@ mod tests {
     #[test]
     fn merged_points_match_the_points_of_all_values() {
         let points = |values: &[f64]| QuantileSketch::of(values).points;
-        let (one, other) = ([-3.0, 1.0, 1.0, 4.0, 9.0], [-7.0, 1.0, 2.0, 9.0, 12.0]);
+        let one = [-3.0, 1.0, 1.0, 4.0, 9.0];
+        let other = [-7.0, 1.0, 2.0, 9.0, 12.0];
         for (own, more) in [(&one[..], &other[..]), (&other, &one), (&[], &one), (&one, &[])] {
             let mut joined = points(own);
             merge_points(&mut joined, &points(more));
@@ -201,7 +204,8 @@ mod tests {
                 value: *value,
                 weight: 1,
             }));
-            let (actual, expected) = (summarize_sorted(&values, 8), shrink(each, 8));
+            let actual = summarize_sorted(&values, 8);
+            let expected = shrink(each, 8);
             assert_eq!(format!("{actual:?}"), format!("{expected:?}"));
         }
     }

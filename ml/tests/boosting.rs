@@ -57,7 +57,9 @@ impl Data {
         for part in 0..parts {
             let draw = |row: usize, stream: u64| uniform(((part * rows + row) as u64) << 4 | stream);
             let numbers = |stream| (0..rows).map(|row| draw(row, stream)).collect::<Vec<f64>>();
-            let (a, b, mut c) = (numbers(0), numbers(1), numbers(2));
+            let a = numbers(0);
+            let b = numbers(1);
+            let mut c = numbers(2);
             let towns: Vec<usize> = (0..rows).map(|row| (draw(row, 3) * 12.0) as usize).collect();
             let labels = (0..rows).map(|row| label([a[row], b[row], c[row]], towns[row], draw(row, 4)));
             data.labels.push(labels.collect());
@@ -222,7 +224,8 @@ fn replacing_workers_and_coordinators_does_not_change_the_trees() {
         let mut shards: Vec<Shard> = (0..3).map(fresh).collect();
         let mut coordinator = Coordinator::new(plan.clone(), Vec::new()).unwrap();
         // Coordinator failures become rarer, so that even the longest round can finish.
-        let (mut steps, mut coordinator_lost) = (0, 40);
+        let mut steps = 0;
+        let mut coordinator_lost = 40;
         while let Some(command) = coordinator.next_command() {
             steps += 1;
             if steps % 7 == 0 {
@@ -256,8 +259,10 @@ fn forest_predictions_match_training_scores() {
     let forest = coordinator.forest();
     forest.check().unwrap();
     let kernel = Kernel::new(forest.clone());
-    let (mut loss, mut weight) = (0.0, 0.0);
-    let (mut labels, mut all) = (Vec::new(), Vec::new());
+    let mut loss = 0.0;
+    let mut weight = 0.0;
+    let mut labels = Vec::new();
+    let mut all = Vec::new();
     for part in 0..2 {
         let inputs = data.inputs(part, &plan.columns);
         let views: Vec<&[f64]> = inputs.iter().map(Vec::as_slice).collect();
@@ -327,7 +332,8 @@ fn predictions_respect_monotonic_constraints() {
         for other in [0.1, 0.3, 0.5, 0.7, 0.9] {
             let at = |a: f64, b: f64| forest.predict(&[a, b, other, 3.0])[0];
             for step in 0..100 {
-                let (low, high) = (f64::from(step) / 100.0, f64::from(step + 1) / 100.0);
+                let low = f64::from(step) / 100.0;
+                let high = f64::from(step + 1) / 100.0;
                 violations +=
                     u32::from(at(low, other) > at(high, other)) + u32::from(at(other, low) < at(other, high));
             }

@@ -20,7 +20,8 @@ fn expected() -> Value {
 
 /// The rows of `models.json` with the names of their classes.
 fn rows() -> Frame {
-    let (rows, expected) = (golden(include_str!("golden/models.json")), expected());
+    let rows = golden(include_str!("golden/models.json"));
+    let expected = expected();
     let numbers = |name: &str| {
         let values = rows[name].as_array().unwrap().iter();
         values.map(|value| value.as_f64().unwrap_or(f64::NAN)).collect()
@@ -84,7 +85,8 @@ fn all_close(actual: &[f64], reference: &Value, tolerance: f64) {
 
 #[test]
 fn multiclass_probabilities_match_scikit_learn() {
-    let (frame, expected) = (rows(), expected());
+    let frame = rows();
+    let expected = expected();
     let logistic = train(&spec("logistic_regression", &[("c", 0.7)]), &partitions(&frame))
         .unwrap()
         .artifact;
@@ -165,10 +167,8 @@ fn positive_class_is_the_second_by_name() {
         columns.push(column);
         Frame::new(columns).unwrap()
     };
-    let (texts, numbers) = (
-        with(Column::text("outcome", two.collect())),
-        with(Column::float("outcome", numbers.collect())),
-    );
+    let texts = with(Column::text("outcome", two.collect()));
+    let numbers = with(Column::float("outcome", numbers.collect()));
     for algorithm in ["gradient_boosting", "logistic_regression", "naive_bayes"] {
         let spec = spec(algorithm, &[]);
         let named = train(&spec, &partitions(&texts)).unwrap().artifact;
@@ -177,8 +177,8 @@ fn positive_class_is_the_second_by_name() {
             (named.output, named.algorithm.classes().len()),
             (Output::Probability, 2)
         );
-        let (named_outputs, plain_outputs) =
-            (predict_outputs(&named, &frame), predict_outputs(&plain, &frame));
+        let named_outputs = predict_outputs(&named, &frame);
+        let plain_outputs = predict_outputs(&plain, &frame);
         assert_eq!(
             named_outputs.predictions, plain_outputs.predictions,
             "{algorithm}"
@@ -240,7 +240,8 @@ fn search_trials_support_named_classes() {
 
 #[test]
 fn k_means_inertia_is_close_to_scikit_learn() {
-    let (frame, expected) = (rows(), expected());
+    let frame = rows();
+    let expected = expected();
     for clusters in [2, 4, 8] {
         let reference = expected["inertia"][clusters.to_string()].as_f64().unwrap();
         // Compares one initialization with scikit-learn's best of fifty.

@@ -33,10 +33,8 @@ fn one_look(metric: &str) -> Criterion {
 }
 
 fn compare(criterion: &Criterion, labels: &[f64], candidate: &[f64], baseline: &[f64]) -> Comparison {
-    let (candidate, baseline) = (
-        Sample::new(Output::Number, labels, candidate),
-        Sample::new(Output::Number, labels, baseline),
-    );
+    let candidate = Sample::new(Output::Number, labels, candidate);
+    let baseline = Sample::new(Output::Number, labels, baseline);
     criterion.paired(&candidate, &baseline).unwrap()
 }
 
@@ -47,8 +45,10 @@ fn normal(random: &mut Xoshiro256Plus) -> f64 {
 
 /// The fractions of trials whose first decision is a pass and a fail, with a look after every 40 rows.
 fn rates(candidate: Candidate) -> (f64, f64) {
-    let (criterion, mut random) = (criterion("auc", 0.05), Xoshiro256Plus::seed_from_u64(48));
-    let (mut passed, mut failed) = (0, 0);
+    let criterion = criterion("auc", 0.05);
+    let mut random = Xoshiro256Plus::seed_from_u64(48);
+    let mut passed = 0;
+    let mut failed = 0;
     for _ in 0..TRIALS {
         let labels: Vec<f64> = (0..ROWS_MAX)
             .map(|_| f64::from(u8::from(random.gen_bool(0.2))))
@@ -105,7 +105,8 @@ fn a_model_that_loses_twice_the_tolerance_hardly_ever_passes() {
 
 #[test]
 fn a_copy_passes_after_about_the_estimated_number_of_labels() {
-    let (auc, few) = (criterion("auc", 0.02), labels(50));
+    let auc = criterion("auc", 0.02);
+    let few = labels(50);
     let early = compare(&auc, &few, &few, &few);
     assert_eq!((early.outcome, early.improvement), (Outcome::Insufficient, 0.0));
     // 141 positives are enough, which is 2.8 times as many rows.
@@ -138,7 +139,8 @@ fn one_look_passes_an_equally_good_model_in_at_most_about_one_trial_of_twenty() 
     let queries: Vec<u64> = (0..300).map(|row| row / 5).collect();
     for (output, metrics, expected) in cases {
         for metric in metrics.split(' ') {
-            let (criterion, mut random) = (one_look(metric), Xoshiro256Plus::seed_from_u64(1));
+            let criterion = one_look(metric);
+            let mut random = Xoshiro256Plus::seed_from_u64(1);
             let mut passed = 0;
             for _ in 0..TRIALS {
                 let labels: Vec<f64> = queries
@@ -168,7 +170,8 @@ fn one_look_passes_an_equally_good_model_in_at_most_about_one_trial_of_twenty() 
 #[test]
 fn one_look_cancels_the_shared_noise_of_two_biases_with_the_same_sign() {
     // Each bias has a standard error of 0.05.
-    let (labels, bias) = ([-1.0, 1.0].repeat(200), one_look("bias"));
+    let labels = [-1.0, 1.0].repeat(200);
+    let bias = one_look("bias");
     let outcome = |candidate: f64| compare(&bias, &labels, &[candidate; 400], &[1.0; 400]).outcome;
     assert_eq!(
         (outcome(0.9), outcome(-0.9)),
@@ -191,10 +194,8 @@ fn bias_is_better_closer_to_zero() {
 fn separate_rows_prove_less_than_paired_ones() {
     let mut random = Xoshiro256Plus::seed_from_u64(1);
     let labels: Vec<f64> = (0..400).map(|_| normal(&mut random)).collect();
-    let (mae, sample) = (
-        criterion("mae", 0.05),
-        Sample::new(Output::Number, &labels, &[0.0; 400]),
-    );
+    let mae = criterion("mae", 0.05);
+    let sample = Sample::new(Output::Number, &labels, &[0.0; 400]);
     assert_eq!(mae.paired(&sample, &sample).unwrap().outcome, Outcome::Pass);
     assert_eq!(
         mae.separate(&sample, &sample).unwrap().outcome,

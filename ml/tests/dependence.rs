@@ -58,8 +58,10 @@ fn compare_days(criterion: &Criterion, days: &[(f64, f64)]) -> Comparison {
 #[test]
 fn variances_equal_those_of_statsmodels() {
     // `cov_cluster` of a regression on a constant. The rows and the cells have `use_correction=False`.
-    let (by_row, by_entity, by_day, by_cell): (f64, f64, f64, f64) =
-        (0.097_029_167, 0.558_413_793, 1.132_598_765, 0.133_669_444);
+    let by_row: f64 = 0.097_029_167;
+    let by_entity: f64 = 0.558_413_793;
+    let by_day: f64 = 1.132_598_765;
+    let by_cell: f64 = 0.133_669_444;
     let (terms, entities, days) = panel();
     let check = |entities: &[u64], times: &[i64], expected: f64| {
         let spread = Dependence::new(ROWS, entities, times).unwrap().spread(&terms);
@@ -119,9 +121,11 @@ fn a_few_entities_are_segments_only_if_they_keep_returning() {
 
 #[test]
 fn repeated_customers_do_not_pass_a_model_that_fails_on_a_few_of_them() {
-    let (accuracy, mut random) = (criterion("accuracy", 0.02, 0), Xoshiro256Plus::seed_from_u64(1));
+    let accuracy = criterion("accuracy", 0.02, 0);
+    let mut random = Xoshiro256Plus::seed_from_u64(1);
     let (labels, customers): (Vec<f64>, Vec<u64>) = (0..1_500_u64).map(|row| (1.0, 1 + row / 30)).unzip();
-    let (mut by_row, mut by_customer) = (0, 0);
+    let mut by_row = 0;
+    let mut by_customer = 0;
     for _ in 0..200 {
         let draws: Vec<f64> = (0..50).map(|_| random.gen_range(0.0..1.0)).collect();
         let [new, old] = [0.76, 0.8].map(|share: f64| -> Vec<f64> {
@@ -195,7 +199,8 @@ fn unequal_days_keep_the_error_rate_of_one_look() {
         looks: Looks::Once,
         ..criterion("mae", 0.0, 7)
     };
-    let (mut passed, mut random) = (0, Xoshiro256Plus::seed_from_u64(1));
+    let mut passed = 0;
+    let mut random = Xoshiro256Plus::seed_from_u64(1);
     for _ in 0..1_000 {
         let days: Vec<(f64, f64)> = (0..7).map(|_| (2.0, random.gen_range(-0.5..0.5))).collect();
         passed += u32::from(compare_days(&gate, &days).outcome == Outcome::Pass);
@@ -285,7 +290,8 @@ fn a_few_returning_entities_with_fixed_labels_are_one_observation_each() {
 
 #[test]
 fn calm_weeks_do_not_pass_a_model_that_loses_on_a_quarter_of_the_days() {
-    let (mae, mut random) = (criterion("mae", 0.06, 7), Xoshiro256Plus::seed_from_u64(1));
+    let mae = criterion("mae", 0.06, 7);
+    let mut random = Xoshiro256Plus::seed_from_u64(1);
     let mut passed = 0_u32;
     for _ in 0..100 {
         let days: Vec<(f64, f64)> = (0..21)
@@ -323,7 +329,8 @@ fn lasting_differences_between_fifty_returning_stores_are_not_noise_but_changing
         };
         criterion("mae", 0.1, 0).paired(&candidate, &baseline).unwrap()
     };
-    let (lasting, changing) = (compare(1.0), compare(0.0));
+    let lasting = compare(1.0);
+    let changing = compare(0.0);
     assert_eq!(
         (lasting.outcome, changing.outcome),
         (Outcome::Pass, Outcome::Insufficient)

@@ -73,7 +73,8 @@ fn normal(probability: f64) -> f64 {
     if probability > 0.5 {
         return -normal(1.0 - probability);
     }
-    let (mut low, mut high) = (-10.0, 0.0);
+    let mut low = -10.0;
+    let mut high = 0.0;
     for _ in 0..200 {
         let middle = (low + high) / 2.0;
         if libm::erfc(-middle / std::f64::consts::SQRT_2) / 2.0 < probability {
@@ -165,8 +166,10 @@ fn g4_samples_beyond_the_exact_test() {
 
 #[test]
 fn c1_a_new_category() {
-    let (baseline, observed) = ([500, 300, 200, 0], [220, 150, 100, 30]);
-    let (reference, current) = (distance::shares(&baseline), distance::shares(&observed));
+    let baseline = [500, 300, 200, 0];
+    let observed = [220, 150, 100, 30];
+    let reference = distance::shares(&baseline);
+    let current = distance::shares(&observed);
     assert_close(distance::psi(&reference, &current), 0.390846088638, TOLERANCE);
     assert_close(
         distance::jensen_shannon(&reference, &current),
@@ -188,8 +191,10 @@ fn c1_a_new_category() {
 
 #[test]
 fn c2_shifted_category_proportions() {
-    let (baseline, observed) = ([500, 300, 200], [220, 180, 100]);
-    let (reference, current) = (distance::shares(&baseline), distance::shares(&observed));
+    let baseline = [500, 300, 200];
+    let observed = [220, 180, 100];
+    let reference = distance::shares(&baseline);
+    let current = distance::shares(&observed);
     assert_close(distance::psi(&reference, &current), 0.0186092956982, TOLERANCE);
     assert_close(
         distance::jensen_shannon(&reference, &current),
@@ -225,7 +230,8 @@ fn the_z_test_pools_both_proportions() {
 
 #[test]
 fn evidentlys_own_fixtures() {
-    let (baseline, observed) = ([16, 18, 16, 14, 12, 12], [16, 16, 16, 16, 16, 8]);
+    let baseline = [16, 18, 16, 14, 12, 12];
+    let observed = [16, 16, 16, 16, 16, 8];
     assert!((proportion::chi_squared_p(&baseline, &observed).unwrap() - 0.67309).abs() < 1e-5);
     let distance = distance::hellinger(&distance::shares(&baseline), &distance::shares(&observed));
     assert!((distance - 0.06812).abs() < 1e-5);

@@ -59,7 +59,8 @@ fn with_row(all: &Frame, row: usize, unchanged: Option<&str>) -> Frame {
 
 /// Compares the values of some rows with their definition. `margin` converts a prediction to its margin.
 fn compare(trained: &TrainedModel, margin: fn(f64) -> f64) {
-    let (model, all) = (Model::new(trained.artifact.clone()).unwrap(), rows());
+    let model = Model::new(trained.artifact.clone()).unwrap();
+    let all = rows();
     let mean = |rows: &Frame| {
         let predictions = model.predict(rows).unwrap();
         predictions
@@ -96,7 +97,8 @@ fn contribution_is_the_term_minus_its_training_mean() {
     compare(&trained(Algorithm::LinearRegression { l2: 0.5 }), |prediction| {
         prediction
     });
-    let (c, iterations_max) = (1.0, 100);
+    let c = 1.0;
+    let iterations_max = 100;
     let log_odds = |prediction: f64| libm::log(prediction / (1.0 - prediction));
     compare(
         &trained(Algorithm::LogisticRegression { c, iterations_max }),

@@ -290,10 +290,8 @@ fn a_histogram_labels_point_masses_ranges_and_missing_values() {
 
 #[test]
 fn a_segment_equals_a_recount_of_its_rows() {
-    let (profile, rows) = (
-        profile(),
-        frame(400, 0.1, |row| if row < 40 { Some("xyz") } else { city(row) }),
-    );
+    let profile = profile();
+    let rows = frame(400, 0.1, |row| if row < 40 { Some("xyz") } else { city(row) });
     let mut segments = SegmentCounts::new(&profile, "city").unwrap();
     segments.observe(&profile, &rows, &[0.5; 400]).unwrap();
     let segments: BTreeMap<String, ProfileCounts> = segments.into_counts().collect();
@@ -309,7 +307,8 @@ fn a_segment_equals_a_recount_of_its_rows() {
             .iter()
             .map(|city| city == value)
             .collect();
-        let (selected, mut recount) = (rows.filter(&mask).unwrap(), ProfileCounts::zero(&profile));
+        let selected = rows.filter(&mask).unwrap();
+        let mut recount = ProfileCounts::zero(&profile);
         recount
             .observe(&profile, &selected, &vec![0.5; selected.rows()])
             .unwrap();

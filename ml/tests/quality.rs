@@ -35,7 +35,8 @@ fn assert_close(actual: f64, expected: f64, tolerance: f64) {
 #[test]
 fn metrics_match_scikit_learn() {
     let golden = golden(include_str!("golden/metrics.json"));
-    let (labels, scores) = (vector(&golden["labels"]), vector(&golden["scores"]));
+    let labels = vector(&golden["labels"]);
+    let scores = vector(&golden["scores"]);
     let expected = |name: &str| golden[name].as_f64().unwrap();
     assert_close(metrics::auc(&labels, &scores).unwrap(), expected("auc"), 1e-12);
     assert_close(
@@ -55,7 +56,8 @@ fn metrics_match_scikit_learn() {
         expected("accuracy"),
         1e-12,
     );
-    let (numbers, predictions) = (vector(&golden["numbers"]), vector(&golden["guesses"]));
+    let numbers = vector(&golden["numbers"]);
+    let predictions = vector(&golden["guesses"]);
     assert_close(
         Metric::Rmse
             .value(&Sample::new(Output::Number, &numbers, &predictions))
@@ -75,7 +77,8 @@ fn metrics_match_scikit_learn() {
 #[test]
 fn calibration_matches_scikit_learn() {
     let golden = golden(include_str!("golden/metrics.json"));
-    let (labels, spread) = (vector(&golden["labels"]), vector(&golden["spread"]));
+    let labels = vector(&golden["labels"]);
+    let spread = vector(&golden["spread"]);
     assert_close(
         Metric::CalibrationError
             .value(&Sample::new(Output::Probability, &labels, &spread))
@@ -86,7 +89,8 @@ fn calibration_matches_scikit_learn() {
     let bins = calibration::table(&labels, &spread).unwrap();
     assert_eq!(bins.iter().map(|bin| bin.rows).sum::<u64>(), 300);
     let used: Vec<_> = bins.iter().filter(|bin| bin.rows > 0).collect();
-    let (observed, predicted) = (vector(&golden["observed"]), vector(&golden["predicted"]));
+    let observed = vector(&golden["observed"]);
+    let predicted = vector(&golden["predicted"]);
     assert_eq!(used.len(), observed.len());
     for ((bin, observed), predicted) in used.iter().zip(observed).zip(predicted) {
         assert!((bin.observed - observed).abs() < 1e-12 && (bin.predicted - predicted).abs() < 1e-12);
@@ -118,7 +122,8 @@ fn kolmogorov_distribution_matches_scipy() {
     let golden = golden(include_str!("golden/kolmogorov.json"));
     for case in golden["survival"].as_array().unwrap() {
         let case = vector(case);
-        let (actual, expected) = (kolmogorov::survival(case[0] as u64, case[1]), case[2]);
+        let actual = kolmogorov::survival(case[0] as u64, case[1]);
+        let expected = case[2];
         assert!(
             (actual - expected).abs() <= 1e-8 * expected,
             "n={} d={}: {actual} is not {expected}",

@@ -42,7 +42,8 @@ fn metrics_equal_those_of_repeated_negative_rows() {
             },
         };
         let sums = |rows: std::ops::Range<usize>| {
-            let (labels, outputs) = (&sample.0[rows.clone()], outputs(&sample.1[rows]));
+            let labels = &sample.0[rows.clone()];
+            let outputs = outputs(&sample.1[rows]);
             EvaluationSums::of_sample(output, (labels, labels), &outputs, Some(SAMPLING)).unwrap()
         };
         // The first partitions have no rows and no positive rows.
@@ -52,7 +53,8 @@ fn metrics_equal_those_of_repeated_negative_rows() {
         }
         let expected = EvaluationSums::of(output, &original.0, &outputs(&original.1)).unwrap();
         assert_eq!(actual.classes(), expected.classes());
-        let (actual, mut expected) = (actual.metrics(), expected.metrics());
+        let actual = actual.metrics();
+        let mut expected = expected.metrics();
         expected.insert("rows".to_owned(), 210.0);
         assert!(actual.keys().eq(expected.keys()));
         for (name, value) in expected {
@@ -99,7 +101,8 @@ fn predictions_report_and_reference_describe_the_original_rows() {
             weight: None,
         };
         let trained = train(&spec, std::slice::from_ref(&frame)).unwrap();
-        let (artifact, profile) = (trained.artifact.clone(), trained.profile.clone());
+        let artifact = trained.artifact.clone();
+        let profile = trained.profile.clone();
         let predictions = Model::new(artifact.clone()).unwrap().predict(&frame).unwrap();
         assert!((predictions[0] - 0.2).abs() < 0.002, "{name}: {}", predictions[0]);
         assert!((predictions[6_999] - 0.5).abs() < 0.002, "{name}");

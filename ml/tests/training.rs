@@ -26,7 +26,11 @@ impl Lcg {
 
 fn rows(count: usize, seed: u64) -> Frame {
     let mut rng = Lcg(seed);
-    let (mut x, mut y, mut place, mut label, mut weight) = (vec![], vec![], vec![], vec![], vec![]);
+    let mut x = vec![];
+    let mut y = vec![];
+    let mut place = vec![];
+    let mut label = vec![];
+    let mut weight = vec![];
     for row in 0..count {
         let value = rng.next() * 4.0 - 2.0;
         x.push(value);
@@ -355,9 +359,12 @@ fn errors_name_the_invalid_label_weight_or_setting() {
 #[test]
 fn tree_models_rank_rare_labels_and_match_the_base_rate() {
     let mut rng = Lcg(11);
-    let (mut a, mut b, mut label) = (vec![], vec![], vec![]);
+    let mut a = vec![];
+    let mut b = vec![];
+    let mut label = vec![];
     for _ in 0..20_000 {
-        let (x, y) = (rng.next(), rng.next());
+        let x = rng.next();
+        let y = rng.next();
         // The average positive rate is 2%.
         let probability = 0.08 * x * y;
         a.push(x);
@@ -416,7 +423,8 @@ fn subtracted_histograms_equal_accumulated_ones() {
     let training = trainer.tree_training().unwrap();
     let load = |numbers: &[u32]| shard(&spec, &training.plan, &parts, numbers).unwrap();
     let numbers: Vec<u32> = (0..16).collect();
-    let (mut large, mut small) = (load(&numbers), numbers.chunks(1).map(load).collect::<Vec<_>>());
+    let mut large = load(&numbers);
+    let mut small = numbers.chunks(1).map(load).collect::<Vec<_>>();
     let mut coordinator = training.coordinator().unwrap();
     while let Some(command) = coordinator.next_command() {
         let mut expected = small[0].execute(&command).unwrap();

@@ -289,7 +289,8 @@ async fn cross_site_browser_requests_are_rejected_and_other_clients_are_accepted
 async fn a_probe_with_a_large_body_is_rejected_before_authentication() {
     let cluster = Nodes::start(1, 2).await;
     let probe = async |size: usize| {
-        let (api, headers) = (cluster.node(0).api(), "Content-Type: application/json");
+        let api = cluster.node(0).api();
+        let headers = "Content-Type: application/json";
         let request = "POST /inference.GRPCInferenceService/ServerLive";
         http::send(api, request, headers, &vec![b' '; size]).await
     };

@@ -52,7 +52,9 @@ fn fails(session: &Terminal, arguments: &(impl Arguments + ?Sized)) -> String {
 fn sales() -> String {
     let mut csv = "shop,event_time,amount,sold_out\n".to_owned();
     for number in 0..200 {
-        let (shop, day, sold_out) = (number % 20, 1 + number / 20, number % 3 == 0);
+        let shop = number % 20;
+        let day = 1 + number / 20;
+        let sold_out = number % 3 == 0;
         let amount = if sold_out { 90 + number % 10 } else { 10 + number % 10 };
         writeln!(csv, "s{shop},2024-01-{day:02}T12:00:00Z,{amount},{sold_out}").unwrap();
     }

@@ -46,7 +46,8 @@ async fn unmodified_triton_and_kserve_clients_work_with_a_node() {
     let file = directory.path().join("facts.json");
     std::fs::write(&file, fixture.to_string()).unwrap();
     for script in SCRIPTS {
-        let (python, file) = (python.clone(), file.clone());
+        let python = python.clone();
+        let file = file.clone();
         let result = tokio::task::spawn_blocking(move || python.run(script, &file)).await;
         result.unwrap();
     }

@@ -85,7 +85,8 @@ async fn a_leader_whose_clock_jumps_a_day_ahead_steps_down_and_no_request_expire
     let mut number = 0;
     let error = until("the clock has jumped", || {
         number += 1;
-        let (node, first) = (cluster.node(0), number * 100);
+        let node = cluster.node(0);
+        let first = number * 100;
         async move {
             for number in first..first + 100 {
                 if let Err(error) = create_model(node, &format!("before-{number}")).await {

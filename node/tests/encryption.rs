@@ -124,7 +124,8 @@ async fn a_node_encrypts_existing_data_exchanges_snapshots_and_does_not_start_wi
 async fn a_running_node_reencrypts_all_files_on_key_rotation() {
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key");
-    let (old_key, new_key) = ("5a".repeat(32), "6b".repeat(32));
+    let old_key = "5a".repeat(32);
+    let new_key = "6b".repeat(32);
     fs::write(&key, &old_key).unwrap();
     let mut cluster = Nodes::empty();
     let mut node = cluster.next_node().with(&["--key-file", key.to_str().unwrap()]);

@@ -56,7 +56,8 @@ impl Fixture {
     /// Pushes rows, retrying while the node is busy.
     async fn push(&self, request: v1::PushRequest) -> Result<v1::PushReply, Status> {
         until("the push is admitted", || {
-            let (mut features, request) = (self.features(), request.clone());
+            let mut features = self.features();
+            let request = request.clone();
             async move { unless_busy(features.push(request).await.map(tonic::Response::into_inner)) }
         })
         .await
@@ -68,7 +69,8 @@ impl Fixture {
         request: v1::GetOnlineFeaturesRequest,
     ) -> Result<v1::GetOnlineFeaturesReply, Status> {
         until("the read is admitted", || {
-            let (mut features, request) = (self.features(), request.clone());
+            let mut features = self.features();
+            let request = request.clone();
             async move {
                 let result = features.get_online_features(request).await;
                 unless_busy(result.map(tonic::Response::into_inner))

@@ -32,7 +32,9 @@ struct ModelNames {
 }
 
 async fn run_script(python: &Python, release: Release, name: &'static str, node: &str, file: &Path) {
-    let (python, node, file) = (python.clone(), node.to_owned(), file.to_owned());
+    let python = python.clone();
+    let node = node.to_owned();
+    let file = file.to_owned();
     let task = tokio::task::spawn_blocking(move || python.run(release, name, &node, &file));
     task.await.unwrap();
 }
@@ -91,7 +93,9 @@ async fn unmodified_clients_track_runs_and_their_models_are_served() {
     }
     let other = Nodes::start(1, 2).await;
     let target = other.node(0).api().to_owned();
-    let (copying, from, to) = (python.clone(), node.to_owned(), target.clone());
+    let copying = python.clone();
+    let from = node.to_owned();
+    let to = target.clone();
     let copied = tokio::task::spawn_blocking(move || copying.copy(&from, &to));
     copied.await.unwrap();
     run_script(&python, Release::Three, "copied.py", &target, Path::new(node)).await;

@@ -40,7 +40,8 @@ async fn start_with_faults(faults: &[&str]) -> Nodes {
 
 /// A request to the deployment `live`.
 fn request(rows: v1::Table, raw: bool) -> v1::PredictRequest {
-    let (deployment, rows) = ("live".to_owned(), Some(rows));
+    let deployment = "live".to_owned();
+    let rows = Some(rows);
     v1::PredictRequest {
         deployment,
         rows,

@@ -117,7 +117,8 @@ async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
 /// A run's artifacts round-trip unchanged.
 fn assert_artifacts_round_trip(terminal: &Terminal, run: &str) {
     let content: Vec<u8> = (0..700_000_u32).map(|number| (number % 251) as u8).collect();
-    let (file, to) = (terminal.file("roc.bin", &content), terminal.path("back.bin"));
+    let file = terminal.file("roc.bin", &content);
+    let to = terminal.path("back.bin");
     terminal.succeeds(&["run", "upload", run, &file]);
     terminal.succeeds(&["run", "upload", run, &file, "--to", "plots/a/roc.bin"]);
     let top = terminal.json(&["run", "files", run]);

@@ -75,7 +75,8 @@ impl Rules<'_> {
     }
 
     fn row(&mut self, method: &MethodDescriptor, all: &[MethodDescriptor]) -> String {
-        let (call, options) = (call_name(method), method.options());
+        let call = call_name(method);
+        let options = method.options();
         let other = self.option(&options, "permissions_of").pop();
         let other = other.and_then(|name| all.iter().find(|it| name.as_str() == Some(&call_name(it))));
         let permissions = self.option(&other.unwrap_or(method).options(), "permission");
@@ -107,7 +108,8 @@ impl Rules<'_> {
     }
 
     fn pii(&mut self, method: &MethodDescriptor) -> Option<String> {
-        let (call, declared) = (call_name(method), self.option(&method.options(), "pii").pop());
+        let call = call_name(method);
+        let declared = self.option(&method.options(), "pii").pop();
         if declared.is_some() != exposes_values(&method.output(), &mut BTreeSet::new()) {
             self.errors.push(format!(
                 "{call} needs `(pii)` exactly if its response can hold values, files or statistics"
@@ -126,7 +128,8 @@ impl Rules<'_> {
             .as_message()
             .filter(|_| field.is_map())
             .map(MessageDescriptor::map_entry_key_field);
-        let (holder, last_word) = (key.as_ref().unwrap_or(field), field.name().rsplit('_').next());
+        let holder = key.as_ref().unwrap_or(field);
+        let last_word = field.name().rsplit('_').next();
         let may_be_name =
             field.kind() == Kind::String && NAME_WORDS.split(' ').any(|it| Some(it) == last_word);
         if declared.is_none() && may_be_name || declared.is_some() && holder.kind() != Kind::String {

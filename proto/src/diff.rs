@@ -148,10 +148,8 @@ fn text(field: &FieldDescriptor, value: &Value) -> String {
 /// An enum value without the prefix that all values of its type share.
 fn enum_name(field: &FieldDescriptor, number: i32) -> Option<String> {
     let kind = field.kind();
-    let (value, default) = (
-        kind.as_enum()?.get_value(number)?,
-        kind.as_enum()?.default_value(),
-    );
+    let value = kind.as_enum()?.get_value(number)?;
+    let default = kind.as_enum()?.default_value();
     let prefix = default.name().strip_suffix("UNSPECIFIED").unwrap_or_default();
     Some(value.name().trim_start_matches(prefix).to_lowercase())
 }

@@ -47,7 +47,8 @@ impl Comments {
 
 fn document() -> Json {
     let comments = Comments::read();
-    let (mut paths, mut tags) = (Map::new(), Vec::new());
+    let mut paths = Map::new();
+    let mut tags = Vec::new();
     let mut schemas = Schemas::new(&comments);
     let services = SERVICES
         .iter()

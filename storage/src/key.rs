@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn run_keys_preserve_order_and_round_trip() {
-        let (at, text) = (Timestamp::from_micros, str::to_owned);
+        let at = Timestamp::from_micros;
+        let text = str::to_owned;
         let run = |part| Key::Run(text("r1"), part);
         let index = |indexed| Key::RunIndex(RunKind::Run, 3, indexed, text("r1"));
         let point = |metric, at, step, value| {

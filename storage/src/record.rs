@@ -237,7 +237,8 @@ mod tests {
             written in prop::option::of(prop::collection::vec(0..40_usize, 0..5)),
             values in prop::collection::vec(value(), 0..40),
         ) -> Row {
-            let (event_time, created_time) = (Timestamp::from_micros(times.0), Timestamp::from_micros(times.1));
+            let event_time = Timestamp::from_micros(times.0);
+            let created_time = Timestamp::from_micros(times.1);
             let kept = vec![Writer { version: RowVersion::newest_at(created_time), columns: None }];
             let partial = written.map(|it| Box::new(Partial { written: it.into_iter().collect(), is_sparse: true, kept }));
             Row { schema_version, event_time, created_time, log_index, ordinal, values, producer, partial }

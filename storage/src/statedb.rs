@@ -128,7 +128,8 @@ struct Shared {
 impl StateDb {
     /// Opens or creates the database at `path` and finishes installs interrupted by a crash.
     pub fn open(path: &Path, config: StateDbConfig) -> Result<Self, Error> {
-        let (database, staging) = (path.join("db"), path.join("installing"));
+        let database = path.join("db");
+        let staging = path.join("installing");
         Rewrite::new(&database).finish(|rewrite| rewrite::build(rewrite, &config, &staging))?;
         files::create_dir(&staging)?;
         let expired = Arc::default();

@@ -113,7 +113,8 @@ fn check_file(path: &Path, encryption: &Encryption, check: Check) -> Result<(), 
         block.clear();
         let read = read_block(&mut file, &mut block).map_err(Error::file("read", path))?;
         if let Err((at, reason)) = check(&block) {
-            let (path, offset) = (path.to_owned(), offset + at as u64);
+            let path = path.to_owned();
+            let offset = offset + at as u64;
             let location = DataLocation::WriteAheadLog { path, offset };
             return Err(Error::Corrupt { location, reason });
         }

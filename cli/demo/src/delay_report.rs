@@ -73,7 +73,8 @@ mod tests {
             departed: None,
             landed: None,
         };
-        let (mut late, mut corrected) = (0, 0);
+        let mut late = 0;
+        let mut corrected = 0;
         for number in 0..5_000 {
             let flight = flight(number);
             let reports = DelayReport::all(&flight, (HOUR, 3.0));

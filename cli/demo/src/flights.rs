@@ -110,16 +110,20 @@ impl Year {
 
 fn read_flights(table: &ParquetTable) -> Result<Vec<Flight>> {
     let [month, day, number] = ["month", "day", "flight"].map(|name| table.integers(name));
-    let (month, day, number) = (month?, day?, number?);
-    let (hour, minute, time) = (
-        table.integers("hour")?,
-        table.integers("minute")?,
-        table.times("time_hour")?,
-    );
-    let (carrier, tail) = (table.strings("carrier")?, table.strings("tailnum")?);
-    let (origin, dest) = (table.strings("origin")?, table.strings("dest")?);
-    let (distance, air) = (table.numbers("distance")?, table.integers("air_time")?);
-    let (departure_delay, arrival_delay) = (table.numbers("dep_delay")?, table.numbers("arr_delay")?);
+    let month = month?;
+    let day = day?;
+    let number = number?;
+    let hour = table.integers("hour")?;
+    let minute = table.integers("minute")?;
+    let time = table.times("time_hour")?;
+    let carrier = table.strings("carrier")?;
+    let tail = table.strings("tailnum")?;
+    let origin = table.strings("origin")?;
+    let dest = table.strings("dest")?;
+    let distance = table.numbers("distance")?;
+    let air = table.integers("air_time")?;
+    let departure_delay = table.numbers("dep_delay")?;
+    let arrival_delay = table.numbers("arr_delay")?;
     let mut flights = Vec::with_capacity(table.rows());
     for row in 0..table.rows() {
         let require =
@@ -127,9 +131,12 @@ fn read_flights(table: &ParquetTable) -> Result<Vec<Flight>> {
         let text = |value: &Option<String>, name: &str| {
             value.clone().ok_or_else(|| anyhow!("row {row} has no {name}"))
         };
-        let (carrier, origin) = (text(&carrier[row], "carrier")?, text(&origin[row], "origin")?);
-        let (month, day) = (require(&month[row], "month")?, require(&day[row], "day")?);
-        let (hour, minute) = (require(&hour[row], "hour")?, require(&minute[row], "minute")?);
+        let carrier = text(&carrier[row], "carrier")?;
+        let origin = text(&origin[row], "origin")?;
+        let month = require(&month[row], "month")?;
+        let day = require(&day[row], "day")?;
+        let hour = require(&hour[row], "hour")?;
+        let minute = require(&minute[row], "minute")?;
         let scheduled = require(&time[row], "time_hour")? + minute * MINUTE;
         let departed = departure_delay[row].map(|delay| (add_minutes(scheduled, delay), delay));
         let landed = match (departed, air[row], arrival_delay[row]) {
@@ -158,7 +165,8 @@ fn read_flights(table: &ParquetTable) -> Result<Vec<Flight>> {
 }
 
 fn read_weather(table: &ParquetTable) -> Result<Vec<Weather>> {
-    let (origin, at) = (table.strings("origin")?, table.times("time_hour")?);
+    let origin = table.strings("origin")?;
+    let at = table.times("time_hour")?;
     let columns = WEATHER_COLUMNS
         .iter()
         .map(|name| table.numbers(name))
@@ -179,11 +187,9 @@ fn read_weather(table: &ParquetTable) -> Result<Vec<Weather>> {
 
 fn read_planes(table: &ParquetTable) -> Result<Vec<Plane>> {
     let tail = table.strings("tailnum")?;
-    let (built, seats, engines) = (
-        table.integers("year")?,
-        table.integers("seats")?,
-        table.integers("engines")?,
-    );
+    let built = table.integers("year")?;
+    let seats = table.integers("seats")?;
+    let engines = table.integers("engines")?;
     let row = |row: usize| {
         let tail = tail[row]
             .clone()

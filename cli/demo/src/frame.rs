@@ -53,7 +53,8 @@ impl Frame {
 
     /// The horizontal position of a day, clamped to the axis.
     pub(super) fn x(&self, day: f64) -> f64 {
-        let (from, until) = (days(month_start(FIRST_MONTH)), days(self.period.end()));
+        let from = days(month_start(FIRST_MONTH));
+        let until = days(self.period.end());
         LEFT + (day.clamp(from, until) - from) / (until - from) * (WIDTH - LEFT - RIGHT)
     }
 
@@ -80,7 +81,8 @@ impl Frame {
         let mut svg = String::new();
         let mut last = f64::NEG_INFINITY;
         for (day, what) in &self.marks {
-            let (x, bottom) = (self.x(*day), HEIGHT - BOTTOM);
+            let x = self.x(*day);
+            let bottom = HEIGHT - BOTTOM;
             if *what == DemoEventKind::Retrained {
                 let _ = write!(
                     svg,

@@ -80,11 +80,10 @@ fn tiles(report: &Report) -> String {
 
 /// The counts that must be zero, and the mean quality of the models.
 fn guarantee_tiles(report: &Report) -> [Tile; 4] {
-    let (rows, values) = (
-        format_count(report.rows_accepted),
-        format_count(report.recounted_values),
-    );
-    let (served, vectors) = (report.served_values_compared, report.served_vectors_compared);
+    let rows = format_count(report.rows_accepted);
+    let values = format_count(report.recounted_values);
+    let served = report.served_values_compared;
+    let vectors = report.served_vectors_compared;
     [
         (
             format!("{} / {}", report.lost_writes, report.duplicated_writes),

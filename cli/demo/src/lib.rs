@@ -85,7 +85,8 @@ pub async fn run(options: DemoOptions) -> Result<()> {
         Ok(report) => {
             report.write(&root)?;
             report.print(started.elapsed());
-            let (json, html) = (root.join("report.json"), root.join("report.html"));
+            let json = root.join("report.json");
+            let html = root.join("report.html");
             println!("\nReport: {} and {}", json.display(), html.display());
             if options.keep {
                 story.leave_running();

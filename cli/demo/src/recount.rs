@@ -43,7 +43,8 @@ impl Recount {
         let is_all_null = |cells: &[Cell]| cells.iter().all(|cell| *cell == Cell::Null);
         match view.count_column {
             Some(position) => {
-                let (expected, found) = (expected[position].count(), found[position].count());
+                let expected = expected[position].count();
+                let found = found[position].count();
                 self.lost += expected.saturating_sub(found);
                 self.duplicated += found.saturating_sub(expected);
             }

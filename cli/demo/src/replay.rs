@@ -191,7 +191,8 @@ impl<'y> Replay<'y> {
     /// Sends the collected labels to the deployment that is retrained. Their predictions must have been flushed before. Returns
     /// how many labels matched a prediction and how many did not.
     pub(super) async fn send_labels(&mut self) -> Result<(u64, u64)> {
-        let (mut joined, mut unmatched) = (0, 0);
+        let mut joined = 0;
+        let mut unmatched = 0;
         for labels in std::mem::take(&mut self.pending_labels).chunks(PUSH_ROWS_MAX) {
             let request = v1::RecordLabelsRequest {
                 deployment: Model::Retrained.deployment().to_owned(),

@@ -100,7 +100,9 @@ mod tests {
     fn about_three_intervals_a_day_serve_enough_vectors_for_the_skew_check() {
         let year = sample();
         let mut timeline = Timeline::new(&year);
-        let (mut at, mut intervals, mut vectors) = (month_start(4), 0, 0);
+        let mut at = month_start(4);
+        let mut intervals = 0;
+        let mut vectors = 0;
         timeline.next(at);
         while !timeline.is_finished() {
             at = timeline.until_landing(at + Period::Sample.live_interval());
@@ -121,7 +123,8 @@ mod tests {
 
     #[test]
     fn overrides_apply_to_copies_of_the_example() {
-        let (example, root) = (Path::new(EXAMPLE), tempfile::tempdir().unwrap());
+        let example = Path::new(EXAMPLE);
+        let root = tempfile::tempdir().unwrap();
         let path = |file: &str| definition_file(example, file, root.path()).unwrap();
         assert_eq!(path("views.yaml"), example.join("views.yaml"));
         for (file, setting) in [

@@ -129,7 +129,8 @@ impl DemoScenario {
 
     /// January to March: pushes rows only.
     async fn history<'y>(&mut self, timeline: &mut Timeline<'y>, replay: &mut Replay<'y>) -> Result<()> {
-        let (mut at, end) = (month_start(1), month_start(FIRST_MONTH));
+        let mut at = month_start(1);
+        let end = month_start(FIRST_MONTH);
         let interval = self.findings.period.history_interval();
         let phase = DemoPhase::begin("January to March: history", steps(end - at, interval));
         while at < end {
@@ -179,11 +180,14 @@ impl DemoScenario {
     /// From April: predicts every flight while the cluster changes.
     async fn live<'y>(&mut self, timeline: &mut Timeline<'y>, replay: &mut Replay<'y>) -> Result<()> {
         let period = self.findings.period;
-        let (mut at, end) = (month_start(FIRST_MONTH), period.end());
+        let mut at = month_start(FIRST_MONTH);
+        let end = period.end();
         let phase = DemoPhase::begin(&format!("{}: live", period.live_months()), steps(end - at, DAY));
         let cluster = self.cluster.take().context("the chaos task owns the cluster")?;
         let mut chaos = Chaos::start(cluster, self.root.clone(), at, period, phase.printer());
-        let (mut month, mut drift_at, mut day) = (FIRST_MONTH, at + DRIFT_INTERVAL, at);
+        let mut month = FIRST_MONTH;
+        let mut drift_at = at + DRIFT_INTERVAL;
+        let mut day = at;
         while at < end || !timeline.is_finished() {
             chaos.advance_to(at).await?;
             if let Some(killed_at) = chaos.take_kill_time() {

@@ -185,7 +185,8 @@ mod tests {
     fn every_flight_is_predicted_once_before_it_lands() {
         let year = year();
         let mut timeline = Timeline::new(&year);
-        let (mut landed, mut predicted) = (BTreeSet::new(), BTreeSet::new());
+        let mut landed = BTreeSet::new();
+        let mut predicted = BTreeSet::new();
         let mut at = month_start(1);
         while !timeline.is_finished() {
             at = timeline.until_landing(at + 8 * HOUR);

@@ -124,7 +124,8 @@ impl Definitions {
         )
         .await?
         .steps;
-        let (mut removed, mut reports) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut reports = Vec::new();
         let outcome = apply_all(&client, &mut request, &mut removed, &mut reports).await;
         let mut listing = Listing::new(&["kind", "name", "change", "version"]);
         let applied = request

@@ -33,7 +33,8 @@ pub(crate) async fn upload(client: &Client, path: &Path) -> Result<v1::Artifact,
 
 /// Uploads a local file of any size in parts and returns their manifests.
 pub(crate) async fn upload_parts(client: &Client, path: &Path) -> Result<Vec<v1::Artifact>, CliError> {
-    let (parts, mut uploaded) = (parts(length(path)?), Vec::new());
+    let parts = parts(length(path)?);
+    let mut uploaded = Vec::new();
     if parts.len() > FILE_PARTS_MAX {
         let message = format!("`{}` is larger than {FILE_PARTS_MAX} GiB", path.display());
         return Err(CliError::rejected(
@@ -55,7 +56,8 @@ pub(crate) fn digests(path: &Path) -> Result<Vec<String>, CliError> {
     let bar = progress::bar(length, "reading");
     let mut digests = Vec::new();
     for part in parts(length) {
-        let (mut hasher, mut remaining) = (Sha256::new(), part.end - part.start);
+        let mut hasher = Sha256::new();
+        let mut remaining = part.end - part.start;
         let mut data = vec![0; PART_BYTES];
         while remaining > 0 {
             let limit = usize::try_from(remaining).unwrap_or(PART_BYTES).min(PART_BYTES);
@@ -127,7 +129,8 @@ async fn upload_once(
     let mut file = file.take(part.end - part.start);
     let bar = progress::bar(part.end - part.start, "uploading");
     let (parts, receiver) = tokio::sync::mpsc::channel(QUEUED_PARTS_MAX);
-    let (source, name) = (path.to_owned(), name(path));
+    let source = path.to_owned();
+    let name = name(path);
     let reader = tokio::task::spawn_blocking(move || -> Result<(), CliError> {
         let mut name = Some(name);
         loop {

@@ -35,9 +35,11 @@ impl Cost {
         let prices = self.prices.as_deref().map(Prices::read).transpose()?;
         let client = access.connect().await?;
         let reply = client.cluster().get_costs(v1::GetCostsRequest {}).await?;
-        let (reply, output) = (reply.into_inner(), access.output);
+        let reply = reply.into_inner();
+        let output = access.output;
         let with_rest = |costs: &[v1::Cost]| [costs, reply.rest.as_slice()].concat();
-        let (objects, teams) = (with_rest(&reply.objects), with_rest(&reply.teams));
+        let objects = with_rest(&reply.objects);
+        let teams = with_rest(&reply.teams);
         let total: Option<f64> = prices.map(|prices| teams.iter().map(|team| prices.per_month(team)).sum());
         let objects = listing(&objects, &["kind", "name", "team"], prices, output);
         let teams = listing(&teams, &["kind", "name"], prices, output);

@@ -212,7 +212,8 @@ impl Deploy {
                 "add --alias or --version",
             ));
         }
-        let (client, name) = (access.connect().await?, &given.name);
+        let client = access.connect().await?;
+        let name = &given.name;
         let existing = if self.replace { None } else { declared(&client, name).await? };
         if existing.is_none() && self.model.is_none() {
             return Err(CliError::usage(
@@ -336,7 +337,8 @@ async fn apply(
 
 /// Reports that a rollback or a rollout keeps the target version from serving all requests.
 fn report_other_version(spec: &v1::DeploymentSpec, status: &v1::RolloutStatus, target: u64) {
-    let (name, stable) = (&spec.name, status.stable);
+    let name = &spec.name;
+    let stable = status.stable;
     if status.refused == target {
         let reason = takeover::rollback_reason(name, status);
         warn(&format!(

@@ -66,7 +66,8 @@ fn is_advice(finding: &v1::Finding) -> bool {
 
 /// Formats a finding on two lines, like an error.
 fn format_finding(finding: &v1::Finding) -> String {
-    let (severity, subject) = (severity_label(finding.severity()), &finding.subject);
+    let severity = severity_label(finding.severity());
+    let subject = &finding.subject;
     format!(
         "{severity}: {subject}: {}\n  next: {}",
         finding.what, finding.next

@@ -138,10 +138,8 @@ impl Show {
         }
         let mut bins = Listing::new(&["bin", "reference share", "share", "reference rows", "rows"]);
         for bin in found.bins {
-            let (before, now) = (
-                metric_json(bin.reference_share, output),
-                metric_json(bin.share, output),
-            );
+            let before = metric_json(bin.reference_share, output);
+            let now = metric_json(bin.share, output);
             bins.row([
                 bin.label.into(),
                 before,
@@ -400,10 +398,8 @@ async fn monitors(client: &Client, output: Output) -> Result<Listing, CliError> 
         .await?
         .into_inner();
     let names = STATISTICS.map(|statistic| statistic.name);
-    let (first, last) = (
-        ["monitor", "deployment", "window", "rows min"],
-        ["share", "watch", "pipeline", "segments", "reference", "rule"],
-    );
+    let first = ["monitor", "deployment", "window", "rows min"];
+    let last = ["share", "watch", "pipeline", "segments", "reference", "rule"];
     let mut listing = Listing::new(&[&first[..], &names, &last].concat());
     for monitor in reply.monitors.into_iter().map(Monitor::from) {
         let thresholds = STATISTICS.map(|statistic| Json::from(threshold(&monitor, statistic, output)));

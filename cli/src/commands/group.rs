@@ -171,7 +171,8 @@ async fn wait_settled(client: &Client, group: u64, wait: TimeSpan) -> Result<(),
             .flat_map(|placement| placement.voters.iter().chain(&placement.learners));
         let members: Vec<&String> = members.collect();
         let ready = |node: &&&String| leader.is_some_and(|leader| leader.caught_up.contains(node));
-        let (total, text) = (members.len() as u64, "members in place".to_owned());
+        let total = members.len() as u64;
+        let text = "members in place".to_owned();
         Ok(if detail.settled {
             PollOutcome::Reached(())
         } else {

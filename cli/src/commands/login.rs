@@ -196,7 +196,8 @@ impl Logout {
         let name = self.name.or_else(|| access.context.clone());
         locked.saved.resolve(name.as_deref())?;
         let current = locked.saved.current.clone();
-        let (mut names, mut sessions) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut sessions = Vec::new();
         for (key, context) in &mut locked.saved.contexts {
             let is_selected = match (&name, &access.endpoint) {
                 (Some(name), _) => name == key,

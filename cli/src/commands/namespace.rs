@@ -360,7 +360,8 @@ fn listing(namespaces: &[v1::Namespace]) -> Listing {
 }
 
 fn card(namespace: &v1::Namespace) -> Card {
-    let (auto, nonzero) = (namespace.auto_split.as_ref(), |number: &u64| *number > 0);
+    let auto = namespace.auto_split.as_ref();
+    let nonzero = |number: &u64| *number > 0;
     Card::default()
         .with("namespace", namespace.name.clone())
         .with("groups", groups_text(namespace))

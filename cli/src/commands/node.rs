@@ -239,7 +239,8 @@ async fn set_state(client: &Client, node: &str, state: v1::NodeState) -> Result<
 }
 
 async fn send_state(client: &Client, request: v1::SetNodeStateRequest) -> Result<(), CliError> {
-    let (node, state) = (request.node.clone(), state_text(request.state));
+    let node = request.node.clone();
+    let state = state_text(request.state);
     client.cluster().set_node_state(request).await?;
     print_notice(&format!("node {node} is {}", state.as_str().unwrap_or_default()));
     Ok(())
@@ -279,7 +280,8 @@ fn start_command(
         .filter(|node| node.reachable)
         .map(|node| node.api_addr.as_str())
         .collect();
-    let (seeds, peers) = (seeds.join(","), port + 1);
+    let seeds = seeds.join(",");
+    let peers = port + 1;
     let listen = format!("--api-listen {host}:{port} --peer-listen {host}:{peers}");
     Ok(format!(
         "covey start --data-dir {data_dir} {listen} --join {seeds}"

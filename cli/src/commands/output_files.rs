@@ -156,7 +156,8 @@ pub(crate) async fn export_job(
 
 async fn export(client: &Client, request: v1::ExportOutputRequest) -> Result<(), CliError> {
     crate::residency::warn_about_copy(client, "an export of its data").await;
-    let (bar, location) = (progress::bar(0, "exporting"), request.location.clone());
+    let bar = progress::bar(0, "exporting");
+    let location = request.location.clone();
     let mut messages = client.registry().export_output(request).await?.into_inner();
     while let Some(message) = messages.message().await? {
         bar.set_length(message.parts_total);

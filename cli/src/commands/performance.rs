@@ -195,7 +195,8 @@ fn missing_reasons(parts: &[Part<'_>], is_calibration: bool) -> BTreeSet<String>
         let others = parts.iter().map(|part| part.window);
         let others = others.filter(|window| !window.task.is_empty() && window.task != "binary");
         let reason = |window: &v1::Performance| {
-            let (version, task) = (window.version, &window.task);
+            let version = window.version;
+            let task = &window.task;
             format!("calibration needs a binary classifier, and version {version} is a {task} model")
         };
         return others.map(reason).collect();

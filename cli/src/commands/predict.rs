@@ -138,7 +138,8 @@ impl Predict {
             job::card(&finished, access.output).print(access.output);
             return Ok(());
         }
-        let (ids, time) = (self.id_column.as_deref(), self.rows.time_column());
+        let ids = self.id_column.as_deref();
+        let time = self.rows.time_column();
         let mut inputs = Inputs::for_deployment(&client, &self.deployment, self.raw, ids, time).await?;
         if let Some(destination) = &self.record {
             inputs.add_event_columns(record::column_types(&client, destination).await?);

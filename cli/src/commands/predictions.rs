@@ -75,7 +75,8 @@ async fn write(mut chunks: tonic::Streaming<v1::ExportPredictionsReply>, to: &Pa
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(directory)
         .map_err(write_error)?;
-    let (bar, mut rows) = (progress::counter("predictions"), 0);
+    let bar = progress::counter("predictions");
+    let mut rows = 0;
     while let Some(chunk) = chunks.message().await? {
         file.write_all(&chunk.data).map_err(write_error)?;
         rows = chunk.rows;

@@ -82,7 +82,8 @@ pub(crate) async fn shares(client: &Client) -> Result<Vec<v1::Share>, CliError> 
 }
 
 async fn show(client: &Client, name: &str, output: Output) -> Result<(), CliError> {
-    let (mut projects, usage_of) = (client.in_project(ALL_PROJECTS).projects(), name.to_owned());
+    let mut projects = client.in_project(ALL_PROJECTS).projects();
+    let usage_of = name.to_owned();
     let reply = projects
         .list_projects(v1::ListProjectsRequest { usage_of })
         .await?

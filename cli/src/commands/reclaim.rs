@@ -27,13 +27,11 @@ pub struct Reclaim {
 
 impl Reclaim {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
-        let (
-            client,
-            Self {
-                dry_run,
-                keep_dropped,
-            },
-        ) = (access.connect().await?, self);
+        let client = access.connect().await?;
+        let Self {
+            dry_run,
+            keep_dropped,
+        } = self;
         // Without a quorum, this fails within --timeout.
         super::node::status(&client).await?;
         let request = with_long_timeout(v1::ReclaimRequest {

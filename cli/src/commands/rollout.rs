@@ -185,7 +185,8 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
             hint,
         ));
     };
-    let (output, mut transitions) = (access.output, history());
+    let output = access.output;
+    let mut transitions = history();
     for transition in &status.history {
         let evidence = transition.evidence.clone().unwrap_or_default();
         let identity = (

@@ -38,7 +38,9 @@ struct Sample {
 
 impl Sample {
     async fn take(client: &Client) -> Result<Self, Status> {
-        let (mut cluster, mut groups, mut nodes) = (client.cluster(), client.cluster(), client.cluster());
+        let mut cluster = client.cluster();
+        let mut groups = client.cluster();
+        let mut nodes = client.cluster();
         let mut serving = client.serving();
         let (status, replicas, activity, deployments) = tokio::try_join!(
             cluster.get_status(v1::GetStatusRequest {}),

@@ -43,7 +43,8 @@ impl Verify {
             Some(group) => vec![group],
             None => all_groups(&client).await?,
         };
-        let (mut verdicts, mut missed) = (Vec::new(), None);
+        let mut verdicts = Vec::new();
+        let mut missed = None;
         for group in groups {
             match self.verdict(&client, group).await {
                 Ok(verdict) => verdicts.push(verdict),

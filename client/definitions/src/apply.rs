@@ -41,7 +41,8 @@ pub fn apply<'a>(
     deadline: Instant,
 ) -> BoxFuture<'a, Result<v1::ApplyReply, Status>> {
     Box::pin(async move {
-        let (mut objects, now) = (ordered(request)?, Instant::now());
+        let mut objects = ordered(request)?;
+        let now = Instant::now();
         if request.atomic {
             objects.sort_by_key(|(_, it)| (it.kind() > Kind::FeatureService, it.kind() == Kind::Share));
         }
@@ -164,7 +165,8 @@ impl Call<'_> {
     #[rustfmt::skip]
     async fn apply(&mut self, object: &Object) -> Result<u64, Status> {
         // The client's project may not exist yet.
-        let (client, cluster) = (&self.client, self.client.in_project(ALL_PROJECTS));
+        let client = &self.client;
+        let cluster = self.client.in_project(ALL_PROJECTS);
         match object.clone() {
             Object::Namespace(it) => self.reply.warnings.extend(topology::declare_namespace(&cluster, &it, self.deadline).await?),
             Object::Project(it) => drop(cluster.projects().apply_project(v1::ApplyProjectRequest { project: Some(it), origins: Vec::new() }).await?),
@@ -210,7 +212,8 @@ impl Call<'_> {
                 .get(it.position as usize)?
                 .object
                 .as_ref()?;
-            let (kind, name) = (object.kind().to_string(), object.name().to_owned());
+            let kind = object.kind().to_string();
+            let name = object.name().to_owned();
             (!object.kind().is_in_catalog() || settings::has_features(&kind)).then_some(v1::AppliedObject {
                 kind,
                 name,

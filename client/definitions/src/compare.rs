@@ -156,7 +156,8 @@ pub(crate) async fn list_objects(
     kinds: &BTreeSet<Kind>,
     defined: &[&Object],
 ) -> Result<Vec<Object>, Status> {
-    let (cluster, mut existing) = (client.in_project(ALL_PROJECTS), Vec::new());
+    let cluster = client.in_project(ALL_PROJECTS);
+    let mut existing = Vec::new();
     let is_new_project = project::pending(client, defined).await?.is_some();
     // One call lists all kinds of the catalog.
     let lists: BTreeSet<Kind> = kinds

@@ -21,11 +21,10 @@ pub fn plan<'a>(
 ) -> BoxFuture<'a, Result<v1::PlanApplyReply, Status>> {
     Box::pin(async move {
         let (positions, objects): (Vec<u32>, Vec<&Object>) = ordered(request)?.into_iter().unzip();
-        let (client, mut reply) = (
-            &client.in_project(&request.project),
-            v1::PlanApplyReply::default(),
-        );
-        let (mut planned, mut undefined) = (Planned::new(), Vec::new());
+        let client = &client.in_project(&request.project);
+        let mut reply = v1::PlanApplyReply::default();
+        let mut planned = Planned::new();
+        let mut undefined = Vec::new();
         if !request.compare_only {
             undefined = prune::find_undefined(client, request, &objects).await?;
             planned = dry_run(client, &objects, request.atomic, &mut reply).await?;

@@ -16,10 +16,8 @@ pub(crate) fn with_next_step(mut status: Status, next_step: &str) -> Status {
 
 /// Prefixes the message with the failed operation.
 pub(crate) fn during(status: &Status, operation: &str) -> Status {
-    let (message, details) = (
-        format!("{operation}: {}", status.message()),
-        status.details().to_vec(),
-    );
+    let message = format!("{operation}: {}", status.message());
+    let details = status.details().to_vec();
     Status::with_details_and_metadata(status.code(), message, details.into(), status.metadata().clone())
 }
 

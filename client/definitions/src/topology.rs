@@ -82,11 +82,9 @@ async fn wait<F>(label: &str, deadline: Instant, pending: impl Fn() -> F) -> Res
 where
     F: Future<Output = Result<String, Status>>,
 {
-    let (began, mut backoff, mut state) = (
-        Instant::now(),
-        POLL.backoff(),
-        "temporarily unavailable".to_owned(),
-    );
+    let began = Instant::now();
+    let mut backoff = POLL.backoff();
+    let mut state = "temporarily unavailable".to_owned();
     let polling = async {
         loop {
             match pending().await {

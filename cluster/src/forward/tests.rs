@@ -112,7 +112,8 @@ async fn full_queue_after_indeterminate_attempt_is_retried() {
 #[tokio::test(start_paused = true)]
 async fn clock_skew_after_indeterminate_attempt_is_retried() {
     let indeterminate = Outcome::Unavailable("no answer".to_owned());
-    let (by, limit) = (Duration::from_secs(60), Duration::from_secs(10));
+    let by = Duration::from_secs(60);
+    let limit = Duration::from_secs(10);
     let call = ScriptedCall::new([
         indeterminate,
         Outcome::Ahead(ClockAhead { by, limit }),

@@ -62,7 +62,8 @@ impl Host {
             if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
                 *partial = None;
             }
-            let (log, state) = (replica.log(), self.inner.stores.statedb.group(group));
+            let log = replica.log();
+            let state = self.inner.stores.statedb.group(group);
             // An erasure cannot delete the hidden leftovers of a split.
             let purging = state.clone();
             run_rewrite(group, move || purging.finish_purge()).await?;
@@ -168,10 +169,8 @@ impl Host {
     /// When the files cannot be written.
     pub fn reencrypt(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let (raftdb, statedb) = (
-                self.inner.stores.raftdb.clone(),
-                self.inner.stores.statedb.clone(),
-            );
+            let raftdb = self.inner.stores.raftdb.clone();
+            let statedb = self.inner.stores.statedb.clone();
             let closing = self.inner.closing();
             run_rewrite(GroupId::CONTROL, move || {
                 let should_continue = || !*closing.borrow();

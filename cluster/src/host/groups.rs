@@ -66,7 +66,8 @@ pub(super) async fn reopen(inner: &Arc<Inner>, unprepared: &BTreeSet<GroupId>) -
             reason: panic.to_string(),
         })?
         .map_err(Error::storage("list the states", GroupId::CONTROL))?;
-    let (directory, known) = (inner.stores.snapshot_dir.clone(), with_log.clone());
+    let directory = inner.stores.snapshot_dir.clone();
+    let known = with_log.clone();
     let swept = blocking(move || sweep_snapshots(&directory, &known)).await;
     swept.map_err(|panic| Error::Stopped {
         group: GroupId::CONTROL,

@@ -45,7 +45,8 @@ async fn tick(inner: &Inner, timeout: Duration) {
     inner.pinned.sweep(now);
     inner.transport.retry_cache.sweep(now);
     let replicas = inner.replicas();
-    let (mut idle, mut active) = (IdleHeartbeats::default(), Vec::new());
+    let mut idle = IdleHeartbeats::default();
+    let mut active = Vec::new();
     let mut has_followers = false;
     for replica in &replicas {
         replica.allow_campaign();

@@ -74,7 +74,8 @@ impl Host {
             (Some(entry), _) => Some(codec::load_entry(&entry.bytes).ok()?.log_id),
             (None, purged) => purged.as_ref().map(codec::load_log_id).transpose().ok()?,
         };
-        let (applied, watch) = (replica.applied_index(), replica.metrics());
+        let applied = replica.applied_index();
+        let watch = replica.metrics();
         let staleness = replica.freshness.staleness(applied);
         let metrics = watch.borrow_watched();
         let voters = metrics.membership_config.membership().get_joint_config().iter();
@@ -143,7 +144,8 @@ async fn restart_replica(
     save_vote(inner, group, member).await?;
     let shared = Arc::clone(inner);
     let applied = blocking(move || {
-        let (raftdb, statedb) = (&shared.stores.raftdb, &shared.stores.statedb);
+        let raftdb = &shared.stores.raftdb;
+        let statedb = &shared.stores.statedb;
         let changed = Arc::clone(&shared.shard_changes);
         let splits = SplitWatch::open(statedb.group(group), raftdb.group(group), changed);
         let splits = splits.map_err(Error::storage("claim the state", group))?;
@@ -210,7 +212,8 @@ async fn save_vote(
     let vote = stored
         .filter(|it| it.leader_id.term > restart.term)
         .unwrap_or(vote);
-    let (flush, append_bytes_max) = (inner.flush.clone(), inner.config.append_bytes_max);
+    let flush = inner.flush.clone();
+    let append_bytes_max = inner.config.append_bytes_max;
     let mut store = LogStore::new(log, flush, CorruptionTracker::default(), append_bytes_max);
     store
         .save_vote(&vote)

@@ -42,7 +42,8 @@ impl Host {
     /// Whether the local replica of a cut's parent may still start the child. Blocks on disk I/O.
     pub fn awaits_cut(&self, cut: &Cut) -> bool {
         let stores = &self.inner.stores;
-        let (state, log) = (stores.statedb.group(cut.parent), stores.raftdb.group(cut.parent));
+        let state = stores.statedb.group(cut.parent);
+        let log = stores.raftdb.group(cut.parent);
         self.inner.hosted(cut.parent).is_ok()
             && horizon(&state, &log).is_ok_and(|horizon| horizon < cut.index)
     }
@@ -67,7 +68,8 @@ impl Host {
 /// Gives the children of cuts that were applied just before a crash their logs, so that they are opened like all other groups.
 /// Returns the children that this failed for. They must be neither opened nor erased until their parent has tried again.
 pub(super) async fn recover(inner: &Inner) -> Result<BTreeSet<GroupId>, Error> {
-    let (parents, mut failed) = (inner.stores.raftdb.groups(), BTreeSet::new());
+    let parents = inner.stores.raftdb.groups();
+    let mut failed = BTreeSet::new();
     for parent in parents.map_err(Error::storage("list the logs", GroupId::CONTROL))? {
         if let Err(error) = settle(inner, parent).await {
             tracing::warn!(group = %parent, reason = chain(&error), "failed to recover the splits of this group");
@@ -130,9 +132,11 @@ fn has_log(inner: &Inner, group: GroupId) -> Result<bool, Error> {
 
 /// Starts both tasks, which end when the host shuts down.
 pub(super) fn start(inner: &Arc<Inner>) {
-    let (changed, copies) = (Arc::clone(&inner.shard_changes), GroupQueue::default());
+    let changed = Arc::clone(&inner.shard_changes);
+    let copies = GroupQueue::default();
     let throttle = ByteThrottle::new(inner.config.snapshot_bytes_per_second);
-    let (mut closing, inner) = (inner.closing(), Arc::downgrade(inner));
+    let mut closing = inner.closing();
+    let inner = Arc::downgrade(inner);
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -237,7 +241,8 @@ async fn settle(inner: &Inner, parent: GroupId) -> Result<Vec<GroupId>, Error> {
         }
         Ok(cuts)
     });
-    let (cuts, mut children) = (unsettled.await?, Vec::new());
+    let cuts = unsettled.await?;
+    let mut children = Vec::new();
     let Some(last) = cuts.last().map(|cut| cut.index) else {
         return Ok(children);
     };
@@ -260,7 +265,8 @@ async fn settle(inner: &Inner, parent: GroupId) -> Result<Vec<GroupId>, Error> {
 /// Writes a child's first log, unless it has one. The log continues after the cut, or is empty if this node lacks the child's
 /// state. Returns whether the child has a log.
 async fn prepare_log(inner: &Inner, cut: Cut) -> Result<bool, Error> {
-    let (child, log) = (cut.child, inner.stores.raftdb.group(cut.child));
+    let child = cut.child;
+    let log = inner.stores.raftdb.group(cut.child);
     if has_log(inner, child)? {
         return Ok(true);
     }
@@ -274,7 +280,8 @@ async fn prepare_log(inner: &Inner, cut: Cut) -> Result<bool, Error> {
     if last.is_some_and(|last| last.index != cut.index) {
         return Ok(false);
     }
-    let (flush, append_bytes_max) = (inner.flush.clone(), inner.config.append_bytes_max);
+    let flush = inner.flush.clone();
+    let append_bytes_max = inner.config.append_bytes_max;
     let mut store = LogStore::new(log, flush, CorruptionTracker::default(), append_bytes_max);
     if let Some(last) = last {
         // This flushes the state first.

@@ -36,7 +36,8 @@ impl<C: PeerCalls> Membership<C> {
             };
             let others = status.replication.iter().filter(|(node, _)| is_eligible(node));
             let (successor, _) = others.max_by_key(|(_, matched)| *matched)?;
-            let (successor, leader_term) = (*successor, self.host.leader_term(status.group, status.term));
+            let successor = *successor;
+            let leader_term = self.host.leader_term(status.group, status.term);
             Some(async move { leader_term.transfer_leader(successor, deadline).await })
         });
         let results = join_all(transfers).await;

@@ -35,7 +35,8 @@ impl<C: PeerCalls> Membership<C> {
     /// Starts each group's steps while slots are free. Groups must be in ascending order.
     fn start(&self, limiter: &RoundRobinLimiter, pending: Vec<(&GroupStatus, Vec<Step>)>) {
         for (status, steps) in limiter.rotate(pending, |(status, _)| status.group) {
-            let (group, term) = (status.group, status.term);
+            let group = status.group;
+            let term = status.term;
             let Some(change) = self.begin_change(group) else {
                 continue;
             };

@@ -62,7 +62,8 @@ impl<C: PeerCalls> Membership<C> {
     /// [`MembershipError::Unavailable`] when a survivor does not respond or is recovering the group, [`MembershipError::Rejected`]
     /// when the group has a quorum or a better replica, [`MembershipError::Host`] when the stores fail.
     pub async fn recover(&self, recovery: Recovery) -> Result<(), MembershipError> {
-        let (group, node) = (recovery.group, self.node());
+        let group = recovery.group;
+        let node = self.node();
         let me = self.calls.peer(node);
         let me = me.ok_or_else(|| MembershipError::Unavailable(format!("the address of node {node}")))?;
         if !lock(&self.shared.recovering).insert(group) {

@@ -46,7 +46,8 @@ impl Replica {
 
     /// On a member: acknowledges an idle heartbeat from the leader that wrote `commit`, unless the library has to see it.
     pub(crate) fn accept_idle_heartbeat(&self, commit: LogId, confirmed: Option<Instant>) -> bool {
-        let (leader, applied) = (commit.leader_id, self.applied_index());
+        let leader = commit.leader_id;
+        let applied = self.applied_index();
         let is_current = {
             let metrics = self.metrics.borrow_watched();
             metrics.running_state.is_ok()

@@ -47,16 +47,18 @@ pub(super) async fn open_state(
     corruption: &CorruptionTracker,
 ) -> Result<(Arc<SnapshotStore>, StateStore), Error> {
     let snapshot_dir = inner.stores.snapshot_dir.clone();
-    let (state, log) = (
-        inner.stores.statedb.group(group),
-        inner.stores.raftdb.group(group),
-    );
+    let state = inner.stores.statedb.group(group);
+    let log = inner.stores.raftdb.group(group);
     let machine = Arc::clone(&inner.machine);
-    let (config, metrics) = (Arc::clone(&inner.config), inner.metrics.clone());
-    let (flush, applies) = (inner.flush.clone(), inner.applies.clone());
-    let (pinned, corruption) = (Arc::clone(&inner.pinned), corruption.clone());
+    let config = Arc::clone(&inner.config);
+    let metrics = inner.metrics.clone();
+    let flush = inner.flush.clone();
+    let applies = inner.applies.clone();
+    let pinned = Arc::clone(&inner.pinned);
+    let corruption = corruption.clone();
     let encryption = inner.stores.statedb.encryption().clone();
-    let (node, activity) = (inner.identity.node, inner.activity.clone());
+    let node = inner.identity.node;
+    let activity = inner.activity.clone();
     let shard_changes = Arc::clone(&inner.shard_changes);
     let opening = blocking(move || {
         let splits = SplitWatch::open(state.clone(), log.clone(), shard_changes)

@@ -410,7 +410,8 @@ async fn append(
         .zip(quorum_age)
         .and_then(|(sent, age)| sent.checked_sub(age));
     let request = codec::append_from(request).map_err(malformed)?;
-    let (vote, commit) = (request.vote, request.leader_commit);
+    let vote = request.vote;
+    let commit = request.leader_commit;
     replica.freshness.record_contact(vote.leader_id.node_id);
     let ballots = replica.quiescence.ballot_count();
     let reply = replica

@@ -94,7 +94,8 @@ impl Recoveries {
         if let Some(recovery) = self.lock().get_mut(&member)
             && work > recovery.work
         {
-            (recovery.work, recovery.progressed_at) = (work, now);
+            recovery.work = work;
+            recovery.progressed_at = now;
         }
     }
 
@@ -103,7 +104,8 @@ impl Recoveries {
         if let Some(recovery) = self.lock().get_mut(&member)
             && recovery.phase == Phase::Transfer
         {
-            (recovery.phase, recovery.progressed_at) = (Phase::Replay, now);
+            recovery.phase = Phase::Replay;
+            recovery.progressed_at = now;
         }
     }
 
@@ -153,7 +155,8 @@ impl Recovery {
     /// Releases the log if the member has caught up, has stopped, or replays more slowly than the group writes.
     fn update(&mut self, matched: u64, log: &LogState<'_>, now: Instant) {
         if self.phase == Phase::Replay && matched > self.position {
-            (self.position, self.progressed_at) = (matched, now);
+            self.position = matched;
+            self.progressed_at = now;
         }
         let has_caught_up =
             self.phase == Phase::Replay && self.position >= log.through && log.bytes <= log.force_above;
@@ -228,7 +231,8 @@ mod tests {
     #[test]
     fn retries_without_progress_do_not_slow_down_writes() {
         let start = Instant::now();
-        let (recoveries, later) = (transferred(start), start + PACING_TIMEOUT);
+        let recoveries = transferred(start);
+        let later = start + PACING_TIMEOUT;
         for (mebibytes, expected) in [(60, Some(50)), (111, None), (60, None)] {
             recoveries.begin(MEMBER, 50, TIMEOUT, later);
             recoveries.advance(MEMBER, 200 * MIB, later);

@@ -55,7 +55,8 @@ pub(super) fn dial(
     Ok(match &config.tls {
         None => endpoint.connect_with_connector_lazy(connector),
         Some(identity) => {
-            let (node, certificates) = (peer.node, certificates.clone());
+            let node = peer.node;
+            let certificates = certificates.clone();
             let connector = Connector::new(connector, identity.clone())
                 .with_subject_check(move |presented| Ok(certificates.check(node, presented)?));
             endpoint.connect_with_connector_lazy(connector)

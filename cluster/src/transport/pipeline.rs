@@ -107,7 +107,8 @@ where
         }
         let (context, message) = self.network.encode_append(request);
         let permit = self.reserve(message.bytes).await;
-        let (network, lane) = (self.network.clone(), self.lane);
+        let network = self.network.clone();
+        let lane = self.lane;
         let sent = network.push_data(lane, message).await;
         async move {
             let appended = network.await_append(context, lane, sent).await;

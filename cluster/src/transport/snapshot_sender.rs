@@ -78,13 +78,15 @@ impl Attempt<'_> {
 
     /// Returns when the attempt should be given up. A transfer that advances has no time limit.
     async fn supervise(&self, timeout: Duration) -> SendError {
-        let (mut work, mut since) = (0, Instant::now());
+        let mut work = 0;
+        let mut since = Instant::now();
         let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         while !self.data.recoveries().is_outdated(self.index) {
             ticks.tick().await;
             let current = self.work.load(Ordering::Relaxed);
             if current != work {
-                (work, since) = (current, Instant::now());
+                work = current;
+                since = Instant::now();
             } else if since.elapsed() >= progress_timeout(timeout, work) {
                 return SendError::Stalled(since.elapsed());
             }
@@ -108,7 +110,8 @@ impl Transport {
             .acquire()
             .await
             .expect("the semaphore is never closed");
-        let (meta, data) = (snapshot.meta, snapshot.snapshot);
+        let meta = snapshot.meta;
+        let data = snapshot.snapshot;
         let sending = self.retry_cache.begin_transfer(group, data.clone());
         let attempt = Attempt {
             to,
@@ -134,7 +137,8 @@ impl Transport {
         vote: Vote,
         meta: &SnapshotMeta,
     ) -> Result<wire::Vote, SendError> {
-        let (to, data) = (attempt.to, attempt.data);
+        let to = attempt.to;
+        let data = attempt.data;
         self.probe(to, group).await?;
         let timeout = self.config.snapshot_timeout;
         data.recoveries()
@@ -277,7 +281,8 @@ impl Transport {
 
     /// A chunk of a file; `None` at its end.
     async fn read_chunk(&self, path: &Path, offset: u64) -> Result<Option<Bytes>, Error> {
-        let (bytes_max, source) = (self.config.snapshot_chunk_bytes as u64, path.to_owned());
+        let bytes_max = self.config.snapshot_chunk_bytes as u64;
+        let source = path.to_owned();
         let encryption = self.encryption.clone();
         let read = blocking(move || {
             let mut chunk = Vec::new();

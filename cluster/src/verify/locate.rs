@@ -25,13 +25,15 @@ pub(super) struct Search<'a> {
 impl Search<'_> {
     /// Describes the first differing key between two positions, and how it differs.
     pub(super) async fn first_difference(&self, from: &Position, end: &Position) -> String {
-        let (mut from, mut end) = (from.clone(), end.clone());
+        let mut from = from.clone();
+        let mut end = end.clone();
         let mut location = "in a range that could not be reread".to_owned();
         for _ in 0..SPLITS_MAX {
             let Some((expected, actual)) = self.both(&from, &Split::At(vec![end.clone()])).await else {
                 return location;
             };
-            let (expected_keys, actual_keys) = (count(&expected), count(&actual));
+            let expected_keys = count(&expected);
+            let actual_keys = count(&actual);
             location = match (expected_keys, actual_keys) {
                 (_, 0) => format!("lacks {}", expected.first),
                 (0, _) => format!("has {}, which others lack", actual.first),

@@ -18,7 +18,8 @@ async fn flood(cluster: &Cluster, index: usize, writes: u64, bytes: usize) -> (u
         let entry = Bytes::from(format!("k{number}={padding}{number}"));
         host.propose(GROUP, entry, deadline())
     });
-    let (mut acknowledged, mut rejected) = (0, 0);
+    let mut acknowledged = 0;
+    let mut rejected = 0;
     for result in futures::future::join_all(proposals).await {
         match result {
             Ok(_) => acknowledged += 1,
@@ -52,7 +53,8 @@ async fn full_leader_queue_returns_overloaded_on_every_node() {
         },
     )
     .await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     for index in [leader, follower] {
         let (acknowledged, rejected) = flood(&cluster, index, 400, 0).await;
         assert!(acknowledged > 0 && rejected > 0, "{acknowledged} and {rejected}");
@@ -95,7 +97,8 @@ async fn reads_over_the_limit_are_rejected_with_queue_name() {
     .await;
     let follower = cluster.nodes[cluster.follower().await].host();
     let reads = (0..500).map(|_| follower.read(GROUP, Consistency::Linearizable, deadline()));
-    let (mut served, mut rejected) = (0, 0);
+    let mut served = 0;
+    let mut rejected = 0;
     for read in futures::future::join_all(reads).await {
         match read {
             Ok(_) => served += 1,
@@ -162,7 +165,8 @@ async fn peer_that_never_reads_responses_cannot_exceed_its_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_continue_while_follower_is_partitioned() {
     let cluster = Cluster::voting(3, overload_config()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let other = 3 - leader - follower;
     cluster.partition(leader, follower);
     cluster.partition(other, follower);

@@ -49,7 +49,8 @@ async fn member_catches_up_while_writes_outrun_the_log_limit() {
         ..config()
     };
     let cluster = Cluster::start(2, slow_snapshots).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     let voters = vec![leader.peer.clone()];
     leader.host().bootstrap_group(GROUP, voters).await.unwrap();
     cluster.leader().await;
@@ -59,7 +60,9 @@ async fn member_catches_up_while_writes_outrun_the_log_limit() {
         leader.put(&large_name(number), number).await;
     }
     learner.host().open_group(GROUP).await.unwrap();
-    let (name, written, peak) = (large_name(0), Cell::new(0), Cell::new(0));
+    let name = large_name(0);
+    let written = Cell::new(0);
+    let peak = Cell::new(0);
     let writes = async {
         let mut ticks = tokio::time::interval(Duration::from_millis(16));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -66,7 +66,8 @@ async fn put(cluster: &Cluster, entry: &'static str) {
 /// Writes to the small group, one entry after the other, until `done` ends. Returns how long that took, and the longest time that
 /// a write needed.
 async fn write_until(cluster: &Cluster, done: impl Future<Output = ()>) -> (Duration, Duration) {
-    let (begun, mut slowest) = (Instant::now(), Duration::ZERO);
+    let begun = Instant::now();
+    let mut slowest = Duration::ZERO;
     let mut done = std::pin::pin!(done);
     loop {
         let started_at = Instant::now();
@@ -125,7 +126,8 @@ async fn large_entries_delay_no_small_write_of_another_group_and_cut_no_connecti
 async fn a_snapshot_delays_no_small_write_and_cuts_no_connection() {
     let cluster = far_apart().await;
     found(&cluster, GROUP, 1).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     // Incompressible 64 KiB names.
     let mut chance = 1_u64;
     for _ in 0..MEGABYTES * 16 {

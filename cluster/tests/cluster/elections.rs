@@ -24,7 +24,8 @@ async fn leadership_is_handed_over_from_any_node() {
 async fn transfer_to_self_is_a_no_op() {
     let cluster = Cluster::voting(3, config()).await;
     let leader = &cluster.nodes[cluster.leader().await];
-    let (own, term) = (leader.peer.node, leader.status().term);
+    let own = leader.peer.node;
+    let term = leader.status().term;
     leader
         .host()
         .transfer_leader(GROUP, own, deadline())

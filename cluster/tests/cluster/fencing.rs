@@ -16,7 +16,8 @@ async fn propose(node: &TestNode, deadline: Instant) -> Result<(), Error> {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_stream_ends_a_lease_that_has_not_expired() {
     let cluster = Cluster::voting(3, config()).await;
-    let (leader, survivor) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let survivor = cluster.follower().await;
     let leader = &cluster.nodes[leader];
     leader
         .host()

@@ -50,11 +50,9 @@ async fn the_heartbeats_of_all_groups_share_a_frame() {
         .unwrap();
     let leads = leader_count(leader);
     let sent = |name: &str| leader.count(name);
-    let (rounds, frames, messages) = (
-        sent("covey_raft_beats_total"),
-        sent("covey_raft_frames_sent_total"),
-        sent("covey_raft_messages_sent_total"),
-    );
+    let rounds = sent("covey_raft_beats_total");
+    let frames = sent("covey_raft_frames_sent_total");
+    let messages = sent("covey_raft_messages_sent_total");
     eventually("twenty heartbeat rounds", || {
         (sent("covey_raft_beats_total") >= rounds + 20).then_some(())
     })
@@ -80,12 +78,14 @@ async fn heartbeat_responses_share_frames() {
     let responses = |node: &TestNode| node.count("covey_raft_answer_frames_sent_total");
     let rounds_of = |node: &TestNode| node.count("covey_raft_beats_total");
     let count = |of: &dyn Fn(&TestNode) -> u64| cluster.nodes.iter().map(of).sum::<u64>();
-    let (frames, rounds) = (count(&responses), count(&rounds_of));
+    let frames = count(&responses);
+    let rounds = count(&rounds_of);
     eventually("twenty heartbeat rounds", || {
         (count(&rounds_of) >= rounds + 20).then_some(())
     })
     .await;
-    let (frames, rounds) = (count(&responses) - frames, count(&rounds_of) - rounds);
+    let frames = count(&responses) - frames;
+    let rounds = count(&rounds_of) - rounds;
     assert!(frames > 0);
     // Two peers respond to each round.
     assert!(

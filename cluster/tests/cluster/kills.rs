@@ -18,7 +18,8 @@ const POINT: &str = "COVEY_KILL_POINT";
 async fn child_that_is_killed_at_a_step_of_a_snapshot() {
     let directory = std::env::var(DIRECTORY).unwrap();
     let cluster = Cluster::start_in(Path::new(&directory), 2, config()).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     let members = vec![leader.peer.clone()];
     leader.host().bootstrap_group(GROUP, members).await.unwrap();
     cluster.leader().await;

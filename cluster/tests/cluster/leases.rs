@@ -69,7 +69,8 @@ async fn isolated_leader_serves_no_reads_without_leases() {
 async fn restarted_voter_withholds_vote_until_lease_expires() {
     let mut cluster = Cluster::voting(3, leases()).await;
     let a = cluster.leader().await;
-    let (b, c) = ((a + 1) % 3, (a + 2) % 3);
+    let b = (a + 1) % 3;
+    let c = (a + 2) % 3;
     cluster.nodes[a].put("x", 1).await;
     cluster.partition(a, c);
     let partitioned_at = Instant::now();

@@ -122,7 +122,8 @@ async fn slow_follower_gets_snapshot_instead_of_blocking_purge() {
         ..short_logs()
     };
     let cluster = Cluster::start(2, one_by_one).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     leader
         .host()
         .bootstrap_group(GROUP, vec![leader.peer.clone()])

@@ -45,7 +45,8 @@ impl StateMachine for Numbers {
     }
 
     fn admit(&self, entry: &[u8]) -> Result<(), ClockAhead> {
-        let (by, limit) = (TOMORROW, Duration::from_secs(10));
+        let by = TOMORROW;
+        let limit = Duration::from_secs(10);
         if entry.starts_with(b"tomorrow=") {
             Err(ClockAhead { by, limit })
         } else {

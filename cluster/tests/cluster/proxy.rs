@@ -66,8 +66,8 @@ impl Proxy {
 }
 
 async fn forward(client: TcpStream, upstream: TcpStream, profile: LinkProfile) {
-    let ((client_read, client_write), (upstream_read, upstream_write)) =
-        (client.into_split(), upstream.into_split());
+    let (client_read, client_write) = client.into_split();
+    let (upstream_read, upstream_write) = upstream.into_split();
     let (request_sender, requests) = mpsc::channel(CHUNKS_MAX);
     let (response_sender, responses) = mpsc::channel(CHUNKS_MAX);
     // The connection ends as soon as one of the four tasks does.

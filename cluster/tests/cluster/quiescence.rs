@@ -91,7 +91,8 @@ async fn isolated_quiescent_leader_serves_no_stale_read() {
     let others = [(old + 1) % 3, (old + 2) % 3];
     others.iter().for_each(|other| cluster.partition(old, *other));
     cluster.nodes[others[0]].put("x", 2).await;
-    let (acknowledged, host) = (Instant::now(), cluster.nodes[old].host());
+    let acknowledged = Instant::now();
+    let host = cluster.nodes[old].host();
     let soon = acknowledged + Duration::from_millis(200);
     assert!(host.read(GROUP, Consistency::Linearizable, soon).await.is_err());
     let stale_for = acknowledged.elapsed();
@@ -131,7 +132,8 @@ async fn quiescent_groups_share_one_message_per_peer() {
     for group in (1..=GROUPS).map(GroupId::new) {
         all_quiescent(&cluster, group).await;
     }
-    let (first_round, first_message) = (leader.count(ROUNDS), leader.count(MESSAGES));
+    let first_round = leader.count(ROUNDS);
+    let first_message = leader.count(MESSAGES);
     rounds(leader, 10).await;
     let messages = leader.count(MESSAGES) - first_message;
     let rounds = leader.count(ROUNDS) - first_round;

@@ -76,7 +76,8 @@ async fn readmitted_replica_does_not_serve_state_from_earlier_membership() {
     };
     let cluster = Cluster::start(3, lagging).await;
     let (_, probation) = move_away_and_readmit(&cluster).await;
-    let (host, until) = (cluster.nodes[1].host(), deadline());
+    let host = cluster.nodes[1].host();
+    let until = deadline();
     let point = loop {
         match host.read(GROUP, Consistency::Local, until).await {
             Ok(point) => break point,

@@ -13,7 +13,8 @@ const DELAY: Duration = Duration::from_millis(300);
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_staleness_includes_network_delay() {
     let cluster = Cluster::voting(3, config()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let target = cluster.nodes[follower].peer.peer_addr.clone();
     let proxied = Peer {
         peer_addr: Proxy::with_delay(target, DELAY).await.address,

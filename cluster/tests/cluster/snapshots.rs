@@ -48,7 +48,8 @@ async fn a_new_learner_gets_a_snapshot_and_becomes_a_voter() {
         .unwrap();
     cluster.leader().await;
     write_many(&cluster, 0).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     learner.host().open_group(GROUP).await.unwrap();
     leader
         .host()
@@ -81,7 +82,8 @@ async fn a_snapshot_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_cannot_be_written_stops_no_replica_and_is_sent_later() {
     let cluster = Cluster::start(2, config()).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     leader
         .host()
         .bootstrap_group(GROUP, vec![leader.peer.clone()])
@@ -110,7 +112,8 @@ async fn a_snapshot_that_cannot_be_written_stops_no_replica_and_is_sent_later() 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshot_files_are_deleted_after_transfer() {
     let cluster = Cluster::start(2, config()).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     leader
         .host()
         .bootstrap_group(GROUP, vec![leader.peer.clone()])
@@ -144,7 +147,8 @@ async fn interrupted_transfer_resumes() {
         ..config()
     };
     let cluster = Cluster::start(2, slow).await;
-    let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let learner = &cluster.nodes[1];
     leader
         .host()
         .bootstrap_group(GROUP, vec![leader.peer.clone()])

@@ -158,7 +158,8 @@ async fn child_continues_the_log_on_every_member_and_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn member_that_skips_the_cut_through_a_snapshot_gets_the_child() {
     let mut cluster = Cluster::voting(3, config()).await;
-    let (leader, absent) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let absent = cluster.follower().await;
     cluster.nodes[leader].put("before", 1).await;
     assert_eq!(cluster.nodes[absent].read("before").await, Some(1));
     cluster.nodes[absent].stop().await;
@@ -185,7 +186,8 @@ async fn member_that_skips_the_cut_through_a_snapshot_gets_the_child() {
 async fn replayed_cut_starts_the_child_after_a_power_loss_but_not_after_a_lost_state() {
     for is_power_loss in [true, false] {
         let mut cluster = Cluster::start(1, config()).await;
-        let (node, unapplied) = (&mut cluster.nodes[0], tempfile::tempdir().unwrap());
+        let node = &mut cluster.nodes[0];
+        let unapplied = tempfile::tempdir().unwrap();
         node.host().open_group(GROUP).await.unwrap();
         node.stop().await;
         node.open_and_close_state().await;

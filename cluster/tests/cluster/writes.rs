@@ -157,7 +157,8 @@ async fn leader_rejects_future_dated_entries_from_any_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn proposal_to_slow_live_leader_is_not_resent() {
     let cluster = Cluster::voting(3, config()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let first = cluster.nodes[leader].put("first", 1).await.position.index;
     for at in [leader, follower] {
         let held = HOLD.lock().await;

@@ -232,13 +232,14 @@ mod tests {
 
     #[test]
     fn symlink_cannot_escape_an_allowed_directory() {
-        let (allowed, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let allowed = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(other.path(), allowed.path().join("out")).unwrap();
         let root = allowed.path().to_str().unwrap();
         assert!(is_within(&format!("{root}/later"), root));
         assert!(!is_within(&format!("{root}/out/later"), root));
-        let (link, root): (Address, Address) =
-            (format!("{root}/out").parse().unwrap(), root.parse().unwrap());
+        let link: Address = format!("{root}/out").parse().unwrap();
+        let root: Address = root.parse().unwrap();
         let target: Address = other.path().to_str().unwrap().parse().unwrap();
         assert!(link.is_written_within(&root));
         assert!(link.is_within(&target) && !link.is_written_within(&target));

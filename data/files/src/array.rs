@@ -131,7 +131,8 @@ const fn low_i32(bits: u64) -> i32 {
 
 /// Builds an array of lists or vectors with item type `item_type`.
 fn list_array(name: &str, item_type: DataType, values: &[Value]) -> Result<ArrayRef, EncodeError> {
-    let (mut flattened, mut lengths) = (Vec::new(), Vec::with_capacity(values.len()));
+    let mut flattened = Vec::new();
+    let mut lengths = Vec::with_capacity(values.len());
     for value in values {
         let before = flattened.len();
         match value {
@@ -142,10 +143,8 @@ fn list_array(name: &str, item_type: DataType, values: &[Value]) -> Result<Array
         lengths.push(flattened.len() - before);
     }
     let present = NullBuffer::from_iter(values.iter().map(|value| !value.is_null()));
-    let (offsets, flattened) = (
-        OffsetBuffer::from_lengths(lengths),
-        arrow_array(name, item_type, &flattened)?,
-    );
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    let flattened = arrow_array(name, item_type, &flattened)?;
     let lists = ListArray::try_new(item_field(item_type), offsets, flattened, Some(present));
     Ok(Arc::new(lists.map_err(ParquetError::from)?))
 }

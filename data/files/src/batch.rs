@@ -241,7 +241,8 @@ impl Batch {
 
     /// Records an error for a cell.
     pub fn mark_invalid(&mut self, row: usize, column: &str, reason: &str) {
-        let (column, reason) = (column.to_owned(), reason.to_owned());
+        let column = column.to_owned();
+        let reason = reason.to_owned();
         self.bad_cells.push(BadCell { row, column, reason });
     }
 

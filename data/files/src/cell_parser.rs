@@ -395,7 +395,8 @@ fn describe(conventions: &Conventions, notation: Notation, votes: UnitVotes) -> 
         ));
     }
     if let Unit::Shown(unit) | Unit::Doubted(unit) = conventions.unit {
-        let (description, name) = (unit.description(), unit.name());
+        let description = unit.description();
+        let name = unit.name();
         let dissent = match votes.dissent(unit) {
             0 => String::new(),
             _ if conventions.unit == Unit::Doubted(unit) => {

@@ -46,7 +46,8 @@ fn with_leaves(
     metadata: &ArrowReaderMetadata,
     change: impl Fn(Field, &ColumnDescriptor) -> Field,
 ) -> Result<ArrowReaderMetadata> {
-    let (schema, mut leaves) = (metadata.schema(), metadata.parquet_schema().columns().iter());
+    let schema = metadata.schema();
+    let mut leaves = metadata.parquet_schema().columns().iter();
     let mut change = |field: Field| match leaves.next() {
         Some(column) => change(field, column),
         None => field,

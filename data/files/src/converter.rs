@@ -42,7 +42,9 @@ impl Converter {
     /// # Errors
     /// If a metadata key that begins with `covey.` has an invalid value.
     pub fn new(schema: &Schema) -> Result<Self, String> {
-        let (mut pairs, mut types, mut survey) = (BTreeMap::new(), BTreeMap::new(), None);
+        let mut pairs = BTreeMap::new();
+        let mut types = BTreeMap::new();
+        let mut survey = None;
         let mut has_unknown_keys = false;
         for (key, value) in schema.metadata() {
             let Some(name) = key.strip_prefix(PREFIX) else {
@@ -175,7 +177,8 @@ impl Converter {
         for cell in reading::read(field, array, Some(target), parser)? {
             let row = values.len();
             values.push(cell.unwrap_or_else(|error| {
-                let (column, reason) = (field.name().clone(), error.reason);
+                let column = field.name().clone();
+                let reason = error.reason;
                 bad_cells.push(BadCell { row, column, reason });
                 error.placeholder
             }));
@@ -261,7 +264,8 @@ fn extremes(statistics: &Statistics, arrow: &ArrowType) -> Vec<String> {
                 .fold(sign, |all, byte| all * 256.0 + f64::from(*byte)),
         )
     };
-    let (min, max) = (statistics.min_bytes_opt(), statistics.max_bytes_opt());
+    let min = statistics.min_bytes_opt();
+    let max = statistics.max_bytes_opt();
     match statistics {
         _ if arrow.is_temporal() => Vec::new(),
         Statistics::Int32(it) => both(

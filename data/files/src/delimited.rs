@@ -195,7 +195,8 @@ impl DelimitedReader {
                 Some(format!("column `{}`: {reason}", self.file_columns[index]))
             });
         }
-        let (cells, names) = (record.len(), self.names.len());
+        let cells = record.len();
+        let names = self.names.len();
         if record.iter().skip(names).any(|cell| !cell.is_empty()) {
             return Some(format!(
                 "the row has {cells} cells but the header has {names}; quote cells that contain `{}`",

@@ -107,14 +107,16 @@ impl DuplicateCounter {
         let retired = self.recent.extract_if(.., |(time, _)| *time < oldest);
         self.retired.extend(retired.map(|(_, hash)| hash));
         self.slots.fill(Slot::default());
-        (self.occupied, self.horizon) = (0, Some(oldest));
+        self.occupied = 0;
+        self.horizon = Some(oldest);
         self.count(&kept);
         true
     }
 
     /// Puts all rows into the table, permanently.
     fn restore_retired(&mut self) {
-        (self.is_unordered, self.recent) = (true, Vec::new());
+        self.is_unordered = true;
+        self.recent = Vec::new();
         let retired = std::mem::take(&mut self.retired);
         self.count(&retired);
     }
@@ -132,9 +134,11 @@ impl DuplicateCounter {
             let counts = hashes.iter().map(|hash| self.slots[self.home(*hash)].count);
             std::hint::black_box(counts.fold(0, |all, count| all | count));
             for &hash in hashes {
-                let (batch, slot) = (self.batches, self.slot(hash));
+                let batch = self.batches;
+                let slot = self.slot(hash);
                 if slot.count == 0 {
-                    (slot.hash, slot.batch) = (hash, batch);
+                    slot.hash = hash;
+                    slot.batch = batch;
                 }
                 slot.count += 1;
                 numbers.copies.push(slot.count);
@@ -173,7 +177,8 @@ impl DuplicateCounter {
     /// Hashes the content of each row. Rows are equal regardless of the order of columns, and a missing column equals a null.
     fn hashes(&self, view: &str, columns: &[String], batch: &Batch) -> Vec<u64> {
         let mut hashes = vec![self.hasher.hash_one(view); batch.rows()];
-        let (all, takes_all) = (batch.names.iter().zip(&batch.columns), batch.names == columns);
+        let all = batch.names.iter().zip(&batch.columns);
+        let takes_all = batch.names == columns;
         for (name, values) in all.filter(|(name, _)| takes_all || columns.contains(name)) {
             let seed = self.hasher.hash_one(name);
             let defaults = batch.column(EVENT_TIME).filter(|_| name == CREATED_TIME);
@@ -194,7 +199,8 @@ impl DuplicateCounter {
         defaults: Option<&CompactColumn>,
         hashes: &mut [u64],
     ) {
-        let (cells, mut content) = (column.types.iter().zip(&column.words), column.content.as_slice());
+        let cells = column.types.iter().zip(&column.words);
+        let mut content = column.content.as_slice();
         for (row, (hash, (&tag, &word))) in hashes.iter_mut().zip(cells).enumerate() {
             let bits = if has_content(tag) {
                 let (bytes, rest) = content.split_at(word as usize);
@@ -266,7 +272,9 @@ mod tests {
 
     #[test]
     fn duplicates_are_numbered_across_batches() {
-        let (one, two, null) = (Value::Int64(1), Value::Int64(2), Value::Null);
+        let one = Value::Int64(1);
+        let two = Value::Int64(2);
+        let null = Value::Null;
         let mut copies = DuplicateCounter::default();
         let first = copies.number(&batch(
             &["a", "b"],
@@ -300,7 +308,8 @@ mod tests {
             [6, 7, 7],
         ];
         for plain in 0..=times.len() {
-            let (mut counter, mut seen) = (DuplicateCounter::default(), Vec::new());
+            let mut counter = DuplicateCounter::default();
+            let mut seen = Vec::new();
             for (number, times) in times.into_iter().enumerate() {
                 let rows = times.map(|time| {
                     let at = Value::Timestamp(covey_values::Timestamp::from_micros(time));

@@ -35,10 +35,8 @@ impl MergedFooter {
         if schema.root_schema() != own.schema() {
             return Err(ParquetError::General("the parts have different columns".to_owned()).into());
         }
-        let (groups, columns) = (
-            self.groups.len() + metadata.num_row_groups(),
-            schema.num_columns(),
-        );
+        let groups = self.groups.len() + metadata.num_row_groups();
+        let columns = schema.num_columns();
         if groups > ROW_GROUPS_MAX || groups * columns > COLUMN_CHUNKS_MAX {
             return Err(ParquetError::General(format!(
                 "{groups} row groups of {columns} columns exceed the limit of {ROW_GROUPS_MAX} row groups or \
@@ -114,7 +112,9 @@ mod tests {
             encode(&[batch("n", 301..301)]).unwrap(),
             encode(&[batch("n", 301..900)]).unwrap(),
         ];
-        let (mut footer, mut file, mut rows) = (MergedFooter::default(), Vec::new(), Vec::new());
+        let mut footer = MergedFooter::default();
+        let mut file = Vec::new();
+        let mut rows = Vec::new();
         for part in &parts {
             rows.push(footer.add(part, file.len() as u64).unwrap());
             file.extend_from_slice(part);

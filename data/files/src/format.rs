@@ -59,7 +59,8 @@ pub fn detect_format(path: &Path, head: &[u8]) -> Result<FileFormat, FileReadErr
     if let Some(found) = by_magic(head) {
         return found;
     }
-    let (text, named) = (decode_head(head), by_extension(&extension(path)));
+    let text = decode_head(head);
+    let named = by_extension(&extension(path));
     if head.starts_with(GZIP) && by_magic(&text).is_some() {
         return Err(FileReadError::new(
             "it is compressed with gzip",

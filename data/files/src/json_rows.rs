@@ -116,7 +116,9 @@ impl JsonRowReader {
             text: Vec::new(),
             line: self.line,
         };
-        let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
+        let mut depth = 0_usize;
+        let mut in_string = false;
+        let mut is_escaped = false;
         for byte in self.bytes.by_ref() {
             let byte = byte.map_err(|error| FileReadError::corrupt(&error))?;
             self.line += u64::from(byte == b'\n');

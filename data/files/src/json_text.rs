@@ -26,7 +26,8 @@ pub(crate) fn items(text: &str) -> Option<Vec<&str>> {
 
 /// The values of a valid object in their order, including those of repeated keys.
 pub(crate) fn field_values(text: &str) -> Vec<&str> {
-    let (mut values, mut rest) = (Vec::new(), text.trim_ascii_start());
+    let mut values = Vec::new();
+    let mut rest = text.trim_ascii_start();
     while let Some((value, after)) = split_field(rest) {
         values.push(value);
         rest = after;

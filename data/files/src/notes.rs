@@ -85,7 +85,9 @@ impl Counted {
         let column = column.map(|column| format!("column `{column}`: "));
         let lines: Vec<String> = self.first_lines.iter().map(u64::to_string).collect();
         let more = if self.count > lines.len() as u64 { " and others" } else { "" };
-        let (kind, count, lines) = (self.kind, self.count, lines.join(", "));
+        let kind = self.kind;
+        let count = self.count;
+        let lines = lines.join(", ");
         format!(
             "{}{kind}: {count}, line {lines}{more}",
             column.unwrap_or_default()

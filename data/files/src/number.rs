@@ -40,7 +40,8 @@ pub(crate) fn shape(text: &str) -> NumberShape {
     let Some(last) = text.iter().rposition(|byte| matches!(byte, b'.' | b',')) else {
         return NumberShape::Plain;
     };
-    let (before, after) = (&text[..last], &text[last + 1..]);
+    let before = &text[..last];
+    let after = &text[last + 1..];
     let (found, other, other_byte) = match text[last] {
         b'.' => (DecimalSeparator::Dot, DecimalSeparator::Comma, b','),
         _ => (DecimalSeparator::Comma, DecimalSeparator::Dot, b'.'),
@@ -167,7 +168,8 @@ pub(super) fn exact_integer(number: f64) -> Option<i64> {
 /// Parses a 32-bit integer.
 pub(super) fn parse_i32(text: &str, decimal: Decimal) -> Result<i32, String> {
     let out_of_range = || {
-        let (min, max) = (i32::MIN, i32::MAX);
+        let min = i32::MIN;
+        let max = i32::MAX;
         format!("does not fit int32, which ranges from {min} to {max}; declare the column as int64")
     };
     i32::try_from(parse_i64(text, decimal)?).map_err(|_| out_of_range())

@@ -12,7 +12,8 @@ pub fn partition_values(path: &str) -> Vec<(String, Value)> {
     let directories = path.rsplit_once('/').map_or("", |(directories, _)| directories);
     let mut values: Vec<(String, Value)> = Vec::new();
     for (name, text) in directories.split('/').filter_map(split_partition) {
-        let (name, text) = (decode(name), decode(text));
+        let name = decode(name);
+        let text = decode(text);
         let value = match text.as_str() {
             "" | NULL_PARTITION => Value::Null,
             _ => Value::String(text),

@@ -69,7 +69,8 @@ mod tests {
         );
         let batch = RecordBatch::try_from_iter([("number", numbers), ("text", strings)]).unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let (from, to) = (directory.path().join("from"), directory.path().join("to"));
+        let from = directory.path().join("from");
+        let to = directory.path().join("to");
         std::fs::write(&from, encode::parquet(&[batch]).unwrap()).unwrap();
         let copy = |limit| {
             regroup_with_limit(

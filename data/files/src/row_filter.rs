@@ -82,7 +82,8 @@ impl IngestFilter {
         }
         let mut rejected = std::mem::take(&mut batch.bad_rows);
         let mut keep = vec![true; rows];
-        let (event_times, created_times) = (batch.column(EVENT_TIME), batch.column(CREATED_TIME));
+        let event_times = batch.column(EVENT_TIME);
+        let created_times = batch.column(CREATED_TIME);
         let has_valid_times = |row: usize| {
             event_times.is_some_and(|times| matches!(times[row], Value::Timestamp(_)))
                 && created_times.is_none_or(|times| matches!(times[row], Value::Timestamp(_) | Value::Null))

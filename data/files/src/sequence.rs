@@ -44,10 +44,8 @@ fn decode_hex(digits: &str) -> Option<Vec<u8>> {
 /// Parses a list or vector.
 pub(super) fn parse(text: &str, target: DataType, parser: &mut ColumnParser<'_>) -> Result<Value, String> {
     let malformed = || cell::format_error(text, &format!("is not a {target}; write it as [1, 2]"));
-    let (items, element) = (
-        json_text::items(text).ok_or_else(malformed)?,
-        item_type(Some(target)),
-    );
+    let items = json_text::items(text).ok_or_else(malformed)?;
+    let element = item_type(Some(target));
     let mut values = Vec::with_capacity(items.len());
     for item in items {
         values.push(if is_read_from_digits(item, element) {

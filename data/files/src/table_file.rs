@@ -182,7 +182,8 @@ impl TableFile {
 
     /// The file's columns and partition columns that are not read. For JSON, those of the latest object.
     pub fn ignored_columns(&self) -> Vec<String> {
-        let (file_columns, selection) = (self.source.file_columns(), &self.state.selection);
+        let file_columns = self.source.file_columns();
+        let selection = &self.state.selection;
         let names = selection.names(file_columns).unwrap_or_default();
         let ignored = file_columns.iter().zip(names).filter(|(name, mapped)| {
             mapped.is_none() && !name.trim().is_empty() && !selection.renames_from(name)
@@ -241,7 +242,8 @@ impl TableFile {
 
     /// Whether the file has columns, and none of them is read.
     fn lacks_selected_columns(&self) -> bool {
-        let (columns, selection) = (self.source.file_columns(), &self.state.selection);
+        let columns = self.source.file_columns();
+        let selection = &self.state.selection;
         let is_selected = |names: Vec<Option<String>>| names.iter().any(Option::is_some);
         !columns.is_empty()
             && !selection.names(columns).is_ok_and(is_selected)
@@ -279,7 +281,8 @@ impl TableFile {
         } else {
             (Input::Sheet(Arc::clone(file)), warning.clone())
         };
-        let (selection, raw_rows) = (self.state.selection.clone(), self.state.raw_rows);
+        let selection = self.state.selection.clone();
+        let raw_rows = self.state.raw_rows;
         (self.source, self.state) = input.start(selection, &self.options, raw_rows)?;
         self.state.notes.warnings.extend(warning);
         Ok(true)
@@ -336,7 +339,9 @@ impl Input {
         options: &ReadOptions,
         raw_rows: RawRows,
     ) -> Result<(Source, ReadState), FileReadError> {
-        let (input, surveyed, survey_options) = (self.clone(), selection.with_evidence(), options.clone());
+        let input = self.clone();
+        let surveyed = selection.with_evidence();
+        let survey_options = options.clone();
         let surveyor = Arc::new(move || input.survey(surveyed.clone(), &survey_options));
         let parser = CellParser::for_file(&options.format, surveyor);
         let mut state = ReadState::new(selection, parser);

@@ -96,7 +96,8 @@ impl Workbook {
             strings: SharedStrings::read(&self.archive, &package.directory)?,
             styles: Styles::read(&self.archive, &package.directory, package.dates)?,
         };
-        let (mut formulas, mut merges) = (Formulas::new(package.results), Vec::new());
+        let mut formulas = Formulas::new(package.results);
+        let mut merges = Vec::new();
         let mut grid = self.scan(
             &part,
             &shared,

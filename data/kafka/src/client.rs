@@ -54,7 +54,8 @@ pub(super) fn create(consumer: &ConsumerConfig) -> KafkaResult<Client> {
         config.set(name, value);
     }
     // The queue can overshoot by one fetch, which expands when it is decompressed and split into messages.
-    let (queue_bytes, fetch_bytes) = (consumer.prefetch_bytes / 4, consumer.prefetch_bytes / 16);
+    let queue_bytes = consumer.prefetch_bytes / 4;
+    let fetch_bytes = consumer.prefetch_bytes / 16;
     let queue_messages = consumer.prefetch_bytes / 2 / QUEUED_MESSAGE_BYTES;
     config
         .set("bootstrap.servers", consumer.topic.brokers.join(","))

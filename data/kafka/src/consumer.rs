@@ -59,11 +59,12 @@ impl Consumer {
     /// # Errors
     /// If the configuration is invalid, or a certificate cannot be read.
     pub(super) async fn new(config: ConsumerConfig) -> Result<Self, FileReadError> {
-        let (topic, (reply, created)) = (config.topic.topic.clone(), oneshot::channel());
+        let topic = config.topic.topic.clone();
+        let (reply, created) = oneshot::channel();
         spawn(&topic, move || match client::create(&config) {
             Ok(client) => {
-                let (shared, (tasks, received)) =
-                    (Arc::new(Shared::new(client, config.topic.topic)), mpsc::channel());
+                let shared = Arc::new(Shared::new(client, config.topic.topic));
+                let (tasks, received) = mpsc::channel();
                 let consumer = Self {
                     shared: Arc::clone(&shared),
                     tasks,
@@ -86,7 +87,8 @@ impl Consumer {
         &self,
         call: impl FnOnce(&Shared) -> KafkaResult<T> + Send + 'static,
     ) -> Result<T, FileReadError> {
-        let (consumer, (reply, response)) = (self.clone(), oneshot::channel());
+        let consumer = self.clone();
+        let (reply, response) = oneshot::channel();
         let permit = Arc::clone(&self.shared.requests).acquire_owned().await;
         spawn(self.topic(), move || {
             drop(reply.send(call(&consumer.shared)));

@@ -16,8 +16,11 @@ const NO_ERROR: sys::rd_kafka_resp_err_t = sys::rd_kafka_resp_err_t::RD_KAFKA_RE
 
 /// Copies the headers of a message. Iterating over them with `rdkafka` panics on a name that is not UTF-8.
 pub(super) fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Option<Vec<u8>>)> {
-    let (mut list, mut headers) = (ptr::null_mut(), Vec::new());
-    let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);
+    let mut list = ptr::null_mut();
+    let mut headers = Vec::new();
+    let mut name = ptr::null();
+    let mut value = ptr::null();
+    let mut size = 0;
     // SAFETY: the message owns the list with its names and values, and outlives this block. Each output is read only after success.
     unsafe {
         if sys::rd_kafka_message_headers(message.ptr(), &raw mut list) != NO_ERROR {
@@ -36,7 +39,8 @@ pub(super) fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Option<Vec<
 
 /// The ID of a topic according to this broker; `None` if it gives none within the timeout. Blocks.
 pub(super) fn topic_id(client: &Client, topic: &CStr, broker: i32, timeout: Duration) -> Option<u128> {
-    let (native, mut names) = (client.client().native_ptr(), [topic.as_ptr()]);
+    let native = client.client().native_ptr();
+    let mut names = [topic.as_ptr()];
     let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     // SAFETY: the client outlives this block. Each object is created here and destroyed once, after its last use; the request copies
     // the names and options. With a size of zero, nothing is written to the error buffers.

@@ -129,14 +129,16 @@ impl kafka::Partition for Partition {
     }
 
     fn take(&mut self, limit: BatchLimit) -> Result<Vec<RawMessage>, FetchError> {
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         while let Some(message) = self.held.take().or_else(|| self.poll()) {
             if message.offset >= limit.until || messages.len() >= limit.messages || bytes >= limit.bytes {
                 self.next = self.next.max(message.offset.min(limit.until));
                 self.held = Some(message);
                 break;
             }
-            (self.next, bytes) = (message.offset + 1, bytes + message.size());
+            self.next = message.offset + 1;
+            bytes = bytes + message.size();
             messages.push(message);
         }
         if let Some(end) = self.end {

@@ -110,7 +110,9 @@ fn from_common_type(name: &str, message: &DynamicMessage, fields: &Json) -> Opti
             Some(json)
         }
         "google.type.Date" => {
-            let (year, month, day) = (integer("year")?, integer("month")?, integer("day")?);
+            let year = integer("year")?;
+            let month = integer("month")?;
+            let day = integer("day")?;
             Some(format!("{year:04}-{month:02}-{day:02}").into())
         }
         "google.type.Decimal" => fields.get("value").cloned(),

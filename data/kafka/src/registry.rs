@@ -112,7 +112,8 @@ impl SchemaRegistry {
     /// # Errors
     /// If the registry does not respond or responds with an error, or a schema cannot be compiled.
     pub(super) async fn schemas(&self, ids: Vec<(usize, u32)>) -> Result<Schemas, MissingSchema> {
-        let (mut schemas, deadline) = (Schemas::default(), Instant::now() + NOT_FOUND_TIMEOUT);
+        let mut schemas = Schemas::default();
+        let deadline = Instant::now() + NOT_FOUND_TIMEOUT;
         for (message, id) in ids {
             let found = self.schema(id, deadline).await;
             schemas
@@ -133,7 +134,8 @@ impl SchemaRegistry {
                 return Ok(Some(schema));
             }
             if was_missing || Instant::now() >= deadline {
-                let (bytes, schema) = (0, None);
+                let bytes = 0;
+                let schema = None;
                 self.remember(Cached { id, bytes, schema });
                 return Ok(None);
             }
@@ -207,7 +209,8 @@ impl SchemaRegistry {
         direct: Vec<Reference>,
         mut bytes: usize,
     ) -> Result<Vec<(String, String)>, String> {
-        let (mut seen, mut ordered) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut ordered = Vec::new();
         let mut path = vec![(None, direct.into_iter())];
         while let Some((_, remaining)) = path.last_mut() {
             let Some(Reference {

@@ -123,7 +123,8 @@ impl Snapshot for DeltaSnapshot {
     }
 
     async fn files(&self) -> Result<Vec<DataFile>, FileReadError> {
-        let (kernel, layout) = (Arc::clone(&self.kernel), Arc::clone(&self.layout));
+        let kernel = Arc::clone(&self.kernel);
+        let layout = Arc::clone(&self.layout);
         engine::run(&self.layout.store, move |engine| {
             list_files(engine, kernel, &layout)
         })
@@ -147,7 +148,8 @@ impl Snapshot for DeltaSnapshot {
             return Ok(Some(Vec::new()));
         }
         let versions = (base.number.cast_unsigned() + 1, self.kernel.version());
-        let (kernel, layout) = (Arc::clone(&self.kernel), Arc::clone(&self.layout));
+        let kernel = Arc::clone(&self.kernel);
+        let layout = Arc::clone(&self.layout);
         engine::run(store, move |engine| {
             // Building a scan checks that the protocol is supported.
             kernel.scan_builder().build()?;
@@ -203,8 +205,10 @@ fn read_commits(
 ) -> KernelResult<Option<Vec<Commit>>> {
     let log = engine::url(&format!("{DELTA_LOG}/"))?;
     let segment = LogSegment::for_table_changes(engine.storage_handler().as_ref(), log, first, last)?;
-    let (schema, json) = (actions::commit_schema()?, engine.json_handler());
-    let (mut commits, mut files) = (Vec::new(), 0);
+    let schema = actions::commit_schema()?;
+    let json = engine.json_handler();
+    let mut commits = Vec::new();
+    let mut files = 0;
     for file in &segment.listed.ascending_commit_files {
         let mut actions = CommitActions::default();
         for batch in json.read_json_files(std::slice::from_ref(&file.location), Arc::clone(&schema), None)? {

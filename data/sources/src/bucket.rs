@@ -166,7 +166,8 @@ pub struct ObjectWriter {
 impl ObjectWriter {
     /// Uploads the remaining data and completes the object.
     pub fn finish(mut self) -> io::Result<()> {
-        let (bucket, last) = (&self.bucket, std::mem::take(&mut self.part));
+        let bucket = &self.bucket;
+        let last = std::mem::take(&mut self.part);
         match &mut self.upload {
             None => bucket.block_on(bucket.client.objects.put(&self.key, last.into()))?,
             Some(upload) => {

@@ -141,7 +141,8 @@ impl Session for ThreadSession {
     }
 
     async fn create(&mut self, table: &TableName, columns: SchemaRef) -> Result<(), DatabaseError> {
-        let (table, rows) = (table.clone(), RecordBatch::new_empty(columns));
+        let table = table.clone();
+        let rows = RecordBatch::new_empty(columns);
         self.call(move |it| it.ingest(&table, rows, IngestMode::Create))
             .await
     }

@@ -148,7 +148,8 @@ pub(super) fn describe_event(event: &Event) -> String {
         Outcome::Failed { why } => format!("failed, {why}"),
         Outcome::Unknown { why } => format!("unknown, {why}"),
     };
-    let (from, until) = (event.called_us, event.ended_us);
+    let from = event.called_us;
+    let until = event.ended_us;
     format!(
         "{:?} by {} at node {} from {from} to {until} us: {outcome}",
         event.call, event.client, event.node

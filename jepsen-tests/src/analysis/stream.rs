@@ -77,7 +77,8 @@ fn check_current_rows(sent: &BTreeMap<i64, Versions<'_>>, state: &StreamState, f
         }
     }
     for (id, versions) in sent {
-        let (found, allowed) = (stored.get(id).copied(), allowed_rows(versions, i64::MAX));
+        let found = stored.get(id).copied();
+        let allowed = allowed_rows(versions, i64::MAX);
         if allowed.contains(&found) {
             continue;
         }
@@ -121,7 +122,8 @@ fn check_versions(sent: &BTreeMap<i64, Versions<'_>>, state: &StreamState, findi
 
 fn check_view(stream: &[StreamRow], view: &DerivedView, findings: &mut Findings) {
     let entity = &view.entity;
-    let (mut missing, mut sums) = (BTreeSet::new(), BTreeMap::<&String, i64>::new());
+    let mut missing = BTreeSet::new();
+    let mut sums = BTreeMap::<&String, i64>::new();
     for row in stream {
         let Some(key) = row.keys.get(entity) else { continue };
         let keys = BTreeMap::from([(entity.clone(), key.clone())]);
@@ -140,7 +142,8 @@ fn check_view(stream: &[StreamRow], view: &DerivedView, findings: &mut Findings)
     }
     let keys: BTreeSet<&String> = sums.keys().copied().chain(view.sums.keys()).collect();
     for key in keys {
-        let (found, recount) = (view.sums.get(key), sums.get(key).copied().unwrap_or(0));
+        let found = view.sums.get(key);
+        let recount = sums.get(key).copied().unwrap_or(0);
         if found != Some(&recount) {
             findings
                 .report_inconsistent(|| format!("{key} has the sum {found:?}, but the recount is {recount}"));

@@ -24,7 +24,8 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
 
 fn recount(key: &str, read: &Event, count: u64, sum: i64, events: &[&Event], findings: &mut Findings) {
     // The number and the sum of the rows that must be included, and of those that may be.
-    let (mut must, mut may) = ((0_u64, 0_i64), (0_u64, 0_i64));
+    let mut must = (0_u64, 0_i64);
+    let mut may = (0_u64, 0_i64);
     for event in events {
         let Call::Add { size } = event.call else { continue };
         if matches!(event.outcome, Outcome::Ok { .. }) && event.ended_us < read.called_us {

@@ -100,13 +100,15 @@ impl Timeline {
     }
 
     fn unlink(&mut self, slot: usize) {
-        let (previous, next) = (self.previous[slot], self.next[slot]);
+        let previous = self.previous[slot];
+        let next = self.next[slot];
         self.next[previous] = next;
         self.previous[next] = previous;
     }
 
     fn link(&mut self, slot: usize) {
-        let (previous, next) = (self.previous[slot], self.next[slot]);
+        let previous = self.previous[slot];
+        let next = self.next[slot];
         self.next[previous] = slot;
         self.previous[next] = slot;
     }

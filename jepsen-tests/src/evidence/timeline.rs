@@ -128,7 +128,8 @@ fn draw_label(svg: &mut String, y: f64, label: &str) {
 }
 
 fn band(svg: &mut String, top: f64, fault: &InjectedFault, end_us: u64) {
-    let (from, until) = (x(fault.began_us, end_us), x(fault.ended_us, end_us));
+    let from = x(fault.began_us, end_us);
+    let until = x(fault.ended_us, end_us);
     let lane = match fault.step.kind.lane() {
         Lane::Processes => "processes",
         Lane::Network => "network",
@@ -141,7 +142,8 @@ fn band(svg: &mut String, top: f64, fault: &InjectedFault, end_us: u64) {
         "nodes {:?}: {}; {}",
         fault.nodes, fault.what, fault.effect
     ));
-    let (y, width) = (top + 2.0, (until - from).max(2.0));
+    let y = top + 2.0;
+    let width = (until - from).max(2.0);
     let _ = write!(
         svg,
         "<rect class=\"{lane}{modifier}\" x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"15\" rx=\"3\">\

@@ -152,7 +152,8 @@ pub(crate) fn flip(data: &Path, node: Node, rng: &mut Xoshiro256PlusPlus) -> Res
         .open(path)
         .with_context(name)?;
     let bytes = file.metadata().with_context(name)?.len();
-    let (offset, bit) = (rng.gen_range(0..bytes.max(1)), rng.gen_range(0..8));
+    let offset = rng.gen_range(0..bytes.max(1));
+    let bit = rng.gen_range(0..8);
     let mut original = [0];
     file.read_exact_at(&mut original, offset).with_context(name)?;
     write(&file, offset, original[0] ^ (1 << bit)).with_context(name)?;

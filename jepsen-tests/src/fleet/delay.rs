@@ -58,7 +58,8 @@ impl Delays {
     ) -> Result<()> {
         let stop = Arc::new(AtomicBool::new(false));
         let (ready_tx, ready) = std::sync::mpsc::channel();
-        let (stopped, namespace) = (stop.clone(), namespace.to_owned());
+        let stopped = stop.clone();
+        let namespace = namespace.to_owned();
         let thread = std::thread::Builder::new()
             .name("delay".to_owned())
             .spawn(move || {
@@ -126,7 +127,8 @@ impl Queues {
             File::open(namespace).with_context(|| format!("cannot open {}", namespace.display()))?;
         move_into_link_name_space(namespace_file.as_fd(), Some(LinkNameSpaceType::Network))
             .with_context(|| format!("cannot enter {}", namespace.display()))?;
-        let (family, flags) = (AddressFamily::NETLINK, SocketFlags::CLOEXEC);
+        let family = AddressFamily::NETLINK;
+        let flags = SocketFlags::CLOEXEC;
         let socket = socket_with(family, SocketType::RAW, flags, Some(netlink::NETFILTER));
         let mut queues = Self {
             socket: File::from(socket.context("cannot open a netlink socket")?),

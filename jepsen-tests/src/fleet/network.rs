@@ -47,7 +47,8 @@ pub(crate) async fn can_delay(kind: NetworkKind) -> bool {
     let Ok(network) = Namespaces::create(1).await.map(Network::Namespaces) else {
         return false;
     };
-    let (to, from) = (1, 1);
+    let to = 1;
+    let from = 1;
     let link = LinkDelay {
         to,
         from,
@@ -242,7 +243,8 @@ impl Namespaces {
         };
         network.clear();
         // From here on, dropping `network` removes everything that was created.
-        let (hub, host_address) = (network.hub(), format!("{}.1/24", network.subnet));
+        let hub = network.hub();
+        let host_address = format!("{}.1/24", network.subnet);
         run("ip", &["netns", "add", &hub]).await?;
         run("ip", &["-n", &hub, "link", "add", BRIDGE, "type", "bridge"]).await?;
         run("ip", &["-n", &hub, "link", "set", BRIDGE, "up"]).await?;
@@ -273,7 +275,9 @@ impl Namespaces {
     }
 
     async fn connect(&self, number: usize) -> Result<()> {
-        let (namespace, hub, outer) = (self.namespace(number), self.hub(), format!("node{number}"));
+        let namespace = self.namespace(number);
+        let hub = self.hub();
+        let outer = format!("node{number}");
         let address = format!("{}/24", self.address(number));
         run("ip", &["netns", "add", &namespace]).await?;
         let veth = [
@@ -332,7 +336,8 @@ impl Namespaces {
     }
 
     async fn queue_packets(&self, chain: &str, to: usize, queue: u16) -> Result<()> {
-        let (sender, queue) = (self.address(queue.into()), queue.to_string());
+        let sender = self.address(queue.into());
+        let queue = queue.to_string();
         self.ensure_chain(to, chain).await?;
         let rule = ["-A", chain, "-s", &sender, "-j", "NFQUEUE", "--queue-num", &queue];
         self.iptables(to, &rule).await.map(|_| ())

@@ -38,10 +38,8 @@ pub(super) async fn inject(
     let during = recorder.write_latencies(began_us..recorder.now_us());
     let stats = fleet.network().remove_delays(&name, delays).await?;
     let shortest = min_round_trip(&links);
-    let (min, max) = (
-        links.iter().map(|link| link.delay).min(),
-        links.iter().map(|link| link.delay).max(),
-    );
+    let min = links.iter().map(|link| link.delay).min();
+    let max = links.iter().map(|link| link.delay).max();
     Ok(Effect {
         nodes: (1..=fleet.size()).collect(),
         description: format!(

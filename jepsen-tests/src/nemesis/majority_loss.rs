@@ -72,7 +72,8 @@ impl<'a> Disaster<'a> {
         let detail = retry_request("the group is described", SETTLE_TIMEOUT, async || {
             Ok(ClusterClient::new(fleet.channel(1)?).get_group(request).await?)
         });
-        let (voters, mut victims) = (detail.await?.placement.unwrap_or_default().voters, Vec::new());
+        let voters = detail.await?.placement.unwrap_or_default().voters;
+        let mut victims = Vec::new();
         for id in voters.choose_multiple(rng, 2) {
             victims.push(
                 until("the voter is known", SETTLE_TIMEOUT, async || {
@@ -92,12 +93,14 @@ impl<'a> Disaster<'a> {
     }
 
     async fn run(&self) -> Result<String> {
-        let (fleet, clock) = (self.fleet, self.read_clock().await?);
+        let fleet = self.fleet;
+        let clock = self.read_clock().await?;
         let groups: BTreeSet<u64> = (1..=fleet.groups()).collect();
         let probe = LossProbe::start(fleet, &[self.survivors.as_slice(), &self.victims].concat())?;
         pause(PHASE).await;
         self.lose().await?;
-        let (lost_at, plan) = (Instant::now(), self.dry_run().await?);
+        let lost_at = Instant::now();
+        let plan = self.dry_run().await?;
         let lost: BTreeSet<u64> = plan.groups.iter().map(|it| it.group).collect();
         await_writes(&probe, &(&groups - &lost), lost_at)
             .await
@@ -141,10 +144,8 @@ impl<'a> Disaster<'a> {
     }
 
     async fn lose(&self) -> Result<()> {
-        let (network, rules) = (
-            self.fleet.network(),
-            network::between(&self.victims, &self.survivors),
-        );
+        let network = self.fleet.network();
+        let rules = network::between(&self.victims, &self.survivors);
         if !self.isolation.is_zero() {
             network.partition(PARTITION, &rules).await?;
             pause(self.isolation).await;
@@ -179,13 +180,11 @@ impl<'a> Disaster<'a> {
 
     /// An instant, and the cluster's time shortly after it, in microseconds.
     async fn read_clock(&self) -> Result<(Instant, i64)> {
-        let (before, request) = (
-            Instant::now(),
-            v1::ReadLogRequest {
-                group: 0,
-                first: u64::MAX,
-            },
-        );
+        let before = Instant::now();
+        let request = v1::ReadLogRequest {
+            group: 0,
+            first: u64::MAX,
+        };
         let page = retry_request("the clock is read", SETTLE_TIMEOUT, async || {
             Ok(self.cluster()?.read_log(request).await?)
         });

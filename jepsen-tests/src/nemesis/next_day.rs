@@ -84,7 +84,8 @@ async fn write_to_all_groups(fleet: &Fleet) -> Option<()> {
 /// Waits until clients have written at the `baseline` rate for an interval of length `duration`, which begins now at the earliest.
 /// Returns the rate per second.
 async fn wait_for_write_rate(recorder: &Recorder, baseline: f64, duration: Duration) -> Result<f64> {
-    let (from_us, window_us) = (recorder.now_us(), u64::try_from(duration.as_micros())?);
+    let from_us = recorder.now_us();
+    let window_us = u64::try_from(duration.as_micros())?;
     until("the client write rate recovers", RECOVERY_TIMEOUT, async || {
         let since_us = recorder.now_us().checked_sub(window_us)?;
         let now = write_rate(recorder, since_us);

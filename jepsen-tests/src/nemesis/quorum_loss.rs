@@ -94,7 +94,8 @@ async fn check_survivor(probe: &OutageProbe<'_>, lost: Instant, predicts: bool) 
 /// Checks a response from after the quorum was `lost`.
 fn check_response(served: &Served, lost: Instant) -> Result<()> {
     ensure!(served.is_correct, "it lacks the last acknowledged write");
-    let (mode, reported) = (served.degraded.as_deref(), served.staleness);
+    let mode = served.degraded.as_deref();
+    let reported = served.staleness;
     ensure!(mode == Some("no_quorum"), "it reports the degraded mode {mode:?}");
     let age = served.sent.saturating_duration_since(lost + STALENESS_SLACK);
     ensure!(

@@ -16,7 +16,8 @@ const SPLIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Doubles the number of data groups, unless it has reached its limit. A split that does not complete fails the run.
 pub(super) async fn double(fleet: &Fleet) -> Result<Effect> {
-    let (before, started) = (fleet.groups(), Instant::now());
+    let before = fleet.groups();
+    let started = Instant::now();
     let groups = before * 2;
     if groups > fleet.config().groups_max {
         return Ok(Effect {

@@ -126,7 +126,9 @@ fn describe_symptoms(verdict: &Verdict) -> Option<String> {
         .iter()
         .filter(|findings| !findings.passes())
         .map(|findings| {
-            let (lost, duplicated, stale) = (findings.lost, findings.duplicated, findings.stale);
+            let lost = findings.lost;
+            let duplicated = findings.duplicated;
+            let stale = findings.stale;
             format!(
                 "`{}`: {lost} lost, {duplicated} duplicated, {stale} stale",
                 findings.workload
@@ -144,7 +146,9 @@ fn describe_symptoms(verdict: &Verdict) -> Option<String> {
 
 impl Search {
     fn line(&self, bug: PlantedBug) -> String {
-        let (name, runs, minutes) = (bug.name(), self.runs, self.seconds / 60.0);
+        let name = bug.name();
+        let runs = self.runs;
+        let minutes = self.seconds / 60.0;
         match &self.found {
             Some((symptoms, seed)) => {
                 format!("| `{name}` | {runs} | {minutes:.1} min | {symptoms} | {seed} |")

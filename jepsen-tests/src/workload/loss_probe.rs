@@ -46,12 +46,15 @@ pub(crate) struct LossProbe {
 impl LossProbe {
     /// Starts writing through these nodes.
     pub(crate) fn start(fleet: &Fleet, nodes: &[usize]) -> Result<Self> {
-        let (mut writers, writes) = (JoinSet::new(), Arc::new(Mutex::new(Vec::new())));
+        let mut writers = JoinSet::new();
+        let writes = Arc::new(Mutex::new(Vec::new()));
         for (writer, node) in nodes.repeat(WRITERS).into_iter().enumerate() {
-            let (mut features, writes) = (FeaturesClient::new(fleet.channel(node)?), Arc::clone(&writes));
+            let mut features = FeaturesClient::new(fleet.channel(node)?);
+            let writes = Arc::clone(&writes);
             writers.spawn(async move {
                 for number in 0_u64.. {
-                    let (item, sent) = (format!("loss-{writer}-{number}"), Instant::now());
+                    let item = format!("loss-{writer}-{number}");
+                    let sent = Instant::now();
                     let mut request = Request::new(v1::PushRequest {
                         view: CELLS.to_owned(),
                         rows: Some(rows(std::slice::from_ref(&item), &[("value", vec![VALUE])])),

@@ -100,10 +100,8 @@ impl<'a> OutageProbe<'a> {
             consistency: Some(consistency(Kind::Local(Local {}))),
             ..v1::PredictRequest::default()
         };
-        let (sent, mut serving) = (
-            Instant::now(),
-            ServingClient::new(self.fleet.channel(self.number)?),
-        );
+        let sent = Instant::now();
+        let mut serving = ServingClient::new(self.fleet.channel(self.number)?);
         let response = serving.predict(request).await?;
         let is_correct = response.get_ref().predictions == [PREDICTION];
         Ok(Served::new(&response, sent, is_correct))

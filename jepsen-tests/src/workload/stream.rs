@@ -195,7 +195,8 @@ impl Workload for Payments {
             pause(RETRY_INTERVAL).await;
             client.switch_node();
         }
-        let (called_us, deadline) = (client.now_us(), Instant::now() + CONVERGENCE_TIMEOUT);
+        let called_us = client.now_us();
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         let state = loop {
             client.switch_node();
             match self.read_converged(client, deadline).await {

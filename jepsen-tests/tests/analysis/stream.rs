@@ -130,7 +130,9 @@ fn an_unsent_or_repeated_row_in_the_stream_is_detected() {
 fn a_view_that_differs_from_the_recount_is_detected() {
     let second_view =
         |rows: &[StreamRow], sum_a, sum_b| with_fault(|state| state.views.push(view(rows, sum_a, sum_b)));
-    let (moved, former, deleted) = (|| row(1, 2, "b"), || row(1, 1, "a"), || row(3, 3, "a"));
+    let moved = || row(1, 2, "b");
+    let former = || row(1, 1, "a");
+    let deleted = || row(3, 3, "a");
     assert_eq!(second_view(&[moved()], 0, 2), [0; 4]);
     assert_eq!(second_view(&[], 0, 0), [1, 0, 1, 0]);
     assert_eq!(second_view(&[former()], 1, 0), [1, 1, 2, 0]);

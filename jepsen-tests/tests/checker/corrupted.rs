@@ -79,7 +79,8 @@ fn lost_acknowledged_write_is_detected() {
     assert_register_corruption_detected(|history, seed| {
         // From the write until the end of a later read, every read returns the old value.
         let (read, write, value) = overwritten(history, seed)?;
-        let (from, until) = (history[write].called_at, ended(&history[read]));
+        let from = history[write].called_at;
+        let until = ended(&history[read]);
         for (number, operation) in history.iter_mut().enumerate() {
             let in_between = operation.called_at > from && number != write;
             if let Some((RegisterOutput::Value(seen), at)) = &mut operation.end

@@ -62,7 +62,8 @@ fn stateright_passes(history: &RegisterHistory) -> bool {
 
 #[test]
 fn stateright_agrees_on_small_valid_and_invalid_histories() {
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for seed in 0..3_000 {
         let shape = Shape {
             clients: 3,
@@ -111,7 +112,8 @@ fn adya_passes(history: &ListHistory) -> bool {
 
 #[test]
 fn every_history_that_adya_rejects_is_rejected() {
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for seed in 0..600 {
         let shape = Shape {
             clients: 4,

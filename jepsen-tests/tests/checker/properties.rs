@@ -122,7 +122,8 @@ fn resolving_unknown_outcomes_preserves_the_verdict() {
         operations: 16,
         unknown: 0.3,
     };
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for seed in 0..1_500 {
         let mut rng = generated::seeded_rng(seed);
         let mut registers = generated::register(seed, shape);

@@ -81,7 +81,8 @@ fn measure(model: &ImportedModel, columns: &[&[f64]], rows: usize) -> f64 {
     let run_started = Instant::now();
     let mut best = f64::INFINITY;
     while best.is_infinite() || run_started.elapsed() < TIME_BUDGET {
-        let (started, mut calls) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut calls = 0;
         while started.elapsed() < ROUND {
             // Time short calls together to amortize clock overhead.
             for _ in 0..(64 / rows).max(1) {

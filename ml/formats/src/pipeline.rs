@@ -111,7 +111,8 @@ impl Pipeline {
 
     /// The rows of each block. No block is empty.
     fn blocks(&self, frame: &Frame) -> impl Iterator<Item = Range<usize>> {
-        let (rows, size) = (frame.rows(), (CELLS_MAX / self.origins.len()).clamp(1, ROWS_MAX));
+        let rows = frame.rows();
+        let size = (CELLS_MAX / self.origins.len()).clamp(1, ROWS_MAX);
         (0..rows)
             .step_by(size)
             .map(move |first| first..rows.min(first + size))

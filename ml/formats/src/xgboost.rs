@@ -80,7 +80,8 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let base = objective.base(&parameters.base_score, outputs as usize)?;
     let Inputs { inputs, codes } = input::read(&learner, version)?;
     let scikit = Scikit::read(learner.attributes)?;
-    let (outputs, meaning) = (scikit.outputs(outputs as usize), objective.meaning);
+    let outputs = scikit.outputs(outputs as usize);
+    let meaning = objective.meaning;
     let scorer = match learner.gradient_booster {
         Booster {
             name,
@@ -120,7 +121,8 @@ fn limit(what: &'static str, actual: u32, limit: u32) -> Result<()> {
     if actual <= limit {
         return Ok(());
     }
-    let (actual, limit) = (actual.into(), limit.into());
+    let actual = actual.into();
+    let limit = limit.into();
     Err(ImportError::Limit { what, actual, limit })
 }
 

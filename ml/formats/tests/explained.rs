@@ -77,7 +77,8 @@ fn explanations_match_the_library() {
         .collect();
     files.retain(|path| path.to_string_lossy().ends_with(".explained.json"));
     files.sort();
-    let (mut mismatches, mut formats) = (Vec::new(), BTreeMap::new());
+    let mut mismatches = Vec::new();
+    let mut formats = BTreeMap::new();
     for path in &files {
         let fixture: Fixture = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
         let model = read(&directory.join(&fixture.model));

@@ -152,7 +152,8 @@ fn exports_predict_the_same_in_the_real_libraries() {
         ColumnValues::Text(texts) => (column.name.clone(), json!(texts)),
     });
     let inputs: serde_json::Map<String, Value> = inputs.collect();
-    let (mut expected, mut margins) = (serde_json::Map::new(), serde_json::Map::new());
+    let mut expected = serde_json::Map::new();
+    let mut margins = serde_json::Map::new();
     let features = Frame::new(rows.columns()[..3].to_vec()).unwrap();
     for (name, model) in models() {
         fs::write(

@@ -68,7 +68,8 @@ fn predict(file: &str, x: &[f64], c: &[f64]) -> Vec<f64> {
 
 #[test]
 fn valid_model_predicts() {
-    let (x, c) = ([0.5, 0.5, 0.5, 0.6, f64::NAN], [1.0, 33.9, 2.0, 1.0, 1.0]);
+    let x = [0.5, 0.5, 0.5, 0.6, f64::NAN];
+    let c = [1.0, 33.9, 2.0, 1.0, 1.0];
     assert_eq!(predict(GOOD, &x, &c), [110.0, 110.0, 120.0, 130.3, 110.0]);
     assert_eq!(
         predict(&GOOD.replace('\n', "\r\n"), &x, &c),

@@ -306,7 +306,9 @@ mod tests {
             algorithm.check_constraints(&features()).unwrap();
             settings(algorithm.resolve_constraints(&features(), &classes).unwrap())
         };
-        let (free, rising, falling) = (Monotone::Free, Monotone::Rising, Monotone::Falling);
+        let free = Monotone::Free;
+        let rising = Monotone::Rising;
+        let falling = Monotone::Falling;
         assert_eq!(resolve(&[]), (vec![], vec![]));
         assert_eq!(
             resolve(&[

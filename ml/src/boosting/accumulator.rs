@@ -97,13 +97,16 @@ fn add_narrow<const WIDTH: usize>(
     (chunk, words): (&BinChunk<'_>, &[i64]),
 ) {
     let tables: &mut [Table; WIDTH] = tables.try_into().expect("there are WIDTH columns");
-    let (first, (bins, _)) = (chunk.first, chunk.bins.as_chunks::<WIDTH>());
+    let first = chunk.first;
+    let (bins, _) = chunk.bins.as_chunks::<WIDTH>();
     // Equal lengths need only one bounds check.
     let count = bins.len().min(words.len() - first as usize);
-    let (bins, words) = (&bins[..count], &words[first as usize..][..count]);
+    let bins = &bins[..count];
+    let words = &words[first as usize..][..count];
     let upcoming = rows.get(PREFETCH_DISTANCE..).unwrap_or_default();
     for (row, next) in rows.iter().zip(upcoming) {
-        let (row, next) = ((row - first) as usize, (next - first) as usize);
+        let row = (row - first) as usize;
+        let next = (next - first) as usize;
         prefetch(bins, next);
         prefetch(bins.as_flattened(), (next + 1) * WIDTH - 1);
         prefetch(words, next);
@@ -124,7 +127,9 @@ fn add_row<const WIDTH: usize>(tables: &mut [Table; WIDTH], bins: &[u8; WIDTH], 
 
 /// [`add_rows`] for `LEFT` columns after the last group of eight.
 fn add_words<const LEFT: usize>(tables: &mut [Table], rows: &[u32], (chunk, words): (&BinChunk<'_>, &[i64])) {
-    let (bins, begin, width) = (chunk.bins, chunk.first, tables.len());
+    let bins = chunk.bins;
+    let begin = chunk.first;
+    let width = tables.len();
     let (eights, remainder) = tables.as_chunks_mut::<LANES>();
     let remainder: &mut [Table; LEFT] = remainder.try_into().expect("the remainder has LEFT columns");
     for (index, row) in rows.iter().enumerate() {

@@ -63,7 +63,8 @@ impl NodeAssignment {
         let node_rows = &mut self.rows[node.clone()];
         self.scratch.resize(self.scratch.len().max(node_rows.len()), 0);
         let column = BinSelection::Column(split.question.column as usize);
-        let (simd, mut cursor) = (SimdLevel::detect(), Cursor::default());
+        let simd = SimdLevel::detect();
+        let mut cursor = Cursor::default();
         while let [begin, .., last] | [begin @ last] = node_rows[cursor.read..] {
             let chunk = rows.bins().chunk(column, (begin, last), buffer)?;
             let end = cursor.read + node_rows[cursor.read..].partition_point(|row| *row < chunk.end);

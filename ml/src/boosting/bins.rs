@@ -216,15 +216,18 @@ fn cuts(points: &[Point]) -> Vec<f64> {
     // Values that fill a bin on their own are excluded when sizing the others.
     let fills_bin = |point: &Point| point.weight * bins >= total;
     let frequent = points.iter().filter(|point| fills_bin(point));
-    let (mut rest, mut rest_bins) = (total, bins);
+    let mut rest = total;
+    let mut rest_bins = bins;
     for point in frequent {
         rest -= point.weight;
         rest_bins -= 1;
     }
     let share = |rest: u64, bins: u64| rest as f64 / bins.max(1) as f64;
-    let (mut count, mut target_size) = (0, share(rest, rest_bins));
+    let mut count = 0;
+    let mut target_size = share(rest, rest_bins);
     for pair in points.windows(2) {
-        let (point, next) = (&pair[0], &pair[1]);
+        let point = &pair[0];
+        let next = &pair[1];
         count += point.weight;
         if !fills_bin(point) {
             rest -= point.weight;
@@ -318,7 +321,8 @@ mod tests {
         let codes: Vec<f64> = rule.codes(&texts).collect();
         assert!(codes[0].is_nan() && codes[2].is_nan());
         assert_eq!((codes[1], codes[3]), (0.0, 1.0));
-        let (mut bins, column) = ([9; 4], ColumnValues::Text(texts));
+        let mut bins = [9; 4];
+        let column = ColumnValues::Text(texts);
         rule.encode(&column, &[], &mut bins).unwrap();
         assert_eq!(bins, [0, 1, 0, 2]);
     }

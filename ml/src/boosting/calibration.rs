@@ -82,15 +82,15 @@ impl Margins {
 
     /// Newton's method on the log loss, with smoothed targets (Lin, Lin and Weng, 2007).
     fn sigmoid(&self, (total, positive): (i128, i128)) -> Calibration {
-        let (positives, negatives) = (
-            ratio(positive, to_fixed(1.0)),
-            ratio(total - positive, to_fixed(1.0)),
-        );
-        let (high, low) = ((positives + 1.0) / (positives + 2.0), 1.0 / (negatives + 2.0));
+        let positives = ratio(positive, to_fixed(1.0));
+        let negatives = ratio(total - positive, to_fixed(1.0));
+        let high = (positives + 1.0) / (positives + 2.0);
+        let low = 1.0 / (negatives + 2.0);
         let rows: Vec<(f64, f64, f64)> = self
             .points()
             .map(|(margin, total, positive)| {
-                let (total, positive) = (ratio(total, to_fixed(1.0)), ratio(positive, to_fixed(1.0)));
+                let total = ratio(total, to_fixed(1.0));
+                let positive = ratio(positive, to_fixed(1.0));
                 (margin, total, positive * high + (total - positive) * low)
             })
             .collect();
@@ -105,10 +105,12 @@ impl Margins {
         let mut current = (0.0, libm::log((positives + 1.0) / (negatives + 1.0)));
         let mut best_loss = loss(current);
         for _ in 0..STEPS_MAX {
-            let (mut gradient, mut hessian) = ((0.0, 0.0), (1e-12, 0.0, 1e-12));
+            let mut gradient = (0.0, 0.0);
+            let mut hessian = (1e-12, 0.0, 1e-12);
             for (margin, total, target) in &rows {
                 let predicted = probability(current.0 * margin + current.1);
-                let (error, weight) = (total * predicted - target, total * predicted * (1.0 - predicted));
+                let error = total * predicted - target;
+                let weight = total * predicted * (1.0 - predicted);
                 gradient = (gradient.0 + error * margin, gradient.1 + error);
                 hessian.0 += weight * margin * margin;
                 hessian.1 += weight * margin;
@@ -127,7 +129,8 @@ impl Margins {
             });
             let Some((next, loss)) = next else { break };
             let improvement = best_loss - loss;
-            (current, best_loss) = (next, loss);
+            current = next;
+            best_loss = loss;
             if improvement <= 1e-12 * best_loss.abs() {
                 break;
             }
@@ -169,7 +172,8 @@ impl Margins {
             pools.push(pool);
         }
         let floor = 1.0 / (rows + 2.0);
-        let (mut margins, mut shares) = (Vec::new(), Vec::new());
+        let mut margins = Vec::new();
+        let mut shares = Vec::new();
         for pool in pools {
             let (start, end) = pool.ends;
             for margin in [Some(start), (start < end).then_some(end)].into_iter().flatten() {
@@ -203,7 +207,8 @@ mod tests {
             let fitted = margins().fit(method).unwrap();
             fitted.check().unwrap();
             for margin in [-3.0, -1.0, 0.0, 0.5, 1.5] {
-                let (fitted, target) = (fitted.probability(margin), probability(2.0 * margin - 1.0));
+                let fitted = fitted.probability(margin);
+                let target = probability(2.0 * margin - 1.0);
                 assert!(
                     (fitted - target).abs() < 0.01,
                     "{method:?}: {fitted} is not {target}"

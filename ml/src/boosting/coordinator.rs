@@ -199,7 +199,8 @@ impl Coordinator {
                 self.next_round()
             }
             Phase::Begin => {
-                let (tree, output) = (self.tree(), self.trees.len());
+                let tree = self.tree();
+                let output = self.trees.len();
                 let mut histograms = response.histograms()?;
                 let root = histograms.pop().ok_or(Error::Shape {
                     what: "histograms",

@@ -31,7 +31,8 @@ impl Gradients {
     /// Computes the words of all rows and outputs.
     pub(super) fn compute(&mut self, plan: &Plan, rows: &Rows, scores: &[f64], scales: &[Scale]) {
         let objective = plan.settings.objective;
-        let (count, outputs) = (rows.count(), objective.outputs());
+        let count = rows.count();
+        let outputs = objective.outputs();
         self.rows = count;
         self.resampled.clear();
         self.words.resize(count * outputs, 0);
@@ -62,7 +63,8 @@ impl Gradients {
                 objective.derivatives(label, &[score], 0)
             }),
             Objective::Ranked => {
-                let (scale, units) = (scales[0], (scales[0].gradient_unit(), scales[0].hessian_unit()));
+                let scale = scales[0];
+                let units = (scales[0].gradient_unit(), scales[0].hessian_unit());
                 for (word, (gradient, hessian)) in words.iter_mut().zip(&self.pairwise) {
                     *word = pack(
                         round_to_i64(gradient * units.0),
@@ -76,7 +78,8 @@ impl Gradients {
 
     /// Computes the words of all softmax outputs, exponentiating once per row.
     fn compute_softmax(&mut self, rows: &Rows, scores: &[f64], objective: Objective, scale: Scale) {
-        let (gradient_unit, hessian_unit) = (scale.gradient_unit(), scale.hessian_unit());
+        let gradient_unit = scale.gradient_unit();
+        let hessian_unit = scale.hessian_unit();
         let mut probabilities = vec![0.0; objective.outputs()];
         for row in 0..self.rows {
             for (output, probability) in probabilities.iter_mut().enumerate() {
@@ -120,15 +123,14 @@ fn fill_words(
     scale: Scale,
     derivatives: impl Fn(f64, f64) -> (f64, f64),
 ) {
-    let (gradient_unit, hessian_unit) = (scale.gradient_unit(), scale.hessian_unit());
+    let gradient_unit = scale.gradient_unit();
+    let hessian_unit = scale.hessian_unit();
     let pairs = rows.labels().iter().zip(scores);
     if rows.weights().is_empty() {
         for (word, (label, score)) in words.iter_mut().zip(pairs) {
             let (gradient, hessian) = derivatives(*label, *score);
-            let (gradient, hessian) = (
-                round_to_i64(gradient * gradient_unit),
-                round_to_i64(hessian * hessian_unit),
-            );
+            let gradient = round_to_i64(gradient * gradient_unit);
+            let hessian = round_to_i64(hessian * hessian_unit);
             *word = pack(gradient, hessian, scale.shift);
         }
         return;

@@ -90,7 +90,8 @@ pub struct GrownTree {
 impl GrownTree {
     /// Converts to a tree over raw values.
     pub(super) fn tree(&self, columns: &[ColumnBins]) -> Tree {
-        let (mut values, mut covers) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut covers = Vec::new();
         let node = |node: &GrownNode| match node {
             GrownNode::Leaf { value, cover } => {
                 values.push(*value);
@@ -218,7 +219,8 @@ impl TryFrom<Packed> for GrownTree {
     type Error = &'static str;
 
     fn try_from(packed: Packed) -> Result<GrownTree, &'static str> {
-        let (mut splits, mut sets) = (packed.splits.into_iter(), packed.sets.into_iter());
+        let mut splits = packed.splits.into_iter();
+        let mut sets = packed.sets.into_iter();
         let mut leaves = packed.leaves.into_iter();
         let node = |children: u32| {
             if children == 0 {

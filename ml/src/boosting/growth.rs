@@ -302,7 +302,8 @@ impl Node {
             l2: best.l2,
             state: State::Leaf,
         };
-        let (mut left, mut right) = (child(best.left, 0), child(self.total.minus(best.left), 1));
+        let mut left = child(best.left, 0);
+        let mut right = child(self.total.minus(best.left), 1);
         let middle = (left.leaf_value(plan, scale) + right.leaf_value(plan, scale)) / 2.0;
         match plan.settings.monotone(best.condition.column as usize) {
             Monotone::Free => {}

@@ -44,7 +44,8 @@ mod tests {
     fn samples_have_the_expected_size_and_differ_between_trees() {
         let sample = |tree| (0..100_000).map(move |row| hash(3, tree, row));
         let sampled = |tree: u32| -> Vec<bool> { sample(tree).map(|hash| is_sampled(hash, 0.3)).collect() };
-        let (one, other) = (sampled(0), sampled(1));
+        let one = sampled(0);
+        let other = sampled(1);
         let count = |flags: &[bool]| flags.iter().filter(|flag| **flag).count() as f64;
         assert!((count(&one) - 30_000.0).abs() < 600.0);
         let both: Vec<bool> = one

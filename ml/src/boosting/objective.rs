@@ -190,7 +190,8 @@ impl Objective {
                 (mean - label, mean * POISSON_GROWTH)
             }
             Objective::Tweedie { power } => {
-                let (low, high) = (label * exp((1.0 - power) * score), exp((2.0 - power) * score));
+                let low = label * exp((1.0 - power) * score);
+                let high = exp((2.0 - power) * score);
                 (high - low, (2.0 - power) * high - (1.0 - power) * low)
             }
             Objective::Ranked => unreachable!("ranking gradients are computed per query"),
@@ -303,7 +304,8 @@ mod tests {
         for step in -7000..=7000 {
             let x = f64::from(step) / 10.0 + 0.0123;
             let x = x.clamp(-700.0, 700.0);
-            let (actual, expected) = (exp(x), libm::exp(x));
+            let actual = exp(x);
+            let expected = libm::exp(x);
             assert!(
                 (actual / expected - 1.0).abs() < 1e-10,
                 "exp({x}) is {expected}, not {actual}"

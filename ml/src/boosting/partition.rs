@@ -75,11 +75,13 @@ impl Rows {
 
     /// Appends the next partition.
     pub(super) fn append(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
-        let (first, size) = (self.count(), partition.frame.rows());
+        let first = self.count();
+        let size = partition.frame.rows();
         check(partition, plan.settings.objective)?;
         if plan.settings.objective == Objective::Ranked {
             check_size("queries", size, partition.queries.len())?;
-            let (labels, held_out) = (partition.labels, partition.held_out);
+            let labels = partition.labels;
+            let held_out = partition.held_out;
             self.queries.add(first, partition.queries, labels, held_out)?;
         }
         self.encode(plan, partition)?;
@@ -167,7 +169,8 @@ impl Rows {
 
     /// Bins a partition and appends the result.
     fn encode(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
-        let (frame, size) = (partition.frame, partition.frame.rows());
+        let frame = partition.frame;
+        let size = partition.frame.rows();
         let mut columns = vec![0; self.width * size];
         for (index, (feature, rule)) in plan.features.iter().zip(&plan.columns).enumerate() {
             let column = frame.column_near(&feature.name, index)?;
@@ -208,7 +211,8 @@ impl Rows {
                 }
             }
         };
-        let (mut batch, mut buffer) = (Vec::new(), Vec::new());
+        let mut batch = Vec::new();
+        let mut buffer = Vec::new();
         loop {
             batch.clear();
             batch.extend(rows.by_ref().take(BATCH_ROWS));
@@ -236,7 +240,8 @@ impl Rows {
             ..Survey::default()
         };
         for row in self.training_rows() {
-            let (label, weight) = (self.labels[row], self.weight(row));
+            let label = self.labels[row];
+            let weight = self.weight(row);
             survey.rows += 1;
             survey.weight += to_fixed(weight);
             match objective {

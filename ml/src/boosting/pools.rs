@@ -172,7 +172,8 @@ impl Tallies {
             {
                 if let Some(index) = index.filter(|_| partition.held_out.get(row) != Some(&true)) {
                     let (rows, labels) = &mut slots[index * FOLDS + fold(row)];
-                    (*rows, *labels) = (*rows + 1, *labels + label);
+                    *rows = *rows + 1;
+                    *labels = *labels + label;
                 }
             }
             let occupied = (0..).zip(slots).filter(|(_, (rows, _))| *rows > 0);
@@ -220,7 +221,8 @@ impl Tally {
 fn cuts(mut values: Vec<(f64, u64)>) -> Vec<f64> {
     values.sort_by(|one, other| one.0.total_cmp(&other.0));
     let all: u64 = values.iter().map(|(_, rows)| rows).sum();
-    let (mut cuts, mut below) = (Vec::new(), 0);
+    let mut cuts = Vec::new();
+    let mut below = 0;
     for (value, rows) in values.into_iter().filter(|(_, rows)| *rows > 0) {
         if below * POOLS as u64 >= all * (cuts.len() as u64 + 1) {
             cuts.push(value);

@@ -90,7 +90,8 @@ impl Queries {
     ) -> Extent {
         derivatives.clear();
         derivatives.resize(labels.len(), (0.0, 0.0));
-        let (mut extent, mut order) = (Extent::default(), RankedRows::default());
+        let mut extent = Extent::default();
+        let mut order = RankedRows::default();
         for query in &self.queries {
             order.rows.clear();
             order.rows.extend_from_slice(&self.rows[query.rows.clone()]);
@@ -111,7 +112,8 @@ impl Queries {
             self.compare(&mut order, labels, scores, query.ideal_dcg);
             for (row, (gradient, curvature)) in order.rows.iter().zip(&order.derivatives) {
                 let weight = weight(*row as usize);
-                let (gradient, curvature) = (gradient * weight, curvature * weight);
+                let gradient = gradient * weight;
+                let curvature = curvature * weight;
                 extent.gradient_max = extent.gradient_max.max(gradient.abs());
                 extent.curvature_max = extent.curvature_max.max(curvature);
                 derivatives[*row as usize] = (gradient, curvature);
@@ -152,7 +154,8 @@ impl Queries {
                     delta_ndcg /= SCORE_EPSILON + score_diff.abs();
                 }
                 let sigmoid = 1.0 / (1.0 + exp(score_diff));
-                let (gradient, curvature) = (sigmoid * delta_ndcg, sigmoid * (1.0 - sigmoid) * delta_ndcg);
+                let gradient = sigmoid * delta_ndcg;
+                let curvature = sigmoid * (1.0 - sigmoid) * delta_ndcg;
                 derivatives[high].0 -= gradient;
                 derivatives[low].0 += gradient;
                 derivatives[high].1 += curvature;

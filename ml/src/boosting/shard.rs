@@ -166,7 +166,8 @@ impl Shard {
     }
 
     fn split_nodes(&mut self, splits: &[NodeSplit]) -> Result<WorkerResponse> {
-        let (mut accumulated, mut requests) = (Vec::new(), Vec::new());
+        let mut accumulated = Vec::new();
+        let mut requests = Vec::new();
         for split in splits {
             self.tree.split(&self.rows, split, &mut self.buffer)?;
             let parent = self.tree.retained.take(split.node);
@@ -263,7 +264,8 @@ impl Shard {
         }
         for end in (1..=rows.div_ceil(SCORE_BLOCK_ROWS)).map(|block| block * SCORE_BLOCK_ROWS) {
             for (value, remaining) in &mut leaves {
-                let (value, mut done) = (*value, 0);
+                let value = *value;
+                let mut done = 0;
                 for row in remaining.iter().take_while(|row| (**row as usize) < end) {
                     scores[*row as usize] += value;
                     done += 1;
@@ -310,9 +312,11 @@ impl Shard {
     fn extent(&mut self) -> WorkerResponse {
         let settings = &self.plan.settings;
         let objective = settings.objective;
-        let (count, outputs) = (self.rows.count(), objective.outputs());
+        let count = self.rows.count();
+        let outputs = objective.outputs();
         if objective == Objective::Ranked {
-            let (rows, inputs) = (&self.rows, (self.rows.labels(), self.scores.as_slice()));
+            let rows = &self.rows;
+            let inputs = (self.rows.labels(), self.scores.as_slice());
             let derivatives = &mut self.gradients.pairwise;
             return WorkerResponse::Extent(rows.queries().compute_gradients(
                 inputs,

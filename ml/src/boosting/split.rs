@@ -151,7 +151,8 @@ impl Search<'_> {
     /// The gain of two leaves clamped to the bounds, or negative infinity if they violate the monotonic constraint.
     fn bounded_gain(&self, weights: &Weights, direction: Monotone, left: Sums, right: Sums) -> f64 {
         let output = |sums| weights.leaf(sums).clamp(self.bounds.0, self.bounds.1);
-        let (low, high) = (output(left), output(right));
+        let low = output(left);
+        let high = output(right);
         let violated = match direction {
             Monotone::Free => false,
             Monotone::Rising => low > high,
@@ -235,7 +236,9 @@ impl Search<'_> {
         let set_len_max = if single { 1 } else { SET_MAX.min(order.len().div_ceil(2)) };
         let mut best = (f64::NEG_INFINITY, [0_u64; 4], Sums::default());
         let mut consider = |members: &mut dyn Iterator<Item = usize>| {
-            let (mut left, mut set, mut added_rows) = (Sums::default(), [0_u64; 4], 0.0);
+            let mut left = Sums::default();
+            let mut set = [0_u64; 4];
+            let mut added_rows = 0.0;
             for bin in members {
                 left = left.plus(bins[bin]);
                 set[bin / 64] |= 1 << (bin % 64);

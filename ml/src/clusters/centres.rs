@@ -131,7 +131,8 @@ impl LaneMinima {
     #[inline(always)]
     fn add(&mut self, group: f64, distance: impl Fn(usize) -> f64) {
         for lane in 0..LANES {
-            let (distance, min) = (distance(lane), self.min[lane]);
+            let distance = distance(lane);
+            let min = self.min[lane];
             let is_less = distance < min;
             let greater = if is_less { min } else { distance };
             let next = self.next[lane];

@@ -18,7 +18,8 @@ pub(crate) fn squared_row_distance(one: DesignRow<'_>, other: DesignRow<'_>) -> 
     let numbers = one.numeric.iter().zip(other.numeric);
     let mut sum: f64 = numbers.map(|(left, right)| (left - right) * (left - right)).sum();
     // Each column that is set in only one row adds 1. Both lists are sorted.
-    let (mut left, mut right) = (one.set, other.set);
+    let mut left = one.set;
+    let mut right = other.set;
     while let ([first, rest @ ..], [second, others @ ..]) = (left, right) {
         if first <= second {
             left = rest;
@@ -97,7 +98,8 @@ impl Members {
                     if self.upper[row] * SAFETY_FACTOR < self.lower[row] {
                         continue;
                     }
-                    let (point, current) = ((design.row(row), self.squares[row]), self.nearest[row] as usize);
+                    let point = (design.row(row), self.squares[row]);
+                    let current = self.nearest[row] as usize;
                     // Tightening the upper bound is often enough.
                     if self.clusters > FULL_SCAN_CLUSTERS_MAX {
                         self.upper[row] = centres.upper(point, current);

@@ -63,7 +63,8 @@ impl ClusterSums {
     /// The mean of a cluster's rows, or `None` if it is empty.
     pub(super) fn mean(&self, cluster: usize) -> Option<impl Iterator<Item = f64>> {
         let columns = self.sums.len() / self.rows.len();
-        let (rows, sums) = (self.rows[cluster], &self.sums[cluster * columns..][..columns]);
+        let rows = self.rows[cluster];
+        let sums = &self.sums[cluster * columns..][..columns];
         (rows > 0).then(|| sums.iter().map(move |sum| *sum as f64 / UNIT / rows as f64))
     }
 
@@ -152,7 +153,8 @@ impl ClusterPartition {
         if self.centres.len() == centres.len() {
             self.members.update_bounds(&self.centres, centres);
         }
-        let (design, sums) = (&self.design, &mut self.sums);
+        let design = &self.design;
+        let sums = &mut self.sums;
         self.members.assign(design, centres, |row, from, to| {
             sums.count(from, design.row(row), -1);
             sums.count(to, design.row(row), 1);

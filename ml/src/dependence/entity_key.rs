@@ -80,9 +80,12 @@ fn contrasts(entities: &Partition, is_late: &[bool], changed: &[bool]) -> Vec<f3
     let count = |flags: &[bool], value: bool| {
         entities.sums(flags.iter().map(|flag| f64::from(u8::from(*flag == value))))
     };
-    let (early, late, changes) = (count(is_late, false), count(is_late, true), count(changed, true));
+    let early = count(is_late, false);
+    let late = count(is_late, true);
+    let changes = count(changed, true);
     let weights = entities.clusters().zip(is_late).map(|(entity, is_late)| {
-        let (early, late) = (early[entity], late[entity]);
+        let early = early[entity];
+        let late = late[entity];
         if early * late * changes[entity] == 0.0 {
             1.0_f64
         } else if *is_late {

@@ -30,7 +30,9 @@ impl Partition {
     pub(crate) fn by<T: Ord>(values: impl Iterator<Item = T>) -> Self {
         let mut sorted: Vec<(T, usize)> = values.zip(0_usize..).collect();
         sorted.sort_unstable();
-        let (mut clusters, mut count, mut concentration) = (vec![0_u32; sorted.len()], 0_usize, 0.0_f64);
+        let mut clusters = vec![0_u32; sorted.len()];
+        let mut count = 0_usize;
+        let mut concentration = 0.0_f64;
         for cluster in sorted.chunk_by(|one, other| one.0 == other.0) {
             for (_, row) in cluster {
                 clusters[*row] = count as u32;

@@ -19,7 +19,8 @@ pub fn sorted_finite(values: &[f64]) -> Vec<f64> {
 
 /// Proportions of the reference and current samples over common bins.
 pub fn common_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64>) {
-    let (reference, current) = (sorted_finite(reference), sorted_finite(current));
+    let reference = sorted_finite(reference);
+    let current = sorted_finite(current);
     if distinct(&reference).len() > DISTINCT_VALUES_MAX {
         let edges = sturges_edges(&merged(&reference, &current));
         return (
@@ -36,7 +37,8 @@ pub fn common_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64>)
 
 /// Proportions over Evidently's bins for the Hellinger distance: "sturges" over the distinct values of both samples.
 pub fn distinct_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64>) {
-    let (reference, current) = (sorted_finite(reference), sorted_finite(current));
+    let reference = sorted_finite(reference);
+    let current = sorted_finite(current);
     let edges = sturges_edges(&distinct(&merged(&reference, &current)));
     (
         shares(&histogram(&reference, &edges)),

@@ -91,8 +91,11 @@ impl<'a> Cells<'a> {
 
     /// The [`gap`] of each cell and, for numbers, of the values below each edge.
     pub(super) fn gaps(&self, reference: &Cells<'_>) -> Vec<f64> {
-        let (values, total) = (self.values(), reference.values().max(1) as f64);
-        let (mut gaps, mut below, mut expected_below) = (Vec::new(), 0_u64, 0_u64);
+        let values = self.values();
+        let total = reference.values().max(1) as f64;
+        let mut gaps = Vec::new();
+        let mut below = 0_u64;
+        let mut expected_below = 0_u64;
         for (count, expected) in self.present.iter().zip(&reference.present) {
             gaps.push(gap(*count, values, *expected as f64 / total));
             if self.edges.is_some() {

@@ -36,7 +36,8 @@ pub fn fill_empty(shares: &[f64]) -> Vec<f64> {
 
 /// Population stability index Σ (r − c) ln(r / c), empty bins filled.
 pub fn psi(reference: &[f64], current: &[f64]) -> f64 {
-    let (reference, current) = (fill_empty(reference), fill_empty(current));
+    let reference = fill_empty(reference);
+    let current = fill_empty(current);
     pairs(&reference, &current)
         .map(|(r, c)| (r - c) * libm::log(r / c))
         .sum()
@@ -44,13 +45,15 @@ pub fn psi(reference: &[f64], current: &[f64]) -> f64 {
 
 /// Kullback-Leibler divergence Σ r ln(r / c) in nats, empty bins filled and both sides then normalised.
 pub fn kullback_leibler(reference: &[f64], current: &[f64]) -> f64 {
-    let (reference, current) = (fill_empty(reference), fill_empty(current));
+    let reference = fill_empty(reference);
+    let current = fill_empty(current);
     relative_entropy(&normalised(&reference), &normalised(&current))
 }
 
 /// Jensen-Shannon distance √((KL(r, m) + KL(c, m)) / 2), m the mean, in natural logarithms; at most √(ln 2).
 pub fn jensen_shannon(reference: &[f64], current: &[f64]) -> f64 {
-    let (reference, current) = (normalised(reference), normalised(current));
+    let reference = normalised(reference);
+    let current = normalised(current);
     let mean: Vec<f64> = pairs(&reference, &current).map(|(r, c)| (r + c) / 2.0).collect();
     let divergence = relative_entropy(&reference, &mean) + relative_entropy(&current, &mean);
     (divergence / 2.0).max(0.0).sqrt()

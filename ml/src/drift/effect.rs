@@ -133,7 +133,8 @@ fn cells(counts: &FeatureCounts) -> Vec<u64> {
 
 /// A column whose values follow the counts, in an order that depends on the seed.
 fn draw(feature: &FeatureProfile, cells: &[u64], seed: usize) -> Column {
-    let (name, drawn) = (feature.name.as_str(), draw_cells(cells, seed));
+    let name = feature.name.as_str();
+    let drawn = draw_cells(cells, seed);
     match &feature.shape {
         FeatureShape::Numeric(shape) => {
             Column::float(name, drawn.map(|cell| representative(shape, cell)).collect())
@@ -149,7 +150,8 @@ fn draw(feature: &FeatureProfile, cells: &[u64], seed: usize) -> Column {
 
 /// The cell at each of [`ROWS`] evenly spaced ranks, shuffled.
 fn draw_cells(cells: &[u64], seed: usize) -> impl Iterator<Item = usize> {
-    let (mut ends, mut total) = (Vec::with_capacity(cells.len()), 0.0);
+    let mut ends = Vec::with_capacity(cells.len());
+    let mut total = 0.0;
     for rows in cells {
         total += *rows as f64;
         ends.push(total);

@@ -81,7 +81,8 @@ impl EntityCounts {
 
 /// The squared distance between the shares of two samples, over its expectation for independent rows.
 fn dispersion(one: &[u64], other: &[u64]) -> f64 {
-    let (n, m) = (one.iter().sum::<u64>() as f64, other.iter().sum::<u64>() as f64);
+    let n = one.iter().sum::<u64>() as f64;
+    let m = other.iter().sum::<u64>() as f64;
     let gaps = one.iter().zip(other).map(|(a, b)| *a as f64 / n - *b as f64 / m);
     gaps.map(|gap| gap * gap).sum::<f64>() / (1.0 / n + 1.0 / m)
 }

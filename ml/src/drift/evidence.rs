@@ -104,7 +104,8 @@ impl Excess {
         if rows.reference == 0 || rows.current == 0 {
             return Excess::default();
         }
-        let (m, n) = (rows.reference as f64, rows.current as f64);
+        let m = rows.reference as f64;
+        let n = rows.current as f64;
         let expected = (cells.len() - 1) as f64 * (1.0 / m + 1.0 / n);
         let term = |cell: &Cell| {
             let reference = (cell.reference as f64).max(0.5) / m;
@@ -201,8 +202,10 @@ fn share_tests(table: &Table) -> Vec<Test> {
 /// The p-value of the likelihood-ratio test of homogeneity, with the correction of Williams (1976).
 fn g_test(cells: &[Cell]) -> f64 {
     let rows = Cell::sum(cells);
-    let (all, dof) = (rows.total() as f64, cells.len() - 1);
-    let (mut statistic, mut inverse_shares) = (0.0, 0.0);
+    let all = rows.total() as f64;
+    let dof = cells.len() - 1;
+    let mut statistic = 0.0;
+    let mut inverse_shares = 0.0;
     for cell in cells {
         let share = cell.total() as f64 / all;
         inverse_shares += 1.0 / share;
@@ -221,7 +224,8 @@ fn g_test(cells: &[Cell]) -> f64 {
 fn rank_tests(cells: &[Cell]) -> [f64; 2] {
     let rows = Cell::sum(cells);
     let all = rows.total() as f64;
-    let (mut ranks, mut below) = (Vec::with_capacity(cells.len()), 0.0);
+    let mut ranks = Vec::with_capacity(cells.len());
+    let mut below = 0.0;
     for cell in cells {
         ranks.push((below + cell.total() as f64 / 2.0) / all - 0.5);
         below += cell.total() as f64;
@@ -232,7 +236,8 @@ fn rank_tests(cells: &[Cell]) -> [f64; 2] {
             .map(|(cell, score)| cell.total() as f64 * score)
             .sum::<f64>()
             / all;
-        let (mut sum, mut squares) = (0.0_f64, 0.0_f64);
+        let mut sum = 0.0_f64;
+        let mut squares = 0.0_f64;
         for (cell, score) in scored() {
             sum += cell.current as f64 * (score - mean);
             squares += cell.total() as f64 * (score - mean) * (score - mean);

@@ -40,7 +40,8 @@ pub(super) fn of_values(
     if reference.values().min(current.values()) < VALUES_MIN {
         return None;
     }
-    let (mode, last) = (current.mode(), current.present.len() - 1);
+    let mode = current.mode();
+    let last = current.present.len() - 1;
     let is_one_value = match counts {
         Counts::Numeric(..) => {
             if far_excess(counts) >= FAR_SHARE_MIN || is_rescaled(reference, current, range) {
@@ -78,7 +79,8 @@ fn is_rescaled(reference: &Cells<'_>, current: &Cells<'_>, range: &Range) -> boo
     } else {
         SCALE_MARGIN * SCALE_MARGIN
     };
-    let (mut nonzero, mut between) = (0_u64, 0_u64);
+    let mut nonzero = 0_u64;
+    let mut between = 0_u64;
     for (cell, ..) in current.sizes() {
         nonzero += current.present[cell];
         if reference.present[cell] == 0 && (1..current.present.len() - 1).contains(&cell) {

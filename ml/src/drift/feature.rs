@@ -63,7 +63,8 @@ impl<'a> Rule<'a> {
                 counts.current.new_examples.iter().cloned().collect(),
             ),
         };
-        let (thresholds, tested) = (self.thresholds, self.test(&table));
+        let thresholds = self.thresholds;
+        let tested = self.test(&table);
         let has_gap = reaches(excess_gap(&table, &raw), thresholds.kolmogorov_smirnov);
         let plain = reason(
             &table,
@@ -120,7 +121,8 @@ impl<'a> Rule<'a> {
             significant: mut unusual,
             excess,
         } = tested;
-        let (range, (reference, current)) = (self.range.unwrap_or(Range::NONE), Cells::pair(counts));
+        let range = self.range.unwrap_or(Range::NONE);
+        let (reference, current) = Cells::pair(counts);
         let has_changed = unusual.iter().any(|test| test.reason != Reason::Missing);
         let broken = fault::of_values(counts, &reference, &current, &range).filter(|_| has_changed);
         let has_usual_values = broken.is_none() && range.covers_values(&reference, &current);
@@ -155,7 +157,8 @@ impl<'a> Rule<'a> {
     }
 
     fn test(&self, table: &Table) -> Tested {
-        let (thresholds, pooled) = (self.thresholds, table.pooled());
+        let thresholds = self.thresholds;
+        let pooled = table.pooled();
         let mut tests = run_tests(table, &pooled);
         for test in &mut tests {
             test.p_value = (test.p_value / (self.weight * thresholds.weight)).min(1.0);

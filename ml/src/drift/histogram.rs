@@ -105,22 +105,22 @@ fn numeric_bins(shape: &NumericShape, reference: &NumericCounts, current: &Numer
             .or(point(Some(edge)))
             .unwrap_or(edges[edge])
     };
-    let (under, over) = (
-        Cell::new(reference.under, current.under),
-        Cell::new(reference.over, current.over),
-    );
+    let under = Cell::new(reference.under, current.under);
+    let over = Cell::new(reference.over, current.over);
     let mut bins = Vec::new();
     if edges.is_empty() {
         bins.push(bin(OTHER, None, None, over));
     } else {
-        let (min, max) = (bound(0), bound(edges.len() - 1));
+        let min = bound(0);
+        let max = bound(edges.len() - 1);
         bins.push(bin(format!("< {}", shorten(min)), None, Some(min), under));
         for (index, cell) in zip_cells(&reference.bins, &current.bins).into_iter().enumerate() {
             if let Some(value) = points[index] {
                 bins.push(bin(value.to_string(), Some(value), Some(value), cell));
                 continue;
             }
-            let (lower, upper) = (bound(index), bound(index + 1));
+            let lower = bound(index);
+            let upper = bound(index + 1);
             let open = if point(index.checked_sub(1)).is_some() { '(' } else { '[' };
             let close = if index + 1 == points.len() { ']' } else { ')' };
             let label = format!("{open}{}, {}{close}", shorten(lower), shorten(upper));
@@ -138,7 +138,8 @@ fn numeric_bins(shape: &NumericShape, reference: &NumericCounts, current: &Numer
 }
 
 fn categorical_bins(counts: &Categories<'_>) -> Vec<Bin> {
-    let (rows, unseen) = (counts.rows(), counts.unseen());
+    let rows = counts.rows();
+    let unseen = counts.unseen();
     let share = |cell: &Cell| {
         cell.reference as f64 / rows.reference.max(1) as f64
             + cell.current as f64 / rows.current.max(1) as f64

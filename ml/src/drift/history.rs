@@ -67,7 +67,9 @@ impl ReferenceProfile {
             let kept = values.iter().zip(&mask).filter(|(_, is_kept)| **is_kept);
             kept.map(|(value, _)| *value).collect()
         };
-        let (frame, predictions, times) = (frame.filter(&mask)?, select(predictions), select(times));
+        let frame = frame.filter(&mask)?;
+        let predictions = select(predictions);
+        let times = select(times);
         let limit = (VALUES_MAX / self.reference.counters()).clamp(WINDOWS_MIN, WINDOWS_MAX);
         let mut history = History::default();
         for length in LENGTHS_MINUTES.map(|minutes| minutes * MINUTE_MICROS) {

@@ -172,14 +172,23 @@ impl ScaledMatrix {
 /// z.
 fn pelz_good(n: f64, d: f64) -> f64 {
     let z = n.sqrt() * d;
-    let (z2, pi2) = (z * z, PI * PI);
-    let (z4, z6, pi4, pi6) = (z2 * z2, z2 * z2 * z2, pi2 * pi2, pi2 * pi2 * pi2);
+    let z2 = z * z;
+    let pi2 = PI * PI;
+    let z4 = z2 * z2;
+    let z6 = z2 * z2 * z2;
+    let pi4 = pi2 * pi2;
+    let pi6 = pi2 * pi2 * pi2;
     let terms = (16.0 * z / PI).ceil() as u32;
-    let (mut k0, mut k1, mut k2, mut k3) = (0.0, 0.0, 0.0, 0.0);
-    let (mut extra2, mut extra3) = (0.0, 0.0);
+    let mut k0 = 0.0;
+    let mut k1 = 0.0;
+    let mut k2 = 0.0;
+    let mut k3 = 0.0;
+    let mut extra2 = 0.0;
+    let mut extra3 = 0.0;
     for term in (1..=terms).rev() {
         let odd = f64::from(2 * term - 1);
-        let (m2, m4) = (odd * odd, odd * odd * odd * odd);
+        let m2 = odd * odd;
+        let m4 = odd * odd * odd * odd;
         let weight = libm::exp(-pi2 * m2 / (8.0 * z2));
         k0 += weight;
         k1 += weight * (pi2 / 4.0 * m2 - z2);
@@ -215,7 +224,8 @@ mod tests {
         for rows in [1_024, 1_479, 5_000, 30_011, SUMMED_ROWS_MAX] {
             for squared in [2.21, 5.0, 30.0, 300.0] {
                 let statistic = (squared / rows as f64).sqrt();
-                let (strided, summed) = (survival(rows, statistic), 2.0 * one_sided(rows, statistic, 1));
+                let strided = survival(rows, statistic);
+                let summed = 2.0 * one_sided(rows, statistic, 1);
                 assert!(
                     (strided / summed - 1.0).abs() < 1e-9,
                     "n={rows} d={statistic}: {strided} is not {summed}"

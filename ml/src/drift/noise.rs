@@ -189,9 +189,12 @@ fn limit(windows: &[(Vec<f64>, u64)]) -> f64 {
     let count = windows.len() as f64;
     // An upper bound on the mean square of standard normal values.
     let chance = 1.0 + DEVIATIONS * (2.0 / count).sqrt() + 2.0 * DEVIATIONS / count;
-    let (mut variances, mut observed, mut excess) = (vec![0.0_f64; first.len()], 0.0_f64, 0.0_f64);
+    let mut variances = vec![0.0_f64; first.len()];
+    let mut observed = 0.0_f64;
+    let mut excess = 0.0_f64;
     for (gaps, rows) in windows {
-        let (size, sampling) = (largest(gaps), 1.0 / (*rows).max(1) as f64);
+        let size = largest(gaps);
+        let sampling = 1.0 / (*rows).max(1) as f64;
         observed = observed.max(size);
         // The largest of very many gaps needs a wider allowance to count at all.
         if size > (DEVIATIONS + 1.0) * sampling.sqrt() {

@@ -11,21 +11,21 @@ const TERMS_MAX: u32 = 100_000;
 /// n_reference` and `categories - 1` degrees of freedom. It is 0 if the current rows have a category that the reference lacks.
 pub fn chi_squared_p(reference: &[u64], current: &[u64]) -> Result<f64> {
     if reference.len() != current.len() {
-        let (expected, actual) = (reference.len(), current.len());
+        let expected = reference.len();
+        let actual = current.len();
         return Err(Error::Shape {
             what: "list of current counts",
             expected,
             actual,
         });
     }
-    let (rows, current_rows) = (
-        reference.iter().sum::<u64>() as f64,
-        current.iter().sum::<u64>() as f64,
-    );
+    let rows = reference.iter().sum::<u64>() as f64;
+    let current_rows = current.iter().sum::<u64>() as f64;
     if rows == 0.0 || current_rows == 0.0 {
         return Ok(1.0);
     }
-    let (mut statistic, mut categories) = (0.0, 0_u32);
+    let mut statistic = 0.0;
+    let mut categories = 0_u32;
     for (reference_count, current_count) in reference
         .iter()
         .zip(current)
@@ -49,7 +49,8 @@ pub fn chi_squared_survival(dof: u32, statistic: f64) -> f64 {
 
 /// Two-sided p-value of a pooled two-proportion z-test.
 pub fn two_proportion_p(hits: u64, rows: u64, other_hits: u64, other_rows: u64) -> f64 {
-    let (n, m) = (rows as f64, other_rows as f64);
+    let n = rows as f64;
+    let m = other_rows as f64;
     let pooled = (hits + other_hits) as f64 / (n + m);
     let std_error = (pooled * (1.0 - pooled) * (1.0 / n + 1.0 / m)).sqrt();
     if rows == 0 || other_rows == 0 || std_error == 0.0 {
@@ -70,7 +71,8 @@ fn upper_gamma(a: f64, x: f64) -> f64 {
     }
     let prefactor = libm::exp(a * libm::log(x) - x - libm::lgamma(a));
     if x < a + 1.0 {
-        let (mut term, mut sum) = (1.0 / a, 1.0 / a);
+        let mut term = 1.0 / a;
+        let mut sum = 1.0 / a;
         for step in 1..TERMS_MAX {
             term *= x / (a + f64::from(step));
             sum += term;

@@ -22,7 +22,8 @@ impl Distances {
         reference: &NumericCounts,
         current: &NumericCounts,
     ) -> Distances {
-        let (left, right) = (reference.present(), current.present());
+        let left = reference.present();
+        let right = current.present();
         let mut distances = Distances::binned(
             &[&left[..], &[reference.missing]].concat(),
             &[&right[..], &[current.missing]].concat(),
@@ -30,9 +31,11 @@ impl Distances {
         if left.iter().all(|rows| *rows == 0) || right.iter().all(|rows| *rows == 0) {
             return distances;
         }
-        let (left, right) = (shares(&left), shares(&right));
+        let left = shares(&left);
+        let right = shares(&right);
         let mut gap = left[0] - right[0];
-        let (mut gap_max, mut area) = (gap.abs(), 0.0);
+        let mut gap_max = gap.abs();
+        let mut area = 0.0;
         for (bin, edges) in shape.edges.windows(2).enumerate() {
             let gap_before = gap;
             gap += left[bin + 1] - right[bin + 1];
@@ -63,7 +66,8 @@ impl Distances {
         if reference.iter().all(|rows| *rows == 0) || current.iter().all(|rows| *rows == 0) {
             return Distances::default();
         }
-        let (left, right) = (shares(&reference), shares(&current));
+        let left = shares(&reference);
+        let right = shares(&current);
         Distances {
             psi: psi(&left, &right),
             jensen_shannon: jensen_shannon(&left, &right),

@@ -34,7 +34,8 @@ impl<'a> Reference<'a> {
         profile: &'a ReferenceProfile,
         window: &'a ProfileCounts,
     ) -> Result<(Vec<Counts<'a>>, Counts<'a>)> {
-        let (expected, reference) = (ProfileCounts::zero(profile), self.counts());
+        let expected = ProfileCounts::zero(profile);
+        let reference = self.counts();
         for counts in [&profile.reference, reference, window] {
             expected.check_compatible(counts)?;
         }

@@ -27,7 +27,8 @@ pub struct KolmogorovSmirnov {
 /// distribution at the effective size, as `scipy.stats.ks_2samp`.
 pub fn kolmogorov_smirnov(reference: &[f64], current: &[f64]) -> Result<KolmogorovSmirnov> {
     let (reference, current) = finite(reference, current)?;
-    let (rows, other_rows) = (reference.len(), current.len());
+    let rows = reference.len();
+    let other_rows = current.len();
     let mut statistic: f64 = 0.0;
     walk(&reference, &current, |_, gap| {
         statistic = statistic.max(gap.abs())
@@ -45,7 +46,8 @@ pub fn kolmogorov_smirnov(reference: &[f64], current: &[f64]) -> Result<Kolmogor
 
 /// p-value of a two-sample statistic through the one-sample distribution at size mn / (m + n).
 pub fn asymptotic_p(rows: u64, other_rows: u64, statistic: f64) -> f64 {
-    let (rows, other_rows) = (rows as f64, other_rows as f64);
+    let rows = rows as f64;
+    let other_rows = other_rows as f64;
     let effective = (rows * other_rows / (rows + other_rows)).round_ties_even();
     kolmogorov::survival(effective as u64, statistic)
 }
@@ -74,7 +76,8 @@ pub fn energy(reference: &[f64], current: &[f64]) -> Result<f64> {
 }
 
 fn finite(reference: &[f64], current: &[f64]) -> Result<(Vec<f64>, Vec<f64>)> {
-    let (reference, current) = (sorted_finite(reference), sorted_finite(current));
+    let reference = sorted_finite(reference);
+    let current = sorted_finite(current);
     if reference.is_empty() || current.is_empty() {
         return Err(Error::TooFew {
             what: "finite values in a sample",
@@ -88,7 +91,8 @@ fn finite(reference: &[f64], current: &[f64]) -> Result<(Vec<f64>, Vec<f64>)> {
 /// Visits each distinct pooled value in ascending order, passing the distance to the next value (0 at the end) and F₁ − F₂ just
 /// after it.
 fn walk(left: &[f64], right: &[f64], mut visit: impl FnMut(f64, f64)) {
-    let (mut i, mut j) = (0, 0);
+    let mut i = 0;
+    let mut j = 0;
     while i < left.len() || j < right.len() {
         let next = |i: usize, j: usize| match (left.get(i), right.get(j)) {
             (Some(l), Some(r)) => Some(l.min(*r)),
@@ -137,7 +141,8 @@ fn outside_square(rows: u64, height: u64) -> f64 {
 /// The general case: the fraction of paths that touched the border, column by column (Viehmann, arXiv
 /// 2102.08037).
 fn outside_band(rows: u64, other_rows: u64, divisor: u64, height: u64) -> f64 {
-    let (rise, run) = (other_rows / divisor, rows / divisor);
+    let rise = other_rows / divisor;
+    let run = rows / divisor;
     let mut outside = vec![1.0; other_rows as usize + 1];
     let inside_first = height.div_ceil(run).min(other_rows + 1) as usize;
     outside[..inside_first].fill(0.0);

@@ -333,7 +333,9 @@ fn score_prediction(
         return (drift, !differs(Rule::new(rule.thresholds), &profile.reference));
     }
     if !differs(rule, counts) {
-        (drift.drifted, drift.reason, drift.is_usual) = (false, None, true);
+        drift.drifted = false;
+        drift.reason = None;
+        drift.is_usual = true;
     }
     (drift, profile.held_out)
 }

@@ -77,8 +77,10 @@ impl Share {
     /// The two-sided p-value of Fisher's exact test, with unequal tails. The share must be testable.
     pub(super) fn p_value(self) -> f64 {
         let rarer = self.rarer_side();
-        let (Share { hits, rows }, share) = (rarer, rarer.pooled());
-        let (current, all) = (rows.current as f64, rows.total() as f64);
+        let Share { hits, rows } = rarer;
+        let share = rarer.pooled();
+        let current = rows.current as f64;
+        let all = rows.total() as f64;
         let variance = share * (1.0 - share) * current * rows.reference as f64 / (all - 1.0);
         let z = (hits.current as f64 - share * current) / variance.sqrt();
         let tail = if z.abs() < EXACT_FROM {
@@ -94,7 +96,8 @@ impl Share {
 
     /// Whether the odds have at least doubled or halved, with 90% confidence.
     pub(super) fn differs_twofold(self) -> bool {
-        let (hits, misses) = (self.hits, self.misses());
+        let hits = self.hits;
+        let misses = self.misses();
         let counts = [hits.current, misses.reference, hits.reference, misses.current];
         let counts = counts.map(|rows| rows as f64 + 0.5);
         let log_ratio = libm::log(counts[0] * counts[1] / (counts[2] * counts[3]));
@@ -116,7 +119,8 @@ fn hypergeometric_tail((hits, rows): (u64, u64), (other_hits, other_rows): (u64,
     };
     let log_first = log_choose(rows, hits) + log_choose(other_rows, other_hits)
         - log_choose(rows + other_rows, hits + other_hits);
-    let (mut term, mut sum) = (1.0, 1.0);
+    let mut term = 1.0;
+    let mut sum = 1.0;
     for moved in 0..other_hits.min(rows - hits) {
         let ways = (rows - hits - moved) as f64 * (other_hits - moved) as f64;
         term *= ways / ((hits + moved + 1) as f64 * (other_rows - other_hits + moved + 1) as f64);

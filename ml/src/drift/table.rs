@@ -112,7 +112,8 @@ impl Categories<'_> {
     }
 
     const fn unnamed(&self) -> Cell {
-        let (reference, current) = (self.reference, self.current);
+        let reference = self.reference;
+        let current = self.current;
         Cell::new(reference.other + reference.new, current.other + current.new)
     }
 
@@ -214,7 +215,9 @@ impl Table {
             )
         };
         let thin_share = |share: Share| Share::new(thin(share.hits), thin(share.rows));
-        let (mut cells, mut is_point, mut below) = (Vec::new(), Vec::new(), Cell::default());
+        let mut cells = Vec::new();
+        let mut is_point = Vec::new();
+        let mut below = Cell::default();
         // Running totals are rounded, so that sparse cells are not all lost.
         for (cell, point) in self.cells.iter().zip(&self.is_point) {
             let before = thin(below);
@@ -246,7 +249,8 @@ impl Table {
             if is_current_smaller { cell.current } else { cell.reference }
         };
         let total_min = EXPECTED_ROWS_MIN * rows.total() as f64 / smaller(rows).max(1) as f64;
-        let (mut pooled, mut sparse) = (Vec::new(), Cell::default());
+        let mut pooled = Vec::new();
+        let mut sparse = Cell::default();
         for cell in &self.cells {
             let is_dense = cell.total() as f64 >= total_min || smaller(*cell) >= OBSERVED_ROWS_MIN;
             if is_dense {

@@ -51,7 +51,8 @@ impl ClassSums {
             classes: vec![ClassRows::default(); classes],
         };
         for (label, probabilities) in labels.iter().zip(probabilities.chunks_exact(classes.max(1))) {
-            let (label, predicted) = (*label as usize, argmax(probabilities));
+            let label = *label as usize;
+            let predicted = argmax(probabilities);
             // An unseen class has probability 0.
             let probability = probabilities.get(label).copied().unwrap_or(0.0);
             sums.loss += metrics::row_log_loss(1.0, probability);

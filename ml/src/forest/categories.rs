@@ -44,7 +44,8 @@ impl Categories {
     /// Adds the categories of another set.
     pub(super) fn union_with(&mut self, other: &Categories) {
         if self.words.len() < other.words.len() {
-            let (shorter, longer) = (std::mem::take(&mut self.words), other.words.clone());
+            let shorter = std::mem::take(&mut self.words);
+            let longer = other.words.clone();
             self.words = longer;
             self.union_with(&Categories { words: shorter });
             return;

@@ -68,7 +68,8 @@ impl Explainer<'_> {
             column_inputs.iter().all(|owner| (*owner as usize) < inputs),
             "input indices are in range"
         );
-        let (mut expected, mut depth) = (forest.start.clone(), 0);
+        let mut expected = forest.start.clone();
+        let mut depth = 0;
         for (number, tree) in forest.trees.iter().enumerate() {
             let tree_depth =
                 add_expected_value(tree, &mut expected).map_err(|reason| Error::Unexplained {
@@ -306,10 +307,8 @@ impl<'a, const LANES: usize> ShapTraversal<'a, LANES> {
         let levels = above[depth * count..].iter().zip(&mut below[..count]);
         for (point, (reached, next)) in self.points.iter().zip(levels) {
             let known = point.on_path(before.fraction);
-            let (on_path, off_path) = (
-                point.on_path(after.fraction) / known,
-                point.off_path(after.fraction) / known,
-            );
+            let on_path = point.on_path(after.fraction) / known;
+            let off_path = point.off_path(after.fraction) / known;
             for lane in 0..LANES {
                 let off_path = select(before.taken[lane], off_path, fraction);
                 next[lane] = reached[lane] * select(after.taken[lane], on_path, off_path);

@@ -77,7 +77,8 @@ pub(super) fn exp(x: f64) -> f64 {
         return 1.0 + x;
     }
     let shifted = x.mul_add(LOG2_E * STEPS as f64, ROUND);
-    let (steps, rounded) = (shifted.to_bits(), shifted - ROUND);
+    let steps = shifted.to_bits();
+    let rounded = shifted - ROUND;
     let rest = rounded.mul_add(STEP.1, rounded.mul_add(STEP.0, x));
     let (bits, residual) = TABLE[(steps % STEPS) as usize];
     // Add the integer power of two to the exponent.

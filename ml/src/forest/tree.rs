@@ -133,7 +133,8 @@ impl Tree {
             return Err("it has no nodes".to_owned());
         }
         if !self.cover.is_empty() && self.cover.len() != self.nodes.len() {
-            let (cover, nodes) = (self.cover.len(), self.nodes.len());
+            let cover = self.cover.len();
+            let nodes = self.nodes.len();
             return Err(format!("it has {cover} cover values for {nodes} nodes"));
         }
         let end = u64::from(self.output) + u64::from(self.width);

@@ -37,7 +37,8 @@ impl StringValues {
 
     /// Appends consecutive values of another column.
     pub(super) fn extend_from(&mut self, other: &StringValues, rows: Range<usize>) {
-        let (start, base) = (other.start(rows.start), self.buffer.len());
+        let start = other.start(rows.start);
+        let base = self.buffer.len();
         self.buffer.push_str(&other.buffer[start..other.start(rows.end)]);
         // Moving an offset keeps its flag.
         self.ends

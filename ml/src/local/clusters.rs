@@ -101,7 +101,8 @@ fn means(members: &Members, design: &Design, old: &[Vec<f64>]) -> Vec<Vec<f64>> 
     let mut sums = vec![vec![0.0; design.columns()]; old.len()];
     let mut counts = vec![1_u32; old.len()];
     for (row, nearest) in members.nearest().iter().enumerate() {
-        let (sum, row) = (&mut sums[*nearest as usize], design.row(row));
+        let sum = &mut sums[*nearest as usize];
+        let row = design.row(row);
         for (sum, value) in sum.iter_mut().zip(row.numeric) {
             *sum += value;
         }

@@ -30,7 +30,8 @@ pub(crate) fn partial(
     classes: usize,
 ) -> Result<LogisticSums> {
     check_lengths(design, labels, weights)?;
-    let (columns, order) = (design.columns(), classes * (design.columns() + 1));
+    let columns = design.columns();
+    let order = classes * (design.columns() + 1);
     if point.len() != order {
         return Err(Error::Shape {
             what: "trial point",
@@ -47,7 +48,8 @@ pub(crate) fn partial(
     };
     let mut probabilities = vec![0.0; classes];
     for (position, (label, weight)) in labels.iter().zip(weights).enumerate() {
-        let (row, label) = (design.row(position), *label as usize);
+        let row = design.row(position);
+        let label = *label as usize;
         let (column_weights, intercepts) = point.split_at(classes * columns);
         for (class, (probability, intercept)) in probabilities.iter_mut().zip(intercepts).enumerate() {
             *probability = row.dot(&column_weights[class * columns..][..columns]) + intercept;
@@ -150,7 +152,8 @@ mod tests {
                 point[index] += sign * step;
                 at(&point)
             };
-            let (above, below) = (perturb(1.0), perturb(-1.0));
+            let above = perturb(1.0);
+            let below = perturb(-1.0);
             let slope = (above.loss - below.loss) / (2.0 * step);
             assert!((slope - sums.gradient[index]).abs() < 1e-7, "gradient {index}");
             for other in 0..12 {

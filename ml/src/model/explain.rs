@@ -47,7 +47,8 @@ impl Model {
         let mut values = vec![0.0; design.rows() * width * classes.len()];
         let margins = values.chunks_exact_mut(width).enumerate();
         for (margin, values) in margins {
-            let (row, class) = (margin / classes.len(), &classes[margin % classes.len()]);
+            let row = margin / classes.len();
+            let class = &classes[margin % classes.len()];
             if margin % classes.len() == 0 {
                 design.row(row).write_dense(&mut dense);
             }

@@ -82,7 +82,8 @@ impl NumericSums {
         if self.count == 0 {
             *self = next.clone();
         } else if next.count > 0 {
-            let (own, other) = (self.count as f64, next.count as f64);
+            let own = self.count as f64;
+            let other = next.count as f64;
             let shift = next.mean - self.mean;
             self.mean += shift * (other / (own + other));
             self.squared_deviations +=
@@ -192,7 +193,8 @@ impl PreprocessSums {
 
     /// Adds the sums of the next partition, in partition order.
     pub fn merge(&mut self, next: &PreprocessSums) -> Result<()> {
-        let (expected, actual) = (self.features.len(), next.features.len());
+        let expected = self.features.len();
+        let actual = next.features.len();
         if expected != actual {
             return Err(Error::Shape {
                 what: "preprocessing sums",

@@ -89,7 +89,10 @@ impl MergedStats {
             check_size("survey", features.len(), survey.columns.len())?;
             partitions.push(survey.columns.into_iter());
         }
-        let (mut all, mut shapes, mut bins, mut columns) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut shapes = Vec::new();
+        let mut bins = Vec::new();
+        let mut columns = Vec::new();
         for feature in features {
             let (mut sums, mut summary) =
                 merge_feature(feature, partitions.iter_mut().filter_map(Iterator::next))?;
@@ -119,8 +122,10 @@ fn merge_feature(
     feature: &FeatureSpec,
     partitions: impl Iterator<Item = ColumnStats>,
 ) -> Result<(FeatureSums, ColumnSummary)> {
-    let (mut numbers, mut points) = (NumericSums::default(), Vec::new());
-    let (mut texts, mut frequent) = (CategoricalSums::default(), BTreeMap::new());
+    let mut numbers = NumericSums::default();
+    let mut points = Vec::new();
+    let mut texts = CategoricalSums::default();
+    let mut frequent = BTreeMap::new();
     for partition in partitions {
         match (feature.kind, partition) {
             (FeatureKind::Numeric, ColumnStats::Numbers(sums, more)) => {

@@ -185,7 +185,8 @@ impl CategoricalCounts {
 
     fn observe_new(&mut self, hash: u64) {
         self.new += 1;
-        let (hash, hashes) = ((hash >> 32) as u32, &mut self.new_hashes);
+        let hash = (hash >> 32) as u32;
+        let hashes = &mut self.new_hashes;
         if hashes.len() < NEW_HASHES_MAX || hashes.last().is_some_and(|last| hash < *last) {
             hashes.insert(hash);
             keep_smallest(hashes, NEW_HASHES_MAX);

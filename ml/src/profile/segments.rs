@@ -44,7 +44,9 @@ impl Segmenter {
         let position = profile.position(column)?;
         let affordable = SEGMENT_COUNTERS_MAX / profile.reference.counters();
         let limit = affordable.saturating_sub(2).clamp(1, SEGMENT_VALUES_MAX);
-        let (mut categories, mut bins, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        let mut categories = Vec::new();
+        let mut bins = Vec::new();
+        let mut values = Vec::new();
         match (
             &profile.features[position].shape,
             profile.reference.features.get(position)?,

@@ -136,7 +136,8 @@ impl TailSurvey {
                 let matching = column.is_repeated.iter().filter(|(_, it)| **it == repeated);
                 matching.map(|(hash, _)| *hash).collect()
             };
-            let (single, repeated) = (hashes(false), hashes(true));
+            let single = hashes(false);
+            let repeated = hashes(true);
             if let FeatureCounts::Categorical(counts) = &mut profile.reference.features[column.position] {
                 counts.tail = TailCounts {
                     buckets: column.buckets,

@@ -74,7 +74,9 @@ impl Calibrator {
         groups.sort_by(|one, other| one.score.total_cmp(&other.score));
         let offset = libm::log(labeled.oversampling);
         let curve = Curve::fit(&groups, offset)?;
-        let (mut periods, mut design_effect, mut score_repetition) = (Vec::new(), 0.0, 0.0);
+        let mut periods = Vec::new();
+        let mut design_effect = 0.0;
+        let mut score_repetition = 0.0;
         for period in &labeled.periods {
             let mut expected = period.groups.clone();
             for group in &mut expected {
@@ -166,8 +168,11 @@ impl Calibrator {
     }
 
     fn deviation(&self, metric: &Metric) -> Deviation {
-        let (mut rows, mut unsampled_variances) = (0.0_f64, 0.0_f64);
-        let (mut count, mut squared_errors, mut variances) = (0.0_f64, 0.0_f64, 0.0_f64);
+        let mut rows = 0.0_f64;
+        let mut unsampled_variances = 0.0_f64;
+        let mut count = 0.0_f64;
+        let mut squared_errors = 0.0_f64;
+        let mut variances = 0.0_f64;
         for (period, groups) in &self.periods {
             let all: Vec<ScoreGroup> = groups.iter().map(|group| self.before_sampling(group)).collect();
             let (Ok(expected), Ok(unsampled)) = (metric.expected(groups), metric.expected(&all)) else {
@@ -213,12 +218,14 @@ impl CalibratedScores<'_> {
     /// # Errors
     /// [`Error::TooFew`] if the metric is undefined for these scores, and those of [`Metric::check_estimable`].
     pub fn estimate(&self, metric: &Metric) -> Result<Estimate> {
-        let (calibrator, groups) = (self.calibrator, self.groups.as_slice());
+        let calibrator = self.calibrator;
+        let groups = self.groups.as_slice();
         let expected = metric.expected(groups)?;
         let variance =
             expected.variance(groups) + calibrator.curve.squared_error(groups, &expected.slopes)?;
         let added = expected.variance(groups).max(0.0) * self.added_effect;
-        let (noise, deviation) = (variance.max(0.0), calibrator.deviation(metric));
+        let noise = variance.max(0.0);
+        let deviation = calibrator.deviation(metric);
         // A window with fewer rows than a period may be a few hours, which deviate more than their day.
         let by_time = (noise * deviation.ratio).max(deviation.variance);
         let standard_error = (noise * calibrator.design_effect + by_time + added).sqrt();

@@ -89,7 +89,8 @@ impl Curve {
         }
         let project =
             |vector: &[f64]| -> f64 { gradient.iter().zip(vector).map(|(one, other)| one * other).sum() };
-        let (solved, bias) = (self.information.solve(&gradient)?, project(&self.shrinkage));
+        let solved = self.information.solve(&gradient)?;
+        let bias = project(&self.shrinkage);
         Ok(project(&solved) + bias * bias)
     }
 }
@@ -99,8 +100,10 @@ impl<'a> Objective<'a> {
         let ridges = (0..knots.len()).map(|knot| (RIDGE_PENALTY, vec![(knot, 1.0)]));
         // A bend is the change in slope, times the shorter of the two segments.
         let bends = knots.windows(3).enumerate().map(|(first, around)| {
-            let (left, right) = (around[1] - around[0], around[2] - around[1]);
-            let (before, after) = (left.min(right) / left, left.min(right) / right);
+            let left = around[1] - around[0];
+            let right = around[2] - around[1];
+            let before = left.min(right) / left;
+            let after = left.min(right) / right;
             (
                 BEND_PENALTY,
                 vec![(first, before), (first + 1, -before - after), (first + 2, after)],
@@ -120,7 +123,8 @@ impl<'a> Objective<'a> {
     fn minimize(&self, mut values: Vec<f64>) -> Result<Vec<f64>> {
         for _ in 0..ITERATIONS_MAX {
             let (gradient, hessian) = self.derivatives(&values);
-            let (step, loss) = (hessian.solve(&gradient)?, self.loss(&values));
+            let step = hessian.solve(&gradient)?;
+            let loss = self.loss(&values);
             let moved = |halvings: u32| -> Vec<f64> {
                 let divisor = f64::from(1_u32 << halvings);
                 values
@@ -154,7 +158,8 @@ impl<'a> Objective<'a> {
 
     /// The gradient and the Hessian.
     fn derivatives(&self, values: &[f64]) -> (Vec<f64>, PackedSymmetric) {
-        let (mut gradient, mut hessian) = (vec![0.0; values.len()], PackedSymmetric::zero(values.len()));
+        let mut gradient = vec![0.0; values.len()];
+        let mut hessian = PackedSymmetric::zero(values.len());
         let mut add = |terms: &[(usize, f64)], slope: f64, curvature: f64| {
             for (index, (knot, weight)) in terms.iter().enumerate() {
                 gradient[*knot] += slope * weight;
@@ -193,7 +198,8 @@ fn sigmoid(margin: f64) -> f64 {
 /// The extreme scores, and quantiles between them for which both classes have the same weight.
 fn knots(groups: &[ScoreGroup], positives: f64, negatives: f64) -> Vec<f64> {
     let segments = libm::cbrt(positives.min(negatives)).floor().min(SEGMENTS_MAX);
-    let (mut knots, mut passed) = (vec![log_odds(groups[0].score)], 0.0_f64);
+    let mut knots = vec![log_odds(groups[0].score)];
+    let mut passed = 0.0_f64;
     for group in groups {
         let before = passed.floor();
         passed += segments * (group.positives / positives + (group.rows - group.positives) / negatives) / 2.0;

@@ -86,9 +86,11 @@ impl Expected {
 
     /// The sum of a function of label and score over all rows.
     fn sum(groups: &[ScoreGroup], term: impl Fn(f64, f64) -> f64) -> Self {
-        let (mut value, mut slopes) = (0.0, Vec::with_capacity(groups.len()));
+        let mut value = 0.0;
+        let mut slopes = Vec::with_capacity(groups.len());
         for group in groups {
-            let (negative, positive) = (term(0.0, group.score), term(1.0, group.score));
+            let negative = term(0.0, group.score);
+            let positive = term(1.0, group.score);
             value += (group.rows - group.positives) * negative + group.positives * positive;
             slopes.push(positive - negative);
         }
@@ -112,10 +114,8 @@ impl Expected {
 
     /// Divides by the expected rows of a class. Below one row, the measured metric would often be undefined.
     fn per_row_of_class(self, groups: &[ScoreGroup], class: f64) -> Result<Self> {
-        let (count, counted) = (
-            Self::sum(groups, |label, _| 1.0 - (label - class).abs()),
-            "expected rows of the rarer class",
-        );
+        let count = Self::sum(groups, |label, _| 1.0 - (label - class).abs());
+        let counted = "expected rows of the rarer class";
         if count.value < 1.0 {
             return Err(none_found(counted));
         }
@@ -130,7 +130,9 @@ fn mean(groups: &[ScoreGroup], term: impl Fn(f64, f64) -> f64) -> Result<Expecte
 /// Counts the ordered pairs from the ranks of the positives, as the Mann-Whitney test does.
 fn auc(groups: &[ScoreGroup]) -> Result<Expected> {
     let positives: f64 = groups.iter().map(|group| group.positives).sum();
-    let (mut value, mut slopes, mut below) = (-positives * positives / 2.0, Vec::new(), 0.0);
+    let mut value = -positives * positives / 2.0;
+    let mut slopes = Vec::new();
+    let mut below = 0.0;
     for group in groups {
         let rank = below + group.rows / 2.0;
         value += group.positives * rank;
@@ -144,7 +146,9 @@ fn auc(groups: &[ScoreGroup]) -> Result<Expected> {
 fn average_precision(groups: &[ScoreGroup]) -> Result<Expected> {
     let mut rows: f64 = groups.iter().map(|group| group.rows).sum();
     let mut positives: f64 = groups.iter().map(|group| group.positives).sum();
-    let (mut value, mut slopes, mut gain) = (0.0, Vec::new(), 0.0);
+    let mut value = 0.0;
+    let mut slopes = Vec::new();
+    let mut gain = 0.0;
     for group in groups {
         // The variance accounts for each positive raising the precision at its own score.
         value += (group.positives * positives + group.variance()) / rows;
@@ -158,7 +162,9 @@ fn average_precision(groups: &[ScoreGroup]) -> Result<Expected> {
 
 fn recall_at_top(groups: &[ScoreGroup], rate: f64) -> Result<Expected> {
     let mut above: f64 = groups.iter().map(|group| group.rows).sum();
-    let (mut value, mut slopes, cutoff) = (0.0, Vec::new(), rate * above);
+    let mut value = 0.0;
+    let mut slopes = Vec::new();
+    let cutoff = rate * above;
     for group in groups {
         above -= group.rows;
         let flagged = ((cutoff - above) / group.rows).clamp(0.0, 1.0);

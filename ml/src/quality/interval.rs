@@ -57,7 +57,8 @@ fn skewed(influence: &Influence, spread: &Spread, below: f64, above: f64) -> (f6
     let variance = influence.variance();
     let weighted = influence.terms.iter().map(|term| term * (term * term / variance));
     let skew: f64 = if variance > 0.0 { weighted.sum() } else { 0.0 };
-    let (skew, quantile) = (skew * spread.design_effect(), spread.quantile(Z));
+    let skew = skew * spread.design_effect();
+    let quantile = spread.quantile(Z);
     let inflation = influence.inflation * spread.design_effect().sqrt();
     // Approximates Student's t quantile and the unbiased variance.
     let squared = (Z * Z * (1.0 + 4.0 / (count - 1.0))).max(quantile * quantile);

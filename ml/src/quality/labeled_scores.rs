@@ -121,10 +121,13 @@ impl LabeledScores {
 
 impl Period {
     fn of(sample: &Sample<'_>, mut rows: Vec<usize>) -> Result<Self> {
-        let (labels, scores, total) = (sample.labels, sample.predictions, rows.len() as f64);
+        let labels = sample.labels;
+        let scores = sample.predictions;
+        let total = rows.len() as f64;
         rows.sort_by(|one, other| scores[*one].total_cmp(&scores[*other]));
         let mut groups: Vec<ScoreGroup> = Vec::new();
-        let (mut seen, mut group_start) = (0.0_f64, 0.0_f64);
+        let mut seen = 0.0_f64;
+        let mut group_start = 0.0_f64;
         for tie in rows.chunk_by(|one, other| scores[*one] == scores[*other]) {
             let next = ScoreGroup {
                 score: scores[tie[0]],

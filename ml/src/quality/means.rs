@@ -96,7 +96,8 @@ pub(super) fn calibration_error(sample: &Sample<'_>) -> Result<Influence> {
     let bins = calibration::table(sample.labels, sample.predictions)?;
     let mut variances = [0.0; CALIBRATION_BINS];
     let signed_error = |(label, prediction): (f64, f64)| {
-        let (index, error) = (calibration::bin_of(prediction), prediction - label);
+        let index = calibration::bin_of(prediction);
+        let error = prediction - label;
         variances[index] += error * error;
         error * (bins[index].predicted - bins[index].observed).signum()
     };

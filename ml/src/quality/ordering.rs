@@ -24,7 +24,8 @@ struct Tie<'a> {
 
 /// The influence values are DeLong's placement values. Only the rarer class is sorted.
 pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
-    let (rows, positives) = (sample.labels.len(), count_positives(sample)? as usize);
+    let rows = sample.labels.len();
+    let positives = count_positives(sample)? as usize;
     let rare_label = f64::from(u8::from(2 * positives <= rows));
     let rare_rows = sample.rows().filter(|(label, _)| *label == rare_label);
     let mut rare: Vec<f64> = rare_rows.map(|(_, score)| score).collect();
@@ -37,7 +38,8 @@ pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
     }
     rare.sort_unstable_by(f64::total_cmp);
     // Rows are counted in halves, because a tie counts half. First, each common row counts the rare rows above it.
-    let (mut terms, mut below) = (vec![0.0; rows], vec![0_u64; rare.len() + 1]);
+    let mut terms = vec![0.0; rows];
+    let mut below = vec![0_u64; rare.len() + 1];
     for (term, (label, score)) in terms.iter_mut().zip(sample.rows()) {
         if label != rare_label {
             let start = rare.partition_point(|rare| *rare < score);
@@ -57,7 +59,8 @@ pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
         total += *count;
         *count = total;
     }
-    let (rare_count, common_count) = (rare.len() as f64, (rows - rare.len()) as f64);
+    let rare_count = rare.len() as f64;
+    let common_count = (rows - rare.len()) as f64;
     let pairs = 2.0 * rare_count * common_count;
     let ordered: f64 = below[..rare.len()].iter().map(|count| *count as f64).sum();
     let (value, sign) = if rare_label == 1.0 {
@@ -65,7 +68,8 @@ pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
     } else {
         ((pairs - ordered) / pairs, -1.0)
     };
-    let (rare_mean, common_mean) = (ordered / rare_count, ordered / common_count);
+    let rare_mean = ordered / rare_count;
+    let common_mean = ordered / common_count;
     for (term, (label, score)) in terms.iter_mut().zip(sample.rows()) {
         let deviation = if label == rare_label {
             below[rare.partition_point(|rare| *rare < score)] as f64 - rare_mean
@@ -82,8 +86,11 @@ pub(super) fn average_precision(sample: &Sample<'_>) -> Result<Influence> {
     let ranking = Ranking::new(sample)?;
     let positives = ranking.positives as f64;
     let mut terms = vec![0.0; sample.labels.len()];
-    let (mut rows_above, mut positives_above) = (sample.labels.len() as f64, positives);
-    let (mut sum, mut gain, mut dilution) = (0.0, 0.0, 0.0);
+    let mut rows_above = sample.labels.len() as f64;
+    let mut positives_above = positives;
+    let mut sum = 0.0;
+    let mut gain = 0.0;
+    let mut dilution = 0.0;
     for tie in ranking.ties().rev() {
         let precision = positives_above / rows_above;
         sum += tie.positives * precision;
@@ -105,10 +112,14 @@ pub(super) fn average_precision(sample: &Sample<'_>) -> Result<Influence> {
 /// Rows tied at the cutoff count proportionally. A row above the cutoff also displaces a row at the cutoff.
 pub(super) fn recall_at_top(sample: &Sample<'_>, rate: f64) -> Result<Influence> {
     let ranking = Ranking::new(sample)?;
-    let (positives, cutoff) = (ranking.positives as f64, rate * sample.labels.len() as f64);
+    let positives = ranking.positives as f64;
+    let cutoff = rate * sample.labels.len() as f64;
     let reach = (2.0 * cutoff.sqrt()).max(NEIGHBORS_MIN);
     let mut terms = vec![0.0; sample.labels.len()];
-    let (mut above, mut found, mut neighbors, mut positive_neighbors) = (0.0, 0.0, 0.0, 0.0);
+    let mut above = 0.0;
+    let mut found = 0.0;
+    let mut neighbors = 0.0;
+    let mut positive_neighbors = 0.0;
     for tie in ranking.ties() {
         let ranked_before = |rank: f64| (rank - above).clamp(0.0, tie.size) / tie.size;
         let flagged = ranked_before(cutoff);
@@ -121,7 +132,8 @@ pub(super) fn recall_at_top(sample: &Sample<'_>, rate: f64) -> Result<Influence>
         positive_neighbors += tie.positives * near;
         above += tie.size;
     }
-    let (value, displaced) = (found / positives, positive_neighbors / neighbors);
+    let value = found / positives;
+    let displaced = positive_neighbors / neighbors;
     for (term, label) in terms.iter_mut().zip(sample.labels) {
         *term = (label * (*term - value) - displaced * (*term - rate)) / positives;
     }
@@ -152,7 +164,8 @@ impl<'a> Ranking<'a> {
     }
 
     fn ties(&self) -> impl DoubleEndedIterator<Item = Tie<'_>> {
-        let (labels, scores) = (self.sample.labels, self.sample.predictions);
+        let labels = self.sample.labels;
+        let scores = self.sample.predictions;
         let ties = self
             .order
             .chunk_by(move |one, other| scores[*one] == scores[*other]);

@@ -19,7 +19,8 @@ pub fn query_numbers(frame: &Frame, column: &str) -> Result<Vec<u64>> {
 }
 
 pub(super) fn ndcg(sample: &Sample<'_>, cutoff: Option<u32>) -> Result<Influence> {
-    let (queries, scores) = (sample.queries, sample.predictions);
+    let queries = sample.queries;
+    let scores = sample.predictions;
     if queries.len() != scores.len() {
         return Err(Error::Setting {
             name: "metric",

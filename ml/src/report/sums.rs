@@ -109,8 +109,10 @@ impl ReportSums {
         outputs: &ModelOutputs,
         partitions: usize,
     ) -> Result<ReportSums> {
-        let (frame, labels) = (&*rows.frame, rows.labels.as_slice());
-        let (output, sampling) = (spec.algorithm.output(), spec.algorithm.sampling());
+        let frame = &*rows.frame;
+        let labels = rows.labels.as_slice();
+        let output = spec.algorithm.output();
+        let sampling = spec.algorithm.sampling();
         let (amounts, explained) = sum_contributions(model, profile, frame, partitions, labels, sampling)?;
         let (bins, slices) = match output {
             Output::Cluster => (Vec::new(), Vec::new()),
@@ -198,7 +200,8 @@ fn sum_contributions(
         Err(Error::Unexplained { .. }) => return Ok((Vec::new(), 0)),
         values => values?,
     };
-    let (features, rows) = (model.artifact().features.len(), sample.rows());
+    let features = model.artifact().features.len();
+    let rows = sample.rows();
     let margins = values.len() / (rows * (features + 1)).max(1);
     let mut amounts = vec![0.0; margins * features];
     // A clustering has no labels.
@@ -249,8 +252,10 @@ fn bins(
         }
         return bins;
     }
-    let (edges, counts) = (&profile.prediction.edges, &profile.reference.prediction.bins);
-    let (total, mut before) = (counts.iter().sum::<u64>().max(1), 0_u64);
+    let edges = &profile.prediction.edges;
+    let counts = &profile.reference.prediction.bins;
+    let total = counts.iter().sum::<u64>().max(1);
+    let mut before = 0_u64;
     let decile = |rows: &u64| {
         before += rows;
         ((before - rows.div_ceil(2)) * CALIBRATION_BINS as u64 / total) as usize
@@ -281,7 +286,8 @@ fn slices(
 ) -> Result<Vec<Vec<SliceSums>>> {
     let width = outputs.probabilities.len() / labels.len().max(1);
     let row_sums = |row: usize| {
-        let (label, prediction) = (labels[row], outputs.predictions[row]);
+        let label = labels[row];
+        let prediction = outputs.predictions[row];
         let (loss, hits, means) = match output {
             Output::Number | Output::Cluster => {
                 let error = prediction - label;

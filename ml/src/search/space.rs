@@ -45,10 +45,8 @@ impl Range {
         let number = |text: &str| text.trim().parse::<f64>().ok().filter(|value| value.is_finite());
         let values = match text.split_once("..") {
             Some((low, high)) => {
-                let (low, high) = (
-                    number(low).ok_or_else(invalid)?,
-                    number(high).ok_or_else(invalid)?,
-                );
+                let low = number(low).ok_or_else(invalid)?;
+                let high = number(high).ok_or_else(invalid)?;
                 if low >= high {
                     return Err(invalid());
                 }

@@ -25,7 +25,8 @@ pub(super) struct CholeskyFactor {
 
 impl CholeskyFactor {
     pub(super) fn new(matrix: &PackedSymmetric) -> CholeskyFactor {
-        let (order, width) = (matrix.order, matrix.order.div_ceil(TILE));
+        let order = matrix.order;
+        let width = matrix.order.div_ceil(TILE);
         let mut factor = CholeskyFactor {
             order,
             width,

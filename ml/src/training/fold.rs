@@ -222,7 +222,9 @@ mod tests {
 
     #[test]
     fn time_split_trains_on_the_past_and_validates_on_the_future() {
-        let (column, from, until) = ("time".to_owned(), 300.0, 600.0);
+        let column = "time".to_owned();
+        let from = 300.0;
+        let until = 600.0;
         let fold = Fold {
             split: Split::Time { column, from, until },
             share: 0.5,

@@ -45,7 +45,8 @@ impl HoldoutBoundary {
 
     /// The number of rows that are not held out in each partition.
     fn kept_sizes(&self, times: &[f64], sizes: &[u64]) -> Vec<usize> {
-        let (mut rows, mut kept) = (times.iter().enumerate(), Vec::with_capacity(sizes.len()));
+        let mut rows = times.iter().enumerate();
+        let mut kept = Vec::with_capacity(sizes.len());
         for size in sizes {
             let partition = rows.by_ref().take(*size as usize);
             kept.push(
@@ -107,7 +108,8 @@ impl TestSplit {
     /// # Errors
     /// [`Error::Setting`] if there is no such row.
     pub fn with_gap(mut self, gap: f64, times: &[f64], sizes: &[u64]) -> Result<TestSplit> {
-        (self.training_end.time, self.training_end.row) = (self.boundary.time - gap, u64::MAX);
+        self.training_end.time = self.boundary.time - gap;
+        self.training_end.row = u64::MAX;
         self.training_sizes = self.training_end.kept_sizes(times, sizes);
         if self.training_rows() > 0 {
             return Ok(self);

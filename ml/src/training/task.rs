@@ -318,10 +318,8 @@ mod tests {
         let mut tags = BTreeMap::new();
         while let Some(task) = trainer.next_task() {
             let partial = task.execute(&rows).unwrap();
-            let (task_bytes, partial_bytes) = (
-                postcard::to_allocvec(&task).unwrap(),
-                postcard::to_allocvec(&partial).unwrap(),
-            );
+            let task_bytes = postcard::to_allocvec(&task).unwrap();
+            let partial_bytes = postcard::to_allocvec(&partial).unwrap();
             tags.insert(task.name(), (task_bytes[0], partial_bytes[0]));
             trainer.advance(vec![partial]).unwrap();
         }

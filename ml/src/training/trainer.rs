@@ -158,7 +158,8 @@ impl Trainer {
     /// Takes one partial per partition, in partition order, and advances by one step.
     pub fn advance(&mut self, partials: Vec<Partial>) -> Result<Progress> {
         if partials.len() != self.partitions {
-            let (expected, actual) = (self.partitions, partials.len());
+            let expected = self.partitions;
+            let actual = partials.len();
             return Err(Error::Shape {
                 what: "list of partials",
                 expected,
@@ -183,7 +184,9 @@ impl Trainer {
                 shapes,
                 fit,
             } => {
-                let (preprocessor, shapes, mut fit) = (preprocessor.clone(), shapes.clone(), fit.clone());
+                let preprocessor = preprocessor.clone();
+                let shapes = shapes.clone();
+                let mut fit = fit.clone();
                 let fitted = fit.step(&preprocessor, partials)?;
                 let stats = fit.iteration_stats();
                 let stage = match fitted {

@@ -110,7 +110,8 @@ fn multiclass_quality_matches_lightgbm() {
     let loss: f64 = rows
         .map(|(label, probabilities)| -libm::log(probabilities[*label as usize]))
         .sum();
-    let (actual, reference) = (loss / labels.len() as f64, reference_score("/log_loss"));
+    let actual = loss / labels.len() as f64;
+    let reference = reference_score("/log_loss");
     assert!(
         actual < reference + 0.01,
         "a log loss of {actual}, LightGBM's is {reference}"
@@ -140,7 +141,8 @@ fn calibration_quality_matches_scikit_learn() {
     };
     let uncalibrated = brier("none");
     for method in ["sigmoid", "isotonic"] {
-        let (actual, reference) = (brier(method), reference_score(&format!("/brier/{method}")));
+        let actual = brier(method);
+        let reference = reference_score(&format!("/brier/{method}"));
         assert!(
             actual < reference + 0.005,
             "{method}: {actual}, scikit-learn's is {reference}"

@@ -17,7 +17,8 @@ struct MemoryStore(Mutex<Vec<u8>>);
 
 impl Store for MemoryStore {
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (mut buffer, first) = (self.0.lock().unwrap(), offset as usize);
+        let mut buffer = self.0.lock().unwrap();
+        let first = offset as usize;
         let end = first + bytes.len();
         let length = end.max(buffer.len());
         buffer.resize(length, 0);
@@ -56,7 +57,8 @@ fn out_of_core_bins_produce_the_same_trees() {
         for partition in data.partitions() {
             builder.add_partition(&partition).unwrap();
         }
-        let (mut shard, mut coordinator) = (builder.finish(), Coordinator::new(plan, Vec::new()).unwrap());
+        let mut shard = builder.finish();
+        let mut coordinator = Coordinator::new(plan, Vec::new()).unwrap();
         while let Some(command) = coordinator.next_command() {
             coordinator.advance(shard.execute(&command).unwrap()).unwrap();
         }

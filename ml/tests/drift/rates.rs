@@ -165,7 +165,8 @@ fn unchanged_columns_are_flagged_in_at_most_one_window_in_a_hundred() {
 #[test]
 fn material_shifts_are_detected_in_95_windows_in_a_hundred() {
     for (before, after, rows) in shifts() {
-        let (mut scenario, windows) = (Scenario::new(&[before], TRAINING_ROWS), 50_000 / rows);
+        let mut scenario = Scenario::new(&[before], TRAINING_ROWS);
+        let windows = 50_000 / rows;
         let is_found = |_: &usize| scenario.report(&[after], (rows, 1.0)).features[0].drifted;
         let found = (0..windows).filter(is_found).count();
         assert!(100 * found >= 95 * windows, "{after:?}: {found} of {windows}");
@@ -178,7 +179,8 @@ fn a_hundred_features_add_no_false_alarms_and_hide_no_shift() {
     shapes[50..].fill(Shape::ZeroInflated { share: 0.02 });
     let mut scenario = Scenario::new(&shapes, 5_000);
     shapes[7] = Shape::Normal { mean: 0.5 };
-    let (mut found, mut alarms) = (0, 0);
+    let mut found = 0;
+    let mut alarms = 0;
     for _ in 0..100 {
         let mut report = scenario.report(&shapes, (250, 1.0));
         found += u32::from(report.features.remove(7).drifted);
@@ -220,7 +222,8 @@ fn in_sample_scores_of_an_overfitted_model_do_not_mark_the_window() {
 
 #[test]
 fn each_kind_of_change_is_named() {
-    let (normal, shifts) = (Shape::Normal { mean: 0.0 }, shifts());
+    let normal = Shape::Normal { mean: 0.0 };
+    let shifts = shifts();
     for ((before, after, _), reason) in [
         ((normal, Shape::Normal { mean: 0.6 }, 0), Reason::Distribution),
         (shifts[2], Reason::Value),

@@ -49,7 +49,8 @@ fn profile(random: &mut Random) -> ReferenceProfile {
 }
 
 fn counts(profile: &ReferenceProfile, columns: [Vec<f64>; 3]) -> ProfileCounts {
-    let (mut counts, scores) = (ProfileCounts::zero(profile), columns[0].clone());
+    let mut counts = ProfileCounts::zero(profile);
+    let scores = columns[0].clone();
     counts.observe(profile, &frame(columns), &scores).unwrap();
     counts
 }
@@ -107,7 +108,8 @@ fn a_broken_or_far_shifted_input_alerts_only_if_the_model_uses_it() {
         (|_, amount| amount * 1.6, None),
     ];
     let random = &mut Random(73);
-    let (profile, ignored) = (profile(random), BTreeMap::from([(NAMES[1].to_owned(), 0.0)]));
+    let profile = profile(random);
+    let ignored = BTreeMap::from([(NAMES[1].to_owned(), 0.0)]);
     let usual = day(0, random);
     for (change, fault) in changes {
         let mut columns = usual.clone();
@@ -268,7 +270,8 @@ fn a_canary_with_few_entities_alerts_only_on_a_broken_input() {
         }
         counts
     };
-    let (mut random, mut stores) = (Random(78), (0..40).collect::<Vec<u8>>());
+    let mut random = Random(78);
+    let mut stores = (0..40).collect::<Vec<u8>>();
     let rows = frame(columns(&stores, 1.0));
     let profile = ReferenceProfile::build(
         &NAMES.map(FeatureSpec::numeric),

@@ -60,7 +60,8 @@ impl Embeddings {
     }
 
     fn counts(&mut self, profile: &ReferenceProfile, shares: (f64, f64)) -> ProfileCounts {
-        let (frame, mut counts) = (self.frame(WINDOW_ROWS, shares), ProfileCounts::zero(profile));
+        let frame = self.frame(WINDOW_ROWS, shares);
+        let mut counts = ProfileCounts::zero(profile);
         counts.observe(profile, &frame, &[0.5; WINDOW_ROWS]).unwrap();
         counts
     }
@@ -101,7 +102,8 @@ fn the_histogram_of_a_vector_is_that_of_its_most_changed_component() {
     let profile = embeddings.profile();
     let mut columns = Vec::from(embeddings.frame(WINDOW_ROWS, (0.0, 0.0)));
     columns[7] = Column::float("embedding[7]", vec![2.0; WINDOW_ROWS]);
-    let (frame, mut counts) = (Frame::new(columns).unwrap(), ProfileCounts::zero(&profile));
+    let frame = Frame::new(columns).unwrap();
+    let mut counts = ProfileCounts::zero(&profile);
     counts.observe(&profile, &frame, &[0.5; WINDOW_ROWS]).unwrap();
     let of =
         |name: &str| histogram(&profile, Reference::Training(&profile.reference), &counts, name).unwrap();

@@ -11,7 +11,8 @@ const CLUSTER_ROWS: u64 = 60;
 
 /// Scores of 0.25 and 0.75 that are right with a probability of 0.5 to 1, depending on the cluster.
 fn draw(random: &mut Xoshiro256Plus) -> (Vec<f64>, Vec<f64>) {
-    let (mut labels, mut scores) = (Vec::new(), Vec::new());
+    let mut labels = Vec::new();
+    let mut scores = Vec::new();
     for _ in 0..ROWS / CLUSTER_ROWS {
         let accuracy: f64 = random.gen_range(0.5..1.0);
         for _ in 0..CLUSTER_ROWS {

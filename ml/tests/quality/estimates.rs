@@ -120,7 +120,10 @@ fn assert_coverage(names: &str, output: Output, population: Population, rows: us
     let samples: Vec<_> = (0..400).map(|_| draw(rows)).collect();
     for name in names.split(' ') {
         let truth = metric(name).value(&Sample::new(output, &all.0, &all.1)).unwrap();
-        let (mut defined, mut covered, mut width, mut error) = (0.0, 0.0, 0.0, 0.0);
+        let mut defined = 0.0;
+        let mut covered = 0.0;
+        let mut width = 0.0;
+        let mut error = 0.0;
         for (labels, predictions) in &samples {
             if let Ok(estimate) = metric(name).estimate(&Sample::new(output, labels, predictions)) {
                 defined += 1.0;

@@ -94,7 +94,8 @@ impl Access for AccessApi {
     }
 
     async fn can_i(&self, request: Request<v1::CanIRequest>) -> Result<Response<v1::CanIReply>, Status> {
-        let (sender, caller) = (sender(&request)?, Caller::of(&request));
+        let sender = sender(&request)?;
+        let caller = Caller::of(&request);
         let sender = (&sender, caller.scope());
         let reply = covey_auth::can_i(&self.authorizer, &self.context, sender, request.into_inner())?;
         Ok(Response::new(reply))
@@ -129,7 +130,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ApplyRoleBindingRequest>,
     ) -> Result<Response<v1::RoleBinding>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         visibility.require_some_bindings(Action::Alter)?;
         let binding = RoleBinding::try_from(request.into_inner()).map_err(Failure::from)?;
         let binding = covey_auth::apply_binding(&self.context, &caller, &visibility, binding).await?;
@@ -140,7 +142,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::RemoveRoleBindingRequest>,
     ) -> Result<Response<v1::RemoveRoleBindingReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         visibility.require_some_bindings(Action::Alter)?;
         covey_auth::remove_binding(&self.context, &caller, &visibility, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveRoleBindingReply {}))
@@ -150,7 +153,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ListRoleBindingsRequest>,
     ) -> Result<Response<v1::ListRoleBindingsReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         visibility.require_some_bindings(Action::Describe)?;
         let mut bindings = covey_auth::bindings(&self.context, &caller).await?;
         bindings.retain(|it| visibility.manages_binding(Action::Describe, it));
@@ -162,7 +166,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::Token>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let spec = TokenSpec::try_from(request.into_inner()).map_err(Failure::from)?;
         let spec = visibility.admit_token(spec)?;
         Ok(Response::new(
@@ -189,7 +194,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::Token>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let tokens = covey_auth::tokens(&self.context, &caller).await?;
         let name = visibility.revocable_token(&tokens, &request.get_ref().name)?;
         Ok(Response::new(
@@ -210,7 +216,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ListOwnersRequest>,
     ) -> Result<Response<v1::ListOwnersReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let objects =
             covey_ops::owners::list(&self.context, &caller, &visibility, request.into_inner()).await?;
         Ok(Response::new(v1::ListOwnersReply { objects }))
@@ -220,7 +227,8 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::TransferOwnerRequest>,
     ) -> Result<Response<v1::TransferOwnerReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let objects =
             covey_ops::owners::transfer(&self.context, &caller, &visibility, request.into_inner()).await?;
         Ok(Response::new(v1::TransferOwnerReply { objects }))
@@ -252,7 +260,8 @@ impl Audit for AccessApi {
         &self,
         request: Request<v1::ListAuditRequest>,
     ) -> Result<Response<Self::ListAuditStream>, Status> {
-        let (caller, context) = (Caller::of(&request), self.context.clone());
+        let caller = Caller::of(&request);
+        let context = self.context.clone();
         let access = AuditAccess::new(Guard::visibility(request.extensions())?)?;
         let filter = AuditFilter::new(request.into_inner(), &access.scope())?;
         let (replies, receiver) = tokio::sync::mpsc::channel(PAGES_MAX);

@@ -58,7 +58,8 @@ pub(crate) fn may_describe(visibility: &Visibility, rule: &str) -> bool {
 
 /// Checks that the caller may change the rule with this name.
 fn authorize(visibility: &Visibility, rule: &str) -> Result<(), Failure> {
-    let (cluster, project) = (Object::all(ObjectKind::Cluster), project_of(rule));
+    let cluster = Object::all(ObjectKind::Cluster);
+    let project = project_of(rule);
     if project == DEFAULT_PROJECT || visibility.allows(Action::Alter, &cluster) {
         visibility.require(Action::Alter, cluster)
     } else {
@@ -114,7 +115,8 @@ impl Alerting for AlertingApi {
         &self,
         request: Request<v1::ApplyAlertRuleRequest>,
     ) -> Result<Response<v1::AlertRule>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let rule = request.into_inner().rule.unwrap_or_default();
         authorize(&visibility, &rule.name)?;
         let rule = AlertRule::try_from(rule).map_err(Failure::from)?;
@@ -158,7 +160,8 @@ impl Alerting for AlertingApi {
         &self,
         request: Request<v1::ReportRecoveryPointRequest>,
     ) -> Result<Response<v1::ReportRecoveryPointReply>, Status> {
-        let (caller, report) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let report = request.into_inner();
         let kind = CopyKind::try_from(report.kind()).map_err(Failure::from)?;
         let as_of = Timestamp::from_micros(report.as_of_micros);
         alerts::record_recovery_point(&self.context, &caller, &report.cluster_id, kind, as_of).await?;

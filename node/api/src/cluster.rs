@@ -114,7 +114,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetGroupRequest>,
     ) -> Result<Response<v1::GroupDetail>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let group = covey_state::GroupId::new(request.into_inner().group);
         let mut detail = groups::show(&self.context, &caller, group).await?;
         let is_visible =
@@ -158,7 +159,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::VerifyGroupRequest>,
     ) -> Result<Response<Self::VerifyGroupStream>, Status> {
-        let (caller, context) = (Caller::of(&request), self.context.clone());
+        let caller = Caller::of(&request);
+        let context = self.context.clone();
         let (replies, receiver) = tokio::sync::mpsc::channel(PROGRESS_MAX);
         let verifying = async move {
             let last = tokio::select! {
@@ -235,7 +237,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ListHeldUploadsRequest>,
     ) -> Result<Response<v1::ListHeldUploadsReply>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let page = held::list(&self.context, &caller, &request).await?;
         Ok(Response::new(page))
     }
@@ -244,7 +247,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ReleaseHeldUploadsRequest>,
     ) -> Result<Response<v1::ReleaseHeldUploadsReply>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let reply = held::release(&self.context, &caller, &request).await?;
         Ok(Response::new(reply))
     }
@@ -281,7 +285,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<Streaming<v1::LoadGroupPart>>,
     ) -> Result<Response<v1::LoadGroupReply>, Status> {
-        let (caller, parts) = (Caller::of(&request), Box::pin(request.into_inner()));
+        let caller = Caller::of(&request);
+        let parts = Box::pin(request.into_inner());
         Ok(Response::new(self.membership.load_group(&caller, parts).await?))
     }
 
@@ -392,7 +397,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetCostsRequest>,
     ) -> Result<Response<v1::GetCostsReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let costs = cost::cluster_costs(&self.context, &caller, &visibility).await?;
         Ok(Response::new(costs))
     }
@@ -401,7 +407,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let settings = crate::settings::Audit::new(&self.context, &request)?.findings();
         let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
         let deployments = covey_serving::findings(&self.context, &caller);

@@ -63,7 +63,8 @@ pub(crate) fn entity_rows(
     caller: &Caller,
     table: Option<v1::Table>,
 ) -> Result<TableRows, Failure> {
-    let (catalog, scope) = (ctx.control.current(), caller.scope());
+    let catalog = ctx.control.current();
+    let scope = caller.scope();
     let entities = catalog.entities.values();
     let entities =
         entities.filter(|entity| caller.lists_all_projects() || project_of(&entity.name) == scope.project());
@@ -85,7 +86,8 @@ pub(crate) fn prediction_rows(
     caller: &Caller,
     request: &mut v1::PredictRequest,
 ) -> Result<(TableRows, Vec<BadCell>), Failure> {
-    let (memory, types) = ((&ctx.memory.requests, caller), ColumnTypes::new());
+    let memory = (&ctx.memory.requests, caller);
+    let types = ColumnTypes::new();
     match request.rows.take() {
         Some(table) if request.row_by_row && request.record.is_empty() && !table.arrow.is_empty() => {
             Ok(TableDecoder::new("rows", Inference::Off)
@@ -137,7 +139,8 @@ pub(crate) fn convert_rows(
     let Some(table) = request.rows else {
         return Ok(reply);
     };
-    let (memory, types) = ((&ctx.memory.requests, caller), ColumnTypes::new());
+    let memory = (&ctx.memory.requests, caller);
+    let types = ColumnTypes::new();
     if request.survey {
         let mut decoder = TableDecoder::new("rows", Inference::Survey);
         decoder.read(memory, &table, &types)?;
@@ -145,7 +148,8 @@ pub(crate) fn convert_rows(
         return Ok(reply);
     }
     let unpacked = TableDecoder::new("rows", Inference::Rows).read(memory, &table, &types)?;
-    let (rows, (names, mut columns)) = (unpacked.rows.len(), unpacked.rows.into_parts());
+    let rows = unpacked.rows.len();
+    let (names, mut columns) = unpacked.rows.into_parts();
     let mut errors: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for cell in unpacked.bad_cells {
         let position = names.iter().position(|name| *name == cell.column);

@@ -47,7 +47,8 @@ impl DefinitionsApi {
         needs_graph: &(dyn Fn(&Command) -> bool + Sync),
     ) -> Result<(Vec<v1::PlannedChange>, DryRun), Failure> {
         let visibility = Guard::visibility(request.extensions())?;
-        let (caller, mut request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let mut request = request.into_inner();
         fill_namespaces(visibility.rules(), &request.projects, &mut request.entities);
         let mode = if request.atomic { Mode::Atomic } else { Mode::Sequential };
         let catalog = self.context.control.current();
@@ -69,13 +70,11 @@ impl DefinitionsApi {
             Dependencies::default()
         };
         let run = dry_run::run(&self.context, &caller, valid, mode).await?;
-        let (impact, mut edits) = (
-            Impact {
-                run: &run,
-                dependencies,
-            },
-            run.edits.iter(),
-        );
+        let impact = Impact {
+            run: &run,
+            dependencies,
+        };
+        let mut edits = run.edits.iter();
         let changes = commands.into_iter().map(|command| {
             command.map_err(|error| Failure::from(error).to_string())?;
             let edit = edits.next().expect("every valid command has an edit");
@@ -194,7 +193,8 @@ impl Definitions for DefinitionsApi {
         &self,
         request: Request<v1::GetLineageRequest>,
     ) -> Result<Response<v1::GetLineageReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let lineage =
             dependencies::lineage(&self.context, &caller, &visibility, &request.get_ref().object).await?;
         Ok(Response::new(lineage))
@@ -213,7 +213,8 @@ impl Definitions for DefinitionsApi {
     }
 
     async fn delete_dataset(&self, request: Request<v1::DeleteVersionedRequest>) -> DeleteResult {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         if let Some(version) = request.get_ref().version {
             ChangeAccess::new(&self.context, &caller, &visibility)
                 .dataset_deletion(&request.get_ref().name, version)

@@ -26,7 +26,8 @@ pub(crate) fn client<T>(api: &Router, request: &Request<T>) -> (Client, Instant)
     let deadline = Caller::of(request).deadline;
     let timeout = deadline.saturating_duration_since(Instant::now());
     let deadline = deadline - (timeout / 20).min(MARGIN_MAX);
-    let (api, headers) = (api.clone(), request.metadata().clone().into_headers());
+    let api = api.clone();
+    let headers = request.metadata().clone().into_headers();
     let tls = request.extensions().get::<TlsConnectInfo>().cloned();
     let tcp = request.extensions().get::<TcpConnectInfo>().cloned();
     let send: Box<InProcess> = Box::new(move |mut call| {

@@ -113,7 +113,8 @@ pub(crate) async fn lineage(
             .find(object)
             .filter(|vertex| is_visible(visibility, vertex))
             .ok_or_else(|| Failure::not_found("object", object))?;
-        let (upstream, downstream) = (graph.upstream(&vertex), graph.downstream(&vertex));
+        let upstream = graph.upstream(&vertex);
+        let downstream = graph.downstream(&vertex);
         edges.retain(|(dependent, dependency)| {
             upstream.contains(*dependent) || downstream.contains(*dependency)
         });

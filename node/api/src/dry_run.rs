@@ -57,12 +57,11 @@ pub(crate) async fn run(
         .groups
         .view(group, Consistency::Linearizable, caller.deadline)
         .await?;
-    let (caller, at, version) = (
-        caller.clone(),
-        context.clock.now(),
-        context.control.current().version(),
-    );
-    let (control, plan) = (context.control.current(), context.plan_fn);
+    let caller = caller.clone();
+    let at = context.clock.now();
+    let version = context.control.current().version();
+    let control = context.control.current();
+    let plan = context.plan_fn;
     let work = move || {
         let dry_run = DryRunState::new(
             &view,
@@ -92,7 +91,8 @@ pub(crate) async fn run(
             Command::PutView(view) => Some(view),
             _ => None,
         }));
-        let (mut edits, mut rejected) = (Vec::new(), BTreeMap::new());
+        let mut edits = Vec::new();
+        let mut rejected = BTreeMap::new();
         for (command, key) in commands.into_iter().zip(keys) {
             if let Command::PutView(view) = &command {
                 if !together.is_empty() {

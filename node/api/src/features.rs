@@ -59,7 +59,8 @@ impl FeaturesApi {
         request: Request<Option<v1::Table>>,
         options: erasure::Options,
     ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let entities = conversion::entity_rows(&self.ctx, &caller, request.into_inner())?;
         let reply = erasure::erase(&self.ctx, &caller, &entities, options, &visibility).await?;
         Ok(Response::new(reply))
@@ -87,7 +88,8 @@ impl Features for FeaturesApi {
             &[],
             &mut request.get_mut().entities,
         );
-        let (is_atomic, declared) = (request.get_ref().atomic, declarations(request.into_inner())?);
+        let is_atomic = request.get_ref().atomic;
+        let declared = declarations(request.into_inner())?;
         ChangeAccess::new(&self.ctx, &caller, &visibility)
             .catalog(&declared)
             .await?;
@@ -121,7 +123,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::GetCatalogRequest>,
     ) -> Result<Response<v1::Catalog>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let declared = catalog::read(&self.ctx, &caller).await?;
         let mut declared = crate::schemas::visible(&self.ctx, &caller, &visibility, declared).await?;
         for view in &mut declared.views {
@@ -233,7 +236,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ListDeadLettersRequest>,
     ) -> Result<Response<v1::ListDeadLettersReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let (_, extensions, request) = request.into_parts();
         let mut reply = letters::list(&self.ctx, &caller, request, &pii_policy).await?;
         ErrorFilter::apply_to_all(&extensions, reply.letters.iter_mut().map(|it| &mut it.reason));
@@ -244,7 +248,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ReplayDeadLettersRequest>,
     ) -> Result<Response<v1::ReplayDeadLettersReply>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let selection = dead_letters::Selection {
             view: request.view,
             source: request.source,
@@ -258,7 +263,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::DiscardDeadLettersRequest>,
     ) -> Result<Response<v1::DiscardDeadLettersReply>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let selection = dead_letters::Selection {
             view: request.view,
             source: request.source,
@@ -272,7 +278,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ProfileViewRequest>,
     ) -> Result<Response<v1::ViewProfile>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let view = request.into_inner().view;
         let is_hidden = |column: &str| pii_policy.hides_in_view(&view, column);
         let found = profile::compute(&self.ctx, &caller, &view, is_hidden).await?;
@@ -283,7 +290,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ProfileEventsRequest>,
     ) -> Result<Response<v1::EventProfile>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let is_hidden = |owner: Owner<'_>, column: &str| pii_policy.hides(owner, column);
         let found = profile::events::compute(&self.ctx, &caller, request.get_ref(), &is_hidden).await?;
         Ok(Response::new(found))
@@ -293,11 +301,13 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::FindNearestRequest>,
     ) -> Result<Response<v1::FindNearestReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let mut request = request.into_inner();
         let catalog = self.ctx.control.current();
         let types = catalog.views.get(&request.view).map(conversion::view_types);
-        let (types, access) = (types.unwrap_or_default(), (&self.ctx, &caller));
+        let types = types.unwrap_or_default();
+        let access = (&self.ctx, &caller);
         let format = conversion::to_columns(access, "entity", &mut request.entity, &types)?;
         request
             .entity
@@ -316,7 +326,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ReadRowsRequest>,
     ) -> Result<Response<Self::ReadRowsStream>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let format = if request.get_ref().arrow { TableFormat::Arrow } else { TableFormat::Columns };
         let scan = scans::begin(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
         let schema = scan.columns();
@@ -334,7 +345,8 @@ impl Features for FeaturesApi {
         request: Request<v1::BuildDatasetRequest>,
     ) -> Result<Response<Self::BuildDatasetStream>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let files = Guard::files(request.extensions())?;
         let v1::BuildDatasetRequest {
             spec,
@@ -369,11 +381,13 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::VerifyDatasetRequest>,
     ) -> Result<Response<v1::VerifyDatasetReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let v1::VerifyDatasetRequest { name, version } = request.into_inner();
         let manifest = dataset::manifest(&self.ctx, &caller, &name, (version > 0).then_some(version)).await?;
         let (identical, rebuilt) = dataset::verify(&self.ctx, &caller, &manifest).await?;
-        let (indexes, views) = (&manifest.log_indexes, &manifest.view_versions);
+        let indexes = &manifest.log_indexes;
+        let views = &manifest.view_versions;
         let erased_since_build =
             !identical && dataset::is_erased_since(&self.ctx, &caller, &name, indexes, views).await?;
         // A hash would let the caller test guesses of the hidden values.
@@ -396,7 +410,8 @@ impl Features for FeaturesApi {
         request: Request<v1::CheckDatasetRequest>,
     ) -> Result<Response<v1::CheckDatasetReply>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let spec = required(request.spec, "spec")
             .and_then(DatasetSpec::try_from)
             .map_err(Failure::from)?;
@@ -421,10 +436,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ListDatasetsRequest>,
     ) -> Result<Response<v1::ListDatasetsReply>, Status> {
-        let (caller, pii_policy) = (
-            Caller::of(&request).for_listing(),
-            Guard::pii_policy(request.extensions()),
-        );
+        let caller = Caller::of(&request).for_listing();
+        let pii_policy = Guard::pii_policy(request.extensions());
         let visibility = Guard::visibility(request.extensions())?;
         let v1::ListDatasetsRequest { name, chunks_of } = request.into_inner();
         let mut datasets = dataset::list(&self.ctx, &caller, &name).await?;
@@ -473,7 +486,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::SuppressPushesRequest>,
     ) -> Result<Response<v1::SuppressPushesReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let entities = conversion::entity_rows(&self.ctx, &caller, request.into_inner().entities)?;
         erasure::suppression::suppress_pushes(&self.ctx, &caller, &entities, &visibility).await?;
         Ok(Response::new(v1::SuppressPushesReply {}))
@@ -483,7 +497,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::RemoveSuppressionsRequest>,
     ) -> Result<Response<v1::RemoveSuppressionsReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let entities = conversion::entity_rows(&self.ctx, &caller, request.into_inner().entities)?;
         let removed = erasure::suppression::remove(&self.ctx, &caller, &entities, &visibility).await?;
         Ok(Response::new(v1::RemoveSuppressionsReply { removed }))

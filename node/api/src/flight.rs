@@ -100,7 +100,8 @@ impl FlightApi {
 
     async fn info(&self, request: Request<FlightDescriptor>) -> Result<FlightInfo, Failure> {
         if request.get_ref().path.is_empty() && !request.get_ref().cmd.is_empty() {
-            let (session, descriptor) = (self.session(&request)?, request.into_inner());
+            let session = self.session(&request)?;
+            let descriptor = request.into_inner();
             let plan = Command::parse(&descriptor.cmd)?.plan(session).await?;
             return Ok(plan.into_info(&self.ctx, descriptor));
         }
@@ -138,7 +139,8 @@ impl FlightApi {
 
     /// Writes the batches of a stream, whose first message names the view.
     async fn put(&self, request: Request<Streaming<FlightData>>) -> Result<PushSummary, Failure> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let mut messages = request.into_inner().map_err(broken_stream).boxed();
         let mut first = messages.try_next().await?.unwrap_or_default();
         let descriptor = first.flight_descriptor.take().unwrap_or_default();
@@ -159,7 +161,10 @@ impl FlightApi {
         let all = stream::iter([Ok(first)]).chain(messages);
         let mut all = all.try_filter(|message| std::future::ready(!message.data_header.is_empty()));
         let schema = all.try_next().await?.unwrap_or_default();
-        let (schema, view, visibility, object) = (&schema, &view, &visibility, &object);
+        let schema = &schema;
+        let view = &view;
+        let visibility = &visibility;
+        let object = &object;
         let memory = (&self.ctx.memory.requests, &caller);
         let upload_id = Uuid::new_v4().as_u64_pair().1;
         // Each step yields a push, or nothing for a dictionary.

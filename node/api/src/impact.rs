@@ -173,7 +173,9 @@ impl Impact<'_> {
     fn warnings(&self, next: &FeatureView, visibility: &Visibility) -> Vec<String> {
         let before = self.run.before.views.get(&next.name);
         let retention = before.and_then(|view| shortened_retention(&view.definition, next));
-        let (mut datasets, mut broken, mut limited) = (Vec::new(), Vec::new(), Vec::new());
+        let mut datasets = Vec::new();
+        let mut broken = Vec::new();
+        let mut limited = Vec::new();
         let downstream = self.dependencies.graph.downstream(&Kind::View.named(&next.name));
         for object in downstream.into_iter().filter(|it| is_visible(visibility, it)) {
             if retention.is_some() && self.dependencies.joined_datasets.contains(&object) {
@@ -258,7 +260,8 @@ impl Impact<'_> {
             let Some(record) = before.deployments.get(deployment) else {
                 continue;
             };
-            let (spec, pinned) = (&record.spec, before.pinned_rule_inputs(&record.spec));
+            let spec = &record.spec;
+            let pinned = before.pinned_rule_inputs(&record.spec);
             let selectors = spec
                 .rule_inputs()
                 .filter(|it| spec.retrieval.is_some() && !pinned.contains(it));

@@ -65,7 +65,8 @@ impl MonitoringApi {
         if visibility.allows(Action::Alter, &Object::all(ObjectKind::Deployment)) {
             return Ok(());
         }
-        let (groups, key) = (&self.context.groups, Key::Monitor(name.to_owned()));
+        let groups = &self.context.groups;
+        let key = Key::Monitor(name.to_owned());
         let stored = groups
             .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
             .await?;
@@ -92,7 +93,8 @@ impl MonitoringApi {
         caller: &Caller,
         request: &Request<v1::ReplayDriftRequest>,
     ) -> Result<Option<DatasetManifest>, Failure> {
-        let (name, version) = (&request.get_ref().dataset, request.get_ref().dataset_version);
+        let name = &request.get_ref().dataset;
+        let version = request.get_ref().dataset_version;
         if name.is_empty() {
             return Ok(None);
         }
@@ -154,7 +156,8 @@ impl Monitoring for MonitoringApi {
         declared
             .map_or(Ok(()), covey_drift::check_quality_settings)
             .map_err(Failure::from)?;
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let pii_policy = Guard::pii_policy(request.extensions());
         let monitor = Monitor::from(request.into_inner().monitor.unwrap_or_default());
         visibility.require_uses(&monitor)?;
@@ -183,14 +186,10 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListDriftReply>, Status> {
         let is_listed = listed_deployments(&request)?;
-        let (caller, pii_policy) = (
-            Caller::of(&request).for_listing(),
-            Guard::pii_policy(request.extensions()),
-        );
-        let (request, mut mask) = (
-            request.into_inner(),
-            DriftMask::new(&self.context, &caller, &pii_policy),
-        );
+        let caller = Caller::of(&request).for_listing();
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let request = request.into_inner();
+        let mut mask = DriftMask::new(&self.context, &caller, &pii_policy);
         mask.check_filter(&request.deployment, &request.segment).await?;
         let mut reports = covey_drift::listed_reports(&self.context, &caller, &request, &is_listed).await?;
         mask.reports(&request.deployment, &mut reports).await?;
@@ -202,14 +201,10 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListAlertsReply>, Status> {
         let is_listed = listed_deployments(&request)?;
-        let (caller, pii_policy) = (
-            Caller::of(&request).for_listing(),
-            Guard::pii_policy(request.extensions()),
-        );
-        let (request, mut mask) = (
-            request.into_inner(),
-            DriftMask::new(&self.context, &caller, &pii_policy),
-        );
+        let caller = Caller::of(&request).for_listing();
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let request = request.into_inner();
+        let mut mask = DriftMask::new(&self.context, &caller, &pii_policy);
         mask.check_filter(&request.deployment, &request.segment).await?;
         let mut alerts = covey_drift::alerts(&self.context, &caller, &request).await?;
         alerts.retain(|alert| is_listed(&alert.deployment));
@@ -221,11 +216,10 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::GetDriftDistributionRequest>,
     ) -> Result<Response<v1::DriftDistribution>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let (request, mut mask) = (
-            request.into_inner(),
-            DriftMask::new(&self.context, &caller, &pii_policy),
-        );
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let request = request.into_inner();
+        let mut mask = DriftMask::new(&self.context, &caller, &pii_policy);
         mask.check_filter(&request.deployment, &request.segment).await?;
         let mut distribution = covey_drift::distribution(&self.context, &caller, &request).await?;
         mask.distribution(&request.deployment, &mut distribution).await?;
@@ -236,7 +230,8 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ReplayDriftRequest>,
     ) -> Result<Response<v1::ReplayDriftReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let dataset = self.replayed_dataset(&caller, &request).await?;
         let request = request.into_inner();
         let mut reports = covey_drift::replay(&self.context, &caller, &request, dataset.as_ref()).await?;
@@ -250,7 +245,8 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::FlushDriftRequest>,
     ) -> Result<Response<v1::FlushDriftReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let mut rows = 0;
         for deployment in self.flushed(&visibility, request.into_inner().deployment) {
             rows += covey_drift::flush_cluster(&self.context, &caller, &deployment).await?;
@@ -273,7 +269,8 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::GetPerformanceReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let reply =
             crate::quality::performance(&self.context, &caller, request.into_inner(), &pii_policy).await?;
         Ok(Response::new(reply))
@@ -286,7 +283,8 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ExportPredictionsRequest>,
     ) -> Result<Response<Self::ExportPredictionsStream>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let chunks = export::export(&self.context, caller, request.into_inner(), pii_policy).await?;
         Ok(Response::new(Box::pin(chunks.map_err(Status::from))))
     }
@@ -340,7 +338,8 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListPipelinesRequest>,
     ) -> Result<Response<v1::ListPipelinesReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let mut pipelines = pipelines::list(&self.context);
         pipelines.retain(|pipeline| visibility.lists(ObjectKind::Pipeline, &pipeline.name));
         let owners = covey_ops::owners::of_pipelines(&self.context, &caller, &visibility, &pipelines).await;
@@ -382,10 +381,8 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListPipelineRunsRequest>,
     ) -> Result<Response<v1::ListPipelineRunsReply>, Status> {
         let caller = Caller::of(&request).for_listing();
-        let (visibility, name) = (
-            Guard::visibility(request.extensions())?,
-            request.into_inner().pipeline,
-        );
+        let visibility = Guard::visibility(request.extensions())?;
+        let name = request.into_inner().pipeline;
         let mut runs = pipelines::runs(&self.context, &caller, &name).await?;
         runs.retain(|run| !name.is_empty() || visibility.lists(ObjectKind::Pipeline, &run.pipeline.name));
         let runs = runs.into_iter().map(v1::PipelineRun::from).collect();

@@ -118,7 +118,8 @@ impl NodePeer for NodePeerApi {
         &self,
         request: Request<v1::ListHeldUploadsRequest>,
     ) -> Result<Response<v1::ListHeldUploadsReply>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let page = held::list_local(&self.context, &caller, &request).await?;
         Ok(Response::new(page))
     }
@@ -264,7 +265,8 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::TellTimeRequest>,
     ) -> Result<Response<node_v1::TellTimeReply>, Status> {
         let (_, disk_full) = self.context.disks.local();
-        let (groups, catalog) = (&self.context.groups, self.context.control.current());
+        let groups = &self.context.groups;
+        let catalog = self.context.control.current();
         let peer = groups.host().caller_of(&request)?;
         let peer = peer.and_then(|peer| catalog.nodes.get(&peer));
         Ok(Response::new(node_v1::TellTimeReply {
@@ -319,7 +321,8 @@ impl NodePeer for NodePeerApi {
             .members()
             .member_status(GroupId::new(message.group), node, caller.deadline)
             .await;
-        let (known, member) = (part != MemberStatus::Unknown, part == MemberStatus::Member);
+        let known = part != MemberStatus::Unknown;
+        let member = part == MemberStatus::Member;
         Ok(Response::new(node_v1::IsMemberReply { known, member }))
     }
 

@@ -38,7 +38,8 @@ impl ProjectsApi {
         project: Project,
     ) -> Result<Project, Failure> {
         let catalog = self.context.groups.sync_catalog(caller).await?;
-        let (name, existing) = (project.name.clone(), catalog.access.rules.project(&project.name));
+        let name = project.name.clone();
+        let existing = catalog.access.rules.project(&project.name);
         // The nodes' own credentials are used for these locations.
         if !existing.map_or(project.locations.is_empty(), |it| {
             it.locations == project.locations
@@ -103,7 +104,8 @@ impl Projects for ProjectsApi {
         &self,
         request: Request<v1::ApplyProjectRequest>,
     ) -> Result<Response<v1::Project>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
         let project = Project {
             origins: request.origins.into_iter().map(Into::into).collect(),
@@ -119,10 +121,8 @@ impl Projects for ProjectsApi {
         &self,
         request: Request<v1::ListProjectsRequest>,
     ) -> Result<Response<v1::ListProjectsReply>, Status> {
-        let (visibility, catalog) = (
-            Guard::visibility(request.extensions())?,
-            self.context.control.current(),
-        );
+        let visibility = Guard::visibility(request.extensions())?;
+        let catalog = self.context.control.current();
         let mut projects = vec![v1::Project {
             name: DEFAULT_PROJECT.to_owned(),
             namespace: DEFAULT_NAMESPACE.to_owned(),
@@ -131,7 +131,8 @@ impl Projects for ProjectsApi {
         }];
         projects.extend(visibility.rules().projects().cloned().map(v1::Project::from));
         projects.retain(|project| visibility.knows(ObjectKind::Project, &project.name));
-        let (caller, name) = (Caller::of(&request), request.into_inner().usage_of);
+        let caller = Caller::of(&request);
+        let name = request.into_inner().usage_of;
         let usage = self.usage(&caller, &visibility, &name).await?;
         Ok(Response::new(v1::ListProjectsReply { projects, usage }))
     }
@@ -140,7 +141,8 @@ impl Projects for ProjectsApi {
         &self,
         request: Request<v1::DeleteProjectRequest>,
     ) -> Result<Response<v1::DeleteProjectReply>, Status> {
-        let (caller, name) = (Caller::of(&request), request.into_inner().name);
+        let caller = Caller::of(&request);
+        let name = request.into_inner().name;
         deletion::delete(&self.context, &caller, name).await?;
         Ok(Response::new(v1::DeleteProjectReply {}))
     }
@@ -150,7 +152,8 @@ impl Projects for ProjectsApi {
         request: Request<v1::ShareViewRequest>,
     ) -> Result<Response<v1::Share>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let share = required(request.share, "share").map_err(Failure::from)?;
         let share = shares::set(&self.context, &caller, &visibility, share, request.force).await?;
         Ok(Response::new(share))
@@ -161,7 +164,8 @@ impl Projects for ProjectsApi {
         request: Request<v1::ListSharesRequest>,
     ) -> Result<Response<v1::ListSharesReply>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let shares = shares::list(&self.context, &caller, &visibility, request.count_dependents).await;
         Ok(Response::new(v1::ListSharesReply { shares }))
     }

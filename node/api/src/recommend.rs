@@ -19,7 +19,8 @@ pub(crate) async fn recommend(
     (caller, pii_policy): (&Caller, &PiiPolicy),
     mut request: v1::RecommendRequest,
 ) -> Result<v1::RecommendReply, Failure> {
-    let (catalog, deployment) = (context.control.current(), request.deployment.clone());
+    let catalog = context.control.current();
+    let deployment = request.deployment.clone();
     let record = catalog
         .deployments
         .get(&deployment)

@@ -35,7 +35,8 @@ impl RegistryApi {
 
     /// Checks that the caller may describe a version's model, or predict with it. Returns whether it may describe it.
     fn authorize_version(&self, request: &Request<v1::GetVersionRequest>) -> Result<bool, Failure> {
-        let (visibility, model) = (Guard::visibility(request.extensions())?, &request.get_ref().model);
+        let visibility = Guard::visibility(request.extensions())?;
+        let model = &request.get_ref().model;
         if !visibility.describes(ObjectKind::Model, model)
             && crate::schemas::may_predict_with(&self.context, &visibility, model)
         {
@@ -92,7 +93,8 @@ fn model_reply(model: Model, aliases: BTreeMap<String, u64>) -> v1::Model {
 
 /// Checks that the caller may write to the location of an export, and returns the output's project.
 fn authorize_export(request: &Request<v1::ExportOutputRequest>) -> Result<String, Failure> {
-    let (visibility, export) = (Guard::visibility(request.extensions())?, request.get_ref());
+    let visibility = Guard::visibility(request.extensions())?;
+    let export = request.get_ref();
     let project = match export.job.as_str() {
         "" => project_of(&export.dataset),
         job => visibility.rules().project_of(ObjectKind::Job, job),
@@ -170,7 +172,8 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::GetVersionRequest>,
     ) -> Result<Response<v1::ModelVersion>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let is_described = self.authorize_version(&request)?;
         let version = self.version(&caller, request.into_inner()).await?;
         if !is_described {
@@ -185,7 +188,8 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::GetVersionRequest>,
     ) -> Result<Response<v1::ModelReport>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let version = self.version(&caller, request.into_inner()).await?;
         let report = registry::report::load(&self.context, &version).await?;
         let hidden = pii_policy
@@ -212,15 +216,11 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::ListVersionsRequest>,
     ) -> Result<Response<v1::ListVersionsReply>, Status> {
-        let (caller, pii_policy) = (
-            Caller::of(&request).for_listing(),
-            Guard::pii_policy(request.extensions()),
-        );
+        let caller = Caller::of(&request).for_listing();
+        let pii_policy = Guard::pii_policy(request.extensions());
         let mut versions = Vec::new();
-        let (visibility, model) = (
-            Guard::visibility(request.extensions())?,
-            request.into_inner().model,
-        );
+        let visibility = Guard::visibility(request.extensions())?;
+        let model = request.into_inner().model;
         let mut stored = registry::versions(&self.context, &caller, &model).await?;
         stored.retain(|it| !model.is_empty() || visibility.lists(ObjectKind::Model, &it.model));
         for version in stored {
@@ -319,7 +319,8 @@ impl Registry for RegistryApi {
         &self,
         request: Request<Streaming<v1::UploadArtifactRequest>>,
     ) -> Result<Response<v1::Artifact>, Status> {
-        let (caller, files) = (Caller::of(&request), Guard::files(request.extensions())?);
+        let caller = Caller::of(&request);
+        let files = Guard::files(request.extensions())?;
         let mut parts = request.into_inner();
         let first = parts
             .message()
@@ -342,10 +343,12 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::ExportOutputRequest>,
     ) -> Result<Response<Self::ExportOutputStream>, Status> {
-        let (caller, files) = (Caller::of(&request), Guard::files(request.extensions())?);
+        let caller = Caller::of(&request);
+        let files = Guard::files(request.extensions())?;
         let project = authorize_export(&request)?;
         let request = request.into_inner();
-        let (ctx, location) = (&self.context, request.location.as_str());
+        let ctx = &self.context;
+        let location = request.location.as_str();
         let export = crate::outputs::open(ctx, &caller, &files, &request).await?;
         let progress = match &request.table {
             Some(table) => {

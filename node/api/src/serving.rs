@@ -83,7 +83,8 @@ impl Serving for ServingApi {
         &self,
         request: Request<v1::ListDeploymentsRequest>,
     ) -> Result<Response<v1::ListDeploymentsReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let (_, extensions, request) = request.into_parts();
         let name = request.name;
         let mut deployments = covey_serving::list(&self.context, &caller, &name).await?;
@@ -111,7 +112,8 @@ impl Serving for ServingApi {
         &self,
         request: Request<v1::PredictRequest>,
     ) -> Result<Response<v1::PredictReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let replica_table = self
             .replica_table
             .get_or_try_init(|| covey_serving::replica_table(&self.context))
@@ -135,10 +137,12 @@ impl Serving for ServingApi {
         &self,
         request: Request<v1::RecommendRequest>,
     ) -> Result<Response<v1::RecommendReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let look_up = || covey_serving::replica_table(&self.context);
         let replica_table = self.replica_table.get_or_try_init(look_up).await?;
-        let (access, request) = ((&caller, &pii_policy), request.into_inner());
+        let access = (&caller, &pii_policy);
+        let request = request.into_inner();
         let reply = crate::recommend::recommend(&self.context, replica_table, access, request).await?;
         Ok(Response::new(reply))
     }

@@ -132,7 +132,9 @@ impl Audit {
 
     /// Checks the definitions of a dry run against the catalog that it would produce.
     pub(crate) async fn planned(mut self, run: &DryRun) -> v1::SettingsReport {
-        let (mut scope, mut rules, mut declared) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut scope = BTreeSet::new();
+        let mut rules = Vec::new();
+        let mut declared = Vec::new();
         for record in run.edits.iter().flatten().filter_map(|edit| edit.after.as_ref()) {
             let (kind, name) = match record {
                 Record::Deployment(it) => (DEPLOYMENT, &it.spec.name),
@@ -178,10 +180,8 @@ impl Audit {
             )
         });
         let warnings = self.report.warnings.into_iter().map(|it| {
-            let (subject, what) = (
-                format!("{}/{}", it.kind, it.name),
-                format!("{}: {}", it.field, it.problem),
-            );
+            let subject = format!("{}/{}", it.kind, it.name);
+            let what = format!("{}: {}", it.field, it.problem);
             finding(subject, what, it.fix)
         });
         warnings.chain(incomplete).collect()
@@ -194,7 +194,8 @@ impl Audit {
 
     /// Checks the current catalog, and the definitions that are stored outside it.
     async fn check_stored(&mut self) {
-        let (mut rules, mut declared) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut declared = Vec::new();
         if self.covers_kind(ALERT_RULE) && self.may_describe_all(ObjectKind::Cluster) {
             let listed = self
                 .in_time(covey_ops::alerts::rules(&self.context, &self.caller))

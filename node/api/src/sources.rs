@@ -90,7 +90,8 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::ApplySourceRequest>,
     ) -> Result<Response<v1::Source>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let source = required(request.into_inner().source, "source").map_err(Failure::from)?;
         authorize_locations(&visibility, &source)?;
         let declared = Source::try_from(source.clone()).map_err(Failure::from)?;
@@ -126,7 +127,8 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::GetSourceRequest>,
     ) -> Result<Response<v1::GetSourceReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let mut source = self.find(&caller, &visibility, &request.get_ref().name).await?;
         let trouble = source.source.iter_mut().flat_map(messages);
         let errors = source.parts.iter_mut().map(|it| &mut it.error);
@@ -138,7 +140,8 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::RemoveSourceRequest>,
     ) -> Result<Response<v1::RemoveSourceReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         self.authorize_removal(&caller, &visibility, &request.get_ref().name)
             .await?;
         sources::remove(&self.context, &caller, request.into_inner().name).await?;

@@ -202,7 +202,8 @@ impl Tracking for TrackingApi {
     }
 
     async fn create_run(&self, request: Request<v1::CreateRunRequest>) -> Result<Response<v1::Run>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
         let id = covey_tracking::new_id(&caller, RunKind::Run);
         let experiment = self
@@ -221,7 +222,8 @@ impl Tracking for TrackingApi {
     }
 
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::Run>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let v1::GetRunRequest { run, experiment } = request.into_inner();
         self.authorize_run(&caller, &visibility, Action::Read, &run, &experiment)
             .await?;
@@ -229,9 +231,11 @@ impl Tracking for TrackingApi {
     }
 
     async fn change_run(&self, request: Request<v1::ChangeRunRequest>) -> Result<Response<v1::Run>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
-        let (context, run) = (&self.context, &request.run);
+        let context = &self.context;
+        let run = &request.run;
         self.authorize_run(&caller, &visibility, Action::Write, run, &request.experiment)
             .await?;
         if request.deleted == Some(false) {
@@ -262,7 +266,8 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::LogBatchRequest>,
     ) -> Result<Response<v1::LogBatchReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(
             &caller,
@@ -281,7 +286,8 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::SearchRunsRequest>,
     ) -> Result<Response<v1::SearchRunsReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
         let experiments = self
             .experiments(&caller, &visibility, &request.experiments)
@@ -307,7 +313,8 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::GetMetricHistoryRequest>,
     ) -> Result<Response<v1::GetMetricHistoryReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(
             &caller,
@@ -333,7 +340,8 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::ListRunFilesRequest>,
     ) -> Result<Response<v1::ListRunFilesReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(
             &caller,
@@ -352,7 +360,8 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::PutRunFileRequest>,
     ) -> Result<Response<v1::PutRunFileReply>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(
@@ -373,7 +382,8 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::GetRunFileRequest>,
     ) -> Result<Response<v1::Artifact>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.authorize_run(

@@ -170,7 +170,8 @@ async fn add_alias_warning(context: &Context, caller: &Caller, job: &mut v1::Job
 impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let files = Guard::files(request.extensions())?;
         let errors = ErrorFilter::of(request.extensions());
@@ -213,7 +214,8 @@ impl Training for TrainingApi {
     }
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let errors = ErrorFilter::of(request.extensions());
         let job = covey_training::job(&self.context, &caller, &request.into_inner().id).await?;
         let progress = covey_training::progress(&self.context, &job).await;
@@ -228,7 +230,8 @@ impl Training for TrainingApi {
         &self,
         request: Request<v1::GetJobRequest>,
     ) -> Result<Response<Self::WatchJobStream>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let errors = ErrorFilter::of(request.extensions());
         let id = request.into_inner().id;
         let first = covey_training::job(&self.context, &Caller::internal("watch"), &id).await?;
@@ -255,11 +258,10 @@ impl Training for TrainingApi {
         &self,
         request: Request<v1::ListJobsRequest>,
     ) -> Result<Response<v1::ListJobsReply>, Status> {
-        let (caller, pii_policy) = (
-            Caller::of(&request).for_listing(),
-            Guard::pii_policy(request.extensions()),
-        );
-        let (mut jobs, include_builds) = (Vec::new(), request.get_ref().include_builds);
+        let caller = Caller::of(&request).for_listing();
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let mut jobs = Vec::new();
+        let include_builds = request.get_ref().include_builds;
         let visibility = Guard::visibility(request.extensions())?;
         let errors = ErrorFilter::of(request.extensions());
         let mut all = covey_training::jobs(&self.context, &caller).await?;
@@ -280,7 +282,8 @@ impl Training for TrainingApi {
     }
 
     async fn cancel_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let errors = ErrorFilter::of(request.extensions());
         let job = covey_training::cancel(&self.context, &caller, &request.into_inner().id).await?;
         if job.spec.run.is_some() && job.epoch > 0 {
@@ -306,8 +309,10 @@ impl Training for TrainingApi {
         &self,
         request: Request<v1::EvaluateRequest>,
     ) -> Result<Response<v1::Evaluation>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let (files, request) = (Guard::files(request.extensions())?, request.into_inner());
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let files = Guard::files(request.extensions())?;
+        let request = request.into_inner();
         if request.dataset.is_empty() {
             return Err(Failure::invalid("dataset", "must not be empty").into());
         }

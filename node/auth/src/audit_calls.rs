@@ -123,7 +123,8 @@ impl Authorizer {
         let Some(general) = rejection(caller, presented) else {
             return;
         };
-        let (mut events, request) = (self.audit_buffer().events(), caller.request_part(0));
+        let mut events = self.audit_buffer().events();
+        let request = caller.request_part(0);
         let mut event = events.close_denial(&general.by, &request).unwrap_or(general);
         let name = rpc_operation(call).unwrap_or_else(|| event.operation.name.clone());
         event.operation = Operation::new(&name, call);
@@ -145,7 +146,8 @@ impl Authorizer {
             event.operation.name = name;
         }
         if let Some(origin) = &denial.origin {
-            (event.action, event.object) = (origin.action, origin.object.clone());
+            event.action = origin.action;
+            event.object = origin.object.clone();
             if let Some(operation) = &origin.operation {
                 event.operation = operation.clone();
             }
@@ -185,7 +187,8 @@ impl Authorizer {
             operation: Operation::new(name, call),
             ..requested
         };
-        let (mut events, request) = (self.audit_buffer().events(), caller.request_part(0));
+        let mut events = self.audit_buffer().events();
+        let request = caller.request_part(0);
         match read {
             BulkRead::Log => events.add_poll(event, request),
             BulkRead::Backup | BulkRead::Export | BulkRead::ExportOf(_) => events.add(event, request),
@@ -219,7 +222,8 @@ fn rejection(caller: &Caller, presented: Option<&Presented>) -> Option<Event> {
     let Some(presented) = presented else {
         return request_event(caller, Outcome::Denied);
     };
-    let (action, object) = (Action::Describe, Object::all(ObjectKind::Cluster));
+    let action = Action::Describe;
+    let object = Object::all(ObjectKind::Cluster);
     Some(Event {
         by: presented.by.clone(),
         method: presented.method,

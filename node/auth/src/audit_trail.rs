@@ -105,7 +105,9 @@ pub async fn list(
                     .last()
                     .map(|(key, _)| successor(key))
                     .filter(|_| page.len() == PAGE_SIZE);
-                let (mut records, mut bytes, count) = (Vec::new(), 0, page.len());
+                let mut records = Vec::new();
+                let mut bytes = 0;
+                let count = page.len();
                 for (position, (key, record)) in page.into_iter().enumerate() {
                     if let Some(record) = convert_if_matching(group, selection, &key, record) {
                         bytes += changes_bytes(&record);

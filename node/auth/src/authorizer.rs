@@ -157,7 +157,8 @@ impl Authorizer {
             .as_ref()
             .map(|secret| self.token(&control, secret))
             .transpose()?;
-        let (rules, permissions) = (&control.access.rules, expand_streams(&control, permissions));
+        let rules = &control.access.rules;
+        let permissions = expand_streams(&control, permissions);
         for (action, object) in permissions.iter() {
             // The reason for a decision costs allocations, and only a denial needs it.
             if rules.allows(&requester.principal, *action, object) {

@@ -227,7 +227,8 @@ impl FileAccess {
     fn deny(&self, object: Object, file: &Artifact, reason: &str) -> Failure {
         self.authorizer
             .audit_denied_read(&self.requester, object, self.request_id());
-        let (user, file) = (&self.requester.principal.name, file.name.escape_debug());
+        let user = &self.requester.principal.name;
+        let file = file.name.escape_debug();
         let reason = format!("`{user}` may not read file `{file}`: {reason}");
         Failure::Denied { reason }
     }

@@ -88,7 +88,8 @@ impl PiiPolicy {
         if !self.can_hide() {
             return Ok(Vec::new());
         }
-        let (spec, revision) = (&manifest.spec, manifest.service_revision);
+        let spec = &manifest.spec;
+        let revision = manifest.service_revision;
         let provenance = self.dataset_provenance(context, caller, spec, revision).await?;
         let owner = Owner::Dataset(spec, &provenance);
         let is_hidden = |column: &&String| !is_masked(&manifest.masked, column) && self.hides(owner, column);
@@ -209,7 +210,8 @@ impl PiiPolicy {
             // The label of a deleted dataset is unknown.
             return Ok(true);
         };
-        let (spec, revision) = (&manifest.spec, manifest.service_revision);
+        let spec = &manifest.spec;
+        let revision = manifest.service_revision;
         let provenance = self.dataset_provenance(context, caller, spec, revision).await?;
         Ok(self.hidden_label(&provenance).is_some())
     }

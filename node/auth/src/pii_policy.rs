@@ -57,10 +57,8 @@ impl PiiPolicy {
     /// The denial of a change that would expose a hidden column. It is audited under the changed object.
     pub fn deny_change(&self, kind: ObjectKind, name: &str, reason: String) -> Failure {
         if let Some(sender) = self.0.as_ref().and_then(|scope| scope.sender.as_ref()) {
-            let (buffer, permission) = (
-                sender.authorizer.audit_buffer(),
-                (Action::Alter, Object::named(kind, name)),
-            );
+            let buffer = sender.authorizer.audit_buffer();
+            let permission = (Action::Alter, Object::named(kind, name));
             buffer.record_denial(&sender.requester, permission, sender.request.clone());
         }
         Failure::Denied { reason }

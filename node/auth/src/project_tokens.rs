@@ -26,7 +26,8 @@ impl Visibility {
         let role = self.rules().role(&spec.role);
         let role = role.ok_or_else(|| Failure::not_found("role", &spec.role))?;
         if let Some(excess) = self.excess(creator, role, &project) {
-            let (creator, role) = (&creator.name, &role.name);
+            let creator = &creator.name;
+            let role = &role.name;
             let reason = format!("`{creator}` may not create a token with role `{role}`, which {excess}");
             return Err(Failure::Denied { reason });
         }
@@ -78,7 +79,8 @@ impl Visibility {
 
     /// Authorizes the revocation of one of these tokens, and returns its stored name.
     pub fn revocable_token(&self, tokens: &[v1::Token], name: &str) -> Result<String, Failure> {
-        let (project, manages_all) = (self.scope().project(), self.manages_all(Action::Alter));
+        let project = self.scope().project();
+        let manages_all = self.manages_all(Action::Alter);
         self.require_admin(project)?;
         let mut candidates = [qualified(project, name), name.to_owned()];
         if manages_all && self.scope().is_default() {

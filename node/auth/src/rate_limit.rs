@@ -73,7 +73,8 @@ pub struct ByteMeter {
 impl TokenBucket {
     #[allow(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
     fn refill(&mut self, per_second: u64, burst_seconds: f64, now: Instant) -> f64 {
-        let (rate, max) = (per_second as f64, (per_second as f64 * burst_seconds).max(1.0));
+        let rate = per_second as f64;
+        let max = (per_second as f64 * burst_seconds).max(1.0);
         let refilled = self
             .refilled_at
             .map(|at| self.tokens + rate * now.duration_since(at).as_secs_f64());
@@ -280,7 +281,8 @@ mod tests {
 
     #[test]
     fn requests_over_the_rate_are_rejected_until_refill() {
-        let (limiter, now) = (RateLimiter::default(), Instant::now());
+        let limiter = RateLimiter::default();
+        let now = Instant::now();
         let limits = Limits {
             requests_per_second: Some(4),
             ..Limits::default()
@@ -302,7 +304,8 @@ mod tests {
 
     #[test]
     fn callers_of_a_project_share_its_quota() {
-        let (callers, projects) = (RateLimiter::default(), RateLimiter::default());
+        let callers = RateLimiter::default();
+        let projects = RateLimiter::default();
         let quota = Limits {
             in_flight: Some(1),
             bytes_per_second: Some(1),
@@ -327,7 +330,8 @@ mod tests {
 
     #[test]
     fn byte_overdraft_delays_the_next_request() {
-        let (limiter, now) = (RateLimiter::default(), Instant::now());
+        let limiter = RateLimiter::default();
+        let now = Instant::now();
         let limits = Limits {
             bytes_per_second: Some(1_000),
             ..Limits::default()

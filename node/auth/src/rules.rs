@@ -43,7 +43,8 @@ pub async fn roles(context: &Context, caller: &Caller) -> Result<Vec<Role>, Fail
         Record::Role(role) => Some(role),
         _ => None,
     });
-    let (declared, version): (Vec<Role>, _) = (declared.collect(), context.control.current().version());
+    let declared: Vec<Role> = declared.collect();
+    let version = context.control.current().version();
     let mut roles = built_in().to_vec();
     roles.retain(|role| is_built_in(&role.name, version) && declared.iter().all(|it| it.name != role.name));
     roles.extend(declared);
@@ -99,10 +100,8 @@ pub async fn revoke_token(context: &Context, caller: &Caller, name: String) -> R
 
 /// All tokens, without their secrets.
 pub async fn tokens(context: &Context, caller: &Caller) -> Result<Vec<v1::Token>, Failure> {
-    let (found, now) = (
-        scan(context, caller, Key::Token(String::new())).await?,
-        context.clock.now(),
-    );
+    let found = scan(context, caller, Key::Token(String::new())).await?;
+    let now = context.clock.now();
     let tokens = found.into_iter().filter_map(|record| match record {
         Record::Token(stored) => Some(token(*stored, now)),
         _ => None,
@@ -111,7 +110,8 @@ pub async fn tokens(context: &Context, caller: &Caller) -> Result<Vec<v1::Token>
 }
 
 async fn token_named(context: &Context, caller: &Caller, name: &str) -> Result<v1::Token, Failure> {
-    let (groups, key) = (&context.groups, Key::Token(name.to_owned()));
+    let groups = &context.groups;
+    let key = Key::Token(name.to_owned());
     let found = groups
         .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
         .await?;
@@ -123,7 +123,8 @@ async fn token_named(context: &Context, caller: &Caller, name: &str) -> Result<v
 
 /// The authentication and audit settings.
 pub async fn settings(context: &Context, caller: &Caller) -> Result<AccessSettings, Failure> {
-    let (groups, key) = (&context.groups, Key::AccessSettings);
+    let groups = &context.groups;
+    let key = Key::AccessSettings;
     let found = groups
         .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
         .await?;
@@ -157,10 +158,8 @@ async fn check_admin_lockout(
         // Users can authenticate, and the state machine counts them.
         return Ok(());
     }
-    let (found, now) = (
-        scan(context, caller, Key::Token(String::new())).await?,
-        context.clock.now(),
-    );
+    let found = scan(context, caller, Key::Token(String::new())).await?;
+    let now = context.clock.now();
     let grants_admin = |record: &Record| match record {
         Record::Token(token) => {
             let is_valid = token.ended(now).is_none() && !token.spec.once && token.spec.job.is_none();

@@ -27,7 +27,8 @@ impl Authorizer {
         if header.is_none() && !requester.is_authenticated() {
             return Ok(false);
         }
-        let (control, principal) = (self.control_state(), &requester.principal);
+        let control = self.control_state();
+        let principal = &requester.principal;
         let rules = &control.access.rules;
         let header = header.map(|value| String::from_utf8_lossy(value.as_bytes()));
         let project = match header.as_deref() {

@@ -111,10 +111,8 @@ impl Visibility {
     /// Audits the reads among these permissions.
     pub(super) fn audit_inputs(&self, permissions: Vec<(Action, Object)>) {
         if self.requester.is_authenticated() {
-            let (buffer, request) = (
-                self.authorizer.audit_buffer(),
-                RequestId::Unique(self.request_id, 0),
-            );
+            let buffer = self.authorizer.audit_buffer();
+            let request = RequestId::Unique(self.request_id, 0);
             buffer.record_inputs(&self.requester, permissions, &request);
         }
     }
@@ -140,7 +138,8 @@ impl Visibility {
 
     /// Like [`Self::require_admin`], for the project of an object. A denial is audited under that object.
     pub fn require_admin_of(&self, kind: ObjectKind, stored: &str) -> Result<(), Failure> {
-        let (project, object) = (self.rules().project_of(kind, stored), Object::named(kind, stored));
+        let project = self.rules().project_of(kind, stored);
+        let object = Object::named(kind, stored);
         self.require_held(project, Action::Alter, ObjectKind::Access, object)
     }
 
@@ -159,7 +158,8 @@ impl Visibility {
         else {
             return Ok(());
         };
-        let (rules, object) = (self.rules(), Object::all(kind));
+        let rules = self.rules();
+        let object = Object::all(kind);
         let mut verdict = rules.decide(principal, action, &object);
         match &mut verdict {
             Verdict::Allowed { .. } => return Ok(()),
@@ -173,7 +173,8 @@ impl Visibility {
         self.authorizer
             .audit_buffer()
             .record_denial(&self.requester, (action, audited), request);
-        let (name, hint) = (&principal.name, self.requester.denial_hint());
+        let name = &principal.name;
+        let hint = self.requester.denial_hint();
         let reason = format!("`{name}` may not {action} {object}: {verdict}{hint}");
         Err(Failure::Denied { reason })
     }

@@ -100,8 +100,10 @@ impl Failures {
 
 impl Coordinator {
     async fn run(&mut self) -> Result<(), Failure> {
-        let (job, parts) = (&self.claim.job, self.task.parts());
-        let (epoch, done) = (job.epoch, self.checkpoint.partitions.len());
+        let job = &self.claim.job;
+        let parts = self.task.parts();
+        let epoch = job.epoch;
+        let done = self.checkpoint.partitions.len();
         tracing::info!(
             job = job.id,
             epoch,
@@ -137,8 +139,10 @@ impl Coordinator {
 
     /// Runs all missing partitions. Returns false if the job was cancelled or claimed by another node.
     async fn run_partitions(&mut self, running: &ProgressGuard) -> Result<bool, Failure> {
-        let (watched, parts) = (self.claim.clone(), self.task.parts());
-        let (context, job) = (&watched.context, &watched.job.id);
+        let watched = self.claim.clone();
+        let parts = self.task.parts();
+        let context = &watched.context;
+        let job = &watched.job.id;
         let is_missing = |partition: &u64| !self.checkpoint.partitions.contains_key(partition);
         let slots = self.task.slots(context.compute.slots());
         let missing = parts.saturating_sub(self.checkpoint.partitions.len() as u64);
@@ -146,7 +150,8 @@ impl Coordinator {
         let mut scheduler = PartitionScheduler::new((0..parts).filter(is_missing), slots)
             .with_run_length(share.min(self.task.run_length_max(context)));
         let mut in_flight: SelectAll<BoxStream<'static, PartitionResult>> = SelectAll::new();
-        let (mut ticks, mut failures) = (interval(CHECKPOINT_INTERVAL), Failures::default());
+        let mut ticks = interval(CHECKPOINT_INTERVAL);
+        let mut failures = Failures::default();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut claim_lost = std::pin::pin!(watched.revoked());
         while (self.checkpoint.partitions.len() as u64) < parts {
@@ -369,7 +374,8 @@ mod tests {
 
     #[test]
     fn unreachable_node_does_not_end_the_attempt_while_another_one_works() {
-        let (nodes, mut failures) = ([NodeId::new(1), NodeId::new(2)], Failures::default());
+        let nodes = [NodeId::new(1), NodeId::new(2)];
+        let mut failures = Failures::default();
         for _ in 0..2 * FAILURES_MAX {
             failures
                 .add(nodes[1], Failure::unavailable("n2"), &nodes)

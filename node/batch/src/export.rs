@@ -109,7 +109,8 @@ async fn write(
     let schema = columns.schema();
     let mut writer = DatasetWriter::new(Arc::clone(&schema))?;
     let deployment = range.deployment.clone();
-    let (mut reader, mut rows) = (Reader::new(range), 0);
+    let mut reader = Reader::new(range);
+    let mut rows = 0;
     let mut group = RowGroup::new(&columns);
     loop {
         let found = reader.next_labelled(ctx, caller).await?;

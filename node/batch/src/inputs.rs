@@ -114,7 +114,8 @@ impl InputColumns {
     /// Parses a batch that has all columns of the file.
     pub(super) fn parse(&self, batch: &RecordBatch) -> Result<InputRows, Failure> {
         let mut errors = vec![String::new(); batch.num_rows()];
-        let (mut columns, mut converter) = (Vec::with_capacity(self.columns.len()), self.converter.clone());
+        let mut columns = Vec::with_capacity(self.columns.len());
+        let mut converter = self.converter.clone();
         for column in &self.columns {
             columns.push(column.read(batch, &mut converter, &mut errors)?);
         }
@@ -169,10 +170,8 @@ impl Column {
         errors: &mut [String],
     ) -> Result<Vec<Value>, Failure> {
         let unreadable = |error| Failure::invalid("batch.file", format!("column `{}`: {error}", self.name));
-        let (field, array) = (
-            batch.schema_ref().field(self.position),
-            batch.column(self.position),
-        );
+        let field = batch.schema_ref().field(self.position);
+        let array = batch.column(self.position);
         let cells = converter
             .cells(&self.name, field, array, Some(self.data_type))
             .map_err(unreadable)?;

@@ -123,7 +123,8 @@ pub async fn submit(
         ..batch
     });
     destination::check_job(context, caller, id, &spec, to_view).await?;
-    let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
+    let groups = &context.groups;
+    let part = caller.request_part(JOB_PART);
     let command = Command::SubmitJob {
         id: id.to_owned(),
         spec,
@@ -208,7 +209,8 @@ async fn check(
         return Err(Failure::invalid("batch.file", "it has no rows"));
     }
     // The largest row group must fit in the memory budget. A temporarily full budget is not an error.
-    let (budget, memory) = (&context.memory.requests, file.memory_bytes(&(0..file.rows())));
+    let budget = &context.memory.requests;
+    let memory = file.memory_bytes(&(0..file.rows()));
     if let Err(failure @ Failure::TooLarge { .. }) =
         budget.reserve(LeaseOwner::unique(NAME), partition::READING, memory)
     {
@@ -320,9 +322,11 @@ fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
         normalized.dataset_version = 0;
     }
     if let (Some(normalized), Some(requested)) = (&mut normalized.batch, &requested.batch) {
-        (normalized.version, normalized.rows, normalized.partition_rows) =
-            (requested.version, requested.rows, requested.partition_rows);
-        (normalized.service, normalized.pinned_deployment) = (None, None);
+        normalized.version = requested.version;
+        normalized.rows = requested.rows;
+        normalized.partition_rows = requested.partition_rows;
+        normalized.service = None;
+        normalized.pinned_deployment = None;
         normalized.sources.clone_from(&requested.sources);
         if requested.file.is_empty() {
             normalized.file.clear();

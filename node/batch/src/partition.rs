@@ -103,14 +103,18 @@ impl LoadedJob {
             ));
         }
         let read_bytes = self.file.memory_bytes(&rows);
-        let (budget, holder) = (&context.memory.requests, LeaseOwner::unique(NAME));
-        let (request, until) = (holder.request, Instant::now() + MEMORY_TIMEOUT);
+        let budget = &context.memory.requests;
+        let holder = LeaseOwner::unique(NAME);
+        let request = holder.request;
+        let until = Instant::now() + MEMORY_TIMEOUT;
         let memory = budget.reserve_or_wait(holder, READING, read_bytes, until);
         let memory = memory.await?;
         let freshness = self.freshness(context).await?;
         let job = self.current_job(context).await?;
         self.file.fetch(&rows).await?;
-        let (compute, file, step) = (&context.compute, self.file.clone(), self.file.step_rows());
+        let compute = &context.compute;
+        let file = self.file.clone();
+        let step = self.file.step_rows();
         let mut reader = compute.run(move || file.read(rows)).await?;
         let mut writer = ParquetChunkWriter::new(self.layout.schema())?;
         let mut rejected = 0;
@@ -156,7 +160,8 @@ impl LoadedJob {
         let caller = || Caller::new(request, NAME, Instant::now() + DEADLINE_DEFAULT);
         let reservation = caller();
         reservation.reserve(&context.memory.requests, READING, self.inputs.memory_bytes(batch))?;
-        let (inputs, rows) = (self.inputs.clone(), batch.clone());
+        let inputs = self.inputs.clone();
+        let rows = batch.clone();
         let parsed = context.compute.run(move || inputs.parse(&rows)).await?;
         let mut predictions = RowPredictions::new(parsed.errors.clone(), self.pinned.outputs().len());
         for first in (0..batch.num_rows()).step_by(throttle::SLICE_ROWS) {
@@ -167,7 +172,8 @@ impl LoadedJob {
             let (rows, table, at) =
                 parsed.valid_rows(first..(first + throttle::SLICE_ROWS).min(batch.num_rows()));
             if !rows.is_empty() {
-                let (deployment, raw) = (&self.batch.deployment, self.batch.raw);
+                let deployment = &self.batch.deployment;
+                let raw = self.batch.raw;
                 let query = PredictQuery::from_rows(deployment, (table, raw), at, freshness.clone());
                 let caller = caller().in_batch_job(job);
                 let predicted = self.pinned.predict(context, &caller, &query, is_wanted);

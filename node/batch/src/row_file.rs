@@ -71,7 +71,8 @@ impl RowFile {
     /// Fetches the row groups that hold a range to this node.
     pub(super) async fn fetch(&self, range: &Range<u64>) -> Result<(), Failure> {
         for group in overlapping_groups(&self.groups(), range).0 {
-            let (mut first, mut end) = (u64::MAX, 0_u64);
+            let mut first = u64::MAX;
+            let mut end = 0_u64;
             for column in self.head.metadata().row_group(group).columns() {
                 let start = column.dictionary_page_offset().filter(|offset| *offset > 0);
                 let start = start.unwrap_or(column.data_page_offset()).unsigned_abs();
@@ -145,7 +146,8 @@ fn rows_within(limit: u64, rows: u64, bytes: u64) -> u64 {
 
 /// The row groups that overlap the range, and the range's offset into them.
 fn overlapping_groups(sizes: &[u64], range: &Range<u64>) -> (Vec<usize>, usize) {
-    let (mut start, mut first) = (0, None);
+    let mut start = 0;
+    let mut first = None;
     let mut groups = Vec::new();
     for (group, size) in sizes.iter().enumerate() {
         let end = start + size;

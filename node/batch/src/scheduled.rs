@@ -95,7 +95,8 @@ impl Run<'_> {
 
     /// The run's job, if it was submitted. Another user's job with the same id is an error.
     async fn job(&self) -> Result<Option<Job>, Failure> {
-        let (id, caller) = (self.job_id(), Caller::internal(&self.author()));
+        let id = self.job_id();
+        let caller = Caller::internal(&self.author());
         match covey_training::job(self.context, &caller, &id).await {
             Ok(job) if job.submitted_by == self.author() => Ok(Some(job)),
             Ok(_) => Err(Failure::invalid(
@@ -115,8 +116,10 @@ impl Run<'_> {
     /// Builds the input file and submits the job.
     async fn submit(&self) -> Result<(), Failure> {
         let access = self.authorize(None).await?;
-        let (context, policy) = (self.context, access.pii_policy());
-        let (deployment, caller) = (&self.predict.deployment, Caller::internal(&self.author()));
+        let context = self.context;
+        let policy = access.pii_policy();
+        let deployment = &self.predict.deployment;
+        let caller = Caller::internal(&self.author());
         let into = covey_features::schema::usable(context, &caller, &self.predict.into).await?;
         let selection = covey_serving::select_models(context, &caller, deployment).await?;
         let models = PinnedDeployment::load(context, &caller, &selection).await?;

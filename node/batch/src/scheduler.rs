@@ -171,7 +171,8 @@ mod tests {
     fn runs_are_consecutive_and_a_failed_node_gets_shorter_ones() {
         let missing = (0..12).filter(|partition| *partition != 2);
         let mut scheduler = PartitionScheduler::new(missing, 1).with_run_length(4);
-        let (nodes, now) = ([node(1), node(2)], Instant::now());
+        let nodes = [node(1), node(2)];
+        let now = Instant::now();
         let assigned: Vec<_> = std::iter::from_fn(|| scheduler.assign(&nodes, now)).collect();
         assert_eq!(assigned, [(node(1), 0..2), (node(2), 3..7)]);
         scheduler.finished(node(2), 3, now);
@@ -188,7 +189,8 @@ mod tests {
 
     #[test]
     fn partition_that_fails_slowly_is_tried_on_every_node() {
-        let (mut scheduler, mut now) = (PartitionScheduler::new(0..1, 1), Instant::now());
+        let mut scheduler = PartitionScheduler::new(0..1, 1);
+        let mut now = Instant::now();
         let nodes = [node(1), node(2), node(3)];
         for expected in nodes.into_iter().cycle().take(6) {
             assert_eq!(scheduler.assign(&nodes, now), Some((expected, 0..1)));
@@ -200,7 +202,8 @@ mod tests {
     #[test]
     fn only_the_rest_of_a_run_without_progress_is_repeated() {
         let mut scheduler = PartitionScheduler::new(0..3, 1).with_run_length(3);
-        let (nodes, now) = ([node(1), node(2)], Instant::now());
+        let nodes = [node(1), node(2)];
+        let now = Instant::now();
         assert_eq!(scheduler.assign(&nodes, now), Some((node(1), 0..3)));
         let later = now + STRAGGLER_TIMEOUT;
         scheduler.finished(node(1), 0, later);
@@ -213,7 +216,8 @@ mod tests {
 
     #[test]
     fn partitions_are_assigned_one_per_node() {
-        let (mut scheduler, now) = (PartitionScheduler::new(0..3, 1), Instant::now());
+        let mut scheduler = PartitionScheduler::new(0..3, 1);
+        let now = Instant::now();
         let nodes = [node(1), node(2)];
         assert_eq!(scheduler.assign(&nodes, now), Some((node(1), 0..1)));
         assert_eq!(scheduler.assign(&nodes, now), Some((node(2), 1..2)));
@@ -226,7 +230,8 @@ mod tests {
 
     #[test]
     fn nodes_fill_their_slots_evenly_and_a_failed_one_keeps_one_slot() {
-        let (mut scheduler, now) = (PartitionScheduler::new(0..9, 2), Instant::now());
+        let mut scheduler = PartitionScheduler::new(0..9, 2);
+        let now = Instant::now();
         let nodes = [node(1), node(2)];
         let assigned: Vec<_> = std::iter::from_fn(|| scheduler.assign(&nodes, now)).collect();
         assert_eq!(
@@ -243,7 +248,8 @@ mod tests {
 
     #[test]
     fn failed_partition_is_reassigned() {
-        let (mut scheduler, now) = (PartitionScheduler::new(0..2, 1), Instant::now());
+        let mut scheduler = PartitionScheduler::new(0..2, 1);
+        let now = Instant::now();
         let nodes = [node(1), node(2)];
         scheduler.assign(&nodes, now);
         scheduler.failed(node(1), 0, now);
@@ -259,7 +265,8 @@ mod tests {
 
     #[test]
     fn straggler_is_assigned_to_one_more_node() {
-        let (mut scheduler, now) = (PartitionScheduler::new(0..2, 1), Instant::now());
+        let mut scheduler = PartitionScheduler::new(0..2, 1);
+        let now = Instant::now();
         let nodes = [node(1), node(2), node(3), node(4)];
         scheduler.assign(&nodes, now);
         scheduler.assign(&nodes, now + Duration::from_secs(1));
@@ -278,7 +285,8 @@ mod tests {
 
     #[test]
     fn finished_partition_is_not_rerun_while_a_slow_node_still_has_it() {
-        let (mut scheduler, now) = (PartitionScheduler::new(0..2, 1), Instant::now());
+        let mut scheduler = PartitionScheduler::new(0..2, 1);
+        let now = Instant::now();
         let nodes = [node(1), node(2), node(3)];
         scheduler.assign(&nodes, now);
         scheduler.assign(&nodes, now + Duration::from_secs(1));

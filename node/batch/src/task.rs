@@ -180,8 +180,11 @@ async fn finish_prediction(
     batch: &BatchPrediction,
     checkpoint: &BatchCheckpoint,
 ) -> Result<Command, Failure> {
-    let (context, id, epoch) = (&claim.context, claim.job.id.clone(), claim.job.epoch);
-    let (group, name) = (context.groups.group_of_name(&id), format!("{id}.parquet"));
+    let context = &claim.context;
+    let id = claim.job.id.clone();
+    let epoch = claim.job.epoch;
+    let group = context.groups.group_of_name(&id);
+    let name = format!("{id}.parquet");
     let output = assemble(context, group, &name, checkpoint.files()).await?;
     let counts = [
         ("rows", batch.rows),

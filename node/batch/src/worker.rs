@@ -105,7 +105,8 @@ impl Actor for Worker {
             Message::EvictIdle => {}
             Message::Work(work) => {
                 state.worked_at = Instant::now();
-                let (inputs, span) = (state.inputs(&work.job), work.span.clone());
+                let inputs = state.inputs(&work.job);
+                let span = work.span.clone();
                 let running = work.run(state.context.clone(), inputs, Arc::clone(&state.slots));
                 state.running.spawn(running.instrument(span));
             }
@@ -147,7 +148,8 @@ impl Work {
         let task = inputs
             .get_or_try_init(|| LoadedTask::open(context, &self.job))
             .await?;
-        let (number, run) = (self.partition, self.run.clone());
+        let number = self.partition;
+        let run = self.run.clone();
         match task {
             LoadedTask::Build(build) => tokio::select! {
                 biased;

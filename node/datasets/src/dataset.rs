@@ -121,10 +121,8 @@ pub fn manifest<'a>(
         let Some(version) = version else {
             return check_not_erased(newest_manifest(ctx, caller, name).await?);
         };
-        let (group, key) = (
-            ctx.groups.group_of_name(name),
-            Key::Dataset(name.to_owned(), version),
-        );
+        let group = ctx.groups.group_of_name(name);
+        let key = Key::Dataset(name.to_owned(), version);
         match ctx
             .groups
             .get(caller, group, key, Consistency::Linearizable)

@@ -135,7 +135,8 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
 
     /// A frame with the rows of a partition, which may be empty. Reads only their row groups.
     pub fn partition(self, rows: Range<u64>) -> Result<Frame, Failure> {
-        let (size, (groups, skipped)) = (rows.end.saturating_sub(rows.start), self.row_groups(&rows));
+        let size = rows.end.saturating_sub(rows.start);
+        let (groups, skipped) = self.row_groups(&rows);
         let count = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
         let vectors = self.vectors.clone();
         let builder = self.into_builder().with_row_groups(groups);
@@ -162,7 +163,9 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
 
     /// The row groups that have any of these rows, and the number of rows to skip in the first one.
     fn row_groups(&self, rows: &Range<u64>) -> (Vec<usize>, u64) {
-        let (mut groups, mut skipped, mut start) = (Vec::new(), 0, 0);
+        let mut groups = Vec::new();
+        let mut skipped = 0;
+        let mut start = 0;
         for (number, group) in self.footer.metadata().row_groups().iter().enumerate() {
             let end = start + u64::try_from(group.num_rows()).unwrap_or(0);
             if start.max(rows.start) < end.min(rows.end) {

@@ -31,7 +31,8 @@ pub(super) struct SegmentedCounts {
 impl SegmentedCounts {
     /// Maps a stored window onto a profile's bins. Rejects counters from another profile.
     pub(super) fn from_log(profile: &ReferenceProfile, window: &DriftWindow) -> Result<Self, Failure> {
-        let (mut whole, mut segments) = (from_log(profile, &window.counts)?, BTreeMap::new());
+        let mut whole = from_log(profile, &window.counts)?;
+        let mut segments = BTreeMap::new();
         if let Some(details) = &window.details {
             for (position, hashes) in &details.unseen {
                 if let Some(FeatureCounts::Categorical(counts)) = whole.features.get_mut(*position as usize) {
@@ -125,7 +126,9 @@ fn number_to_log(counts: &NumericCounts) -> LoggedCounts {
 fn read_number(counts: &mut NumericCounts, logged: &LoggedCounts) -> Result<(), Failure> {
     match logged.bins.as_slice() {
         [under, bins @ .., over] if bins.len() == counts.bins.len() => {
-            (counts.under, counts.over, counts.missing) = (*under, *over, logged.missing);
+            counts.under = *under;
+            counts.over = *over;
+            counts.missing = logged.missing;
             counts.far = logged.other;
             counts.bins.copy_from_slice(bins);
             Ok(())
@@ -156,7 +159,9 @@ fn read_category(counts: &mut CategoricalCounts, logged: &LoggedCounts) -> Resul
         Some((categories, [other, new, buckets @ ..]))
             if [0, counts.tail.buckets.len()].contains(&buckets.len()) =>
         {
-            (counts.other, counts.new, counts.missing) = (*other, *new, logged.missing);
+            counts.other = *other;
+            counts.new = *new;
+            counts.missing = logged.missing;
             counts.categories.copy_from_slice(categories);
             counts.tail.buckets[..buckets.len()].copy_from_slice(buckets);
             counts.new_examples = logged.named.keys().take(NEW_EXAMPLES_MAX).cloned().collect();
@@ -225,7 +230,8 @@ pub(super) mod tests {
     #[test]
     fn counters_round_trip_through_the_log_format() {
         let profile = profile();
-        let (counts, mut window) = (count_rows(&profile, &rows(250, "ORD")), DriftWindow::default());
+        let counts = count_rows(&profile, &rows(250, "ORD"));
+        let mut window = DriftWindow::default();
         store(&mut window, counts.clone());
         assert_eq!(window.counts.features.len(), 3);
         assert_eq!(

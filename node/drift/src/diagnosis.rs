@@ -71,7 +71,8 @@ pub async fn ineffective_drift_settings(
                 windows: Windows::Stored(Consistency::Linearizable),
             };
             let window = merge_period(context, caller, version, (from, until), query).await?;
-            let (rows, needed) = (window.counts.rows, monitor.rows_min.max(1));
+            let rows = window.counts.rows;
+            let needed = monitor.rows_min.max(1);
             if rows < needed {
                 let problem = format!("{version} served {rows} rows in the period, fewer than {needed}");
                 found.push(("reference", problem, "replay the period or choose another"));
@@ -115,7 +116,8 @@ pub fn describe_drift(report: &DriftReport, is_hidden: impl Fn(&str) -> bool) ->
 
 fn profile_warnings(monitor: &Monitor, version: &VersionId, profile: &ReferenceProfile) -> Vec<Ineffective> {
     let mut found = Vec::new();
-    let (rows, needed) = (profile.reference.rows, reference_rows_min(monitor.rows_min));
+    let rows = profile.reference.rows;
+    let needed = reference_rows_min(monitor.rows_min);
     if monitor.reference.is_none() && rows < needed {
         let effect = if is_replaced(Some(monitor), rows) {
             format!("its first {WINDOWS_MIN} windows show at most gross changes and become its baseline")

@@ -28,7 +28,8 @@ pub async fn distribution(
     caller: &Caller,
     request: &v1::GetDriftDistributionRequest,
 ) -> Result<v1::DriftDistribution, Failure> {
-    let (name, feature) = (&request.deployment, &request.feature);
+    let name = &request.deployment;
+    let feature = &request.feature;
     let (version, start, report) = find_report(context, caller, request).await?;
     let references = cached_references(context).await?;
     let profiled = references.version(context, caller, &version).await?;
@@ -38,7 +39,8 @@ pub async fn distribution(
         let reason = format!("`{feature}` is neither `{PREDICTION}` nor an input of {version}");
         return Err(Failure::invalid("feature", reason));
     }
-    let (group, consistency) = (context.groups.group_of_name(name), Consistency::Linearizable);
+    let group = context.groups.group_of_name(name);
+    let consistency = Consistency::Linearizable;
     let key = Key::DriftWindow(name.clone(), start, version.clone());
     let Some(Record::DriftWindow(window)) = context.groups.get(caller, group, key, consistency).await? else {
         return Err(missing(request));
@@ -55,10 +57,8 @@ pub async fn distribution(
         windows: Windows::Stored(consistency),
     };
     let baseline = baseline_of(context, caller, &references, &profiled, query, &report).await?;
-    let (counts, empty) = (
-        SegmentedCounts::from_log(profile, &window)?,
-        ProfileCounts::zero(profile),
-    );
+    let counts = SegmentedCounts::from_log(profile, &window)?;
+    let empty = ProfileCounts::zero(profile);
     let current = counts.of(segment).unwrap_or(&empty);
     let reference = baseline.of(segment).unwrap_or(Reference::Served(&empty));
     let found = histogram(profile, reference, current, feature);

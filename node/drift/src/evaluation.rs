@@ -76,7 +76,8 @@ impl<'a> Evaluation<'a> {
         version: &VersionId,
         start: Timestamp,
     ) -> Result<Option<DriftReport>, Failure> {
-        let (context, caller) = (self.context, Caller::internal("drift"));
+        let context = self.context;
+        let caller = Caller::internal("drift");
         let Some(profiled) = self.references.version(context, &caller, version).await? else {
             return Ok(None);
         };
@@ -99,7 +100,8 @@ impl<'a> Evaluation<'a> {
         start: Timestamp,
         window: &DriftWindow,
     ) -> Result<DriftReport, Failure> {
-        let (context, caller) = (self.context, Caller::internal("drift"));
+        let context = self.context;
+        let caller = Caller::internal("drift");
         let configured = self
             .monitor
             .map_or(WINDOW_MICROS_DEFAULT, |monitor| monitor.window_micros);
@@ -146,7 +148,8 @@ impl<'a> Evaluation<'a> {
         profiled: &ProfiledVersion,
         query: BaselineQuery<'_>,
     ) -> Result<Arc<Baseline>, Failure> {
-        let (context, start) = (self.context, query.start);
+        let context = self.context;
+        let start = query.start;
         let first = self.first_windows(caller, profiled, query).await?;
         let learned_from = first.as_ref().map_or(0, |first| first.before(start));
         let key = (

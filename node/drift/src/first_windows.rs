@@ -52,7 +52,8 @@ impl FirstWindows {
         monitor: Option<&Monitor>,
     ) -> Result<Self, Failure> {
         let rows_min = monitor.map_or(ROWS_MIN_DEFAULT, |monitor| monitor.rows_min);
-        let (window_micros, mut found) = (query.window_micros, Vec::new());
+        let window_micros = query.window_micros;
+        let mut found = Vec::new();
         let add = |start: Timestamp, version: VersionId, window: DriftWindow| {
             let has_length = window
                 .window_micros()
@@ -70,7 +71,8 @@ impl FirstWindows {
             .windows
             .visit(context, caller, query.deployment, Timestamp::MIN, add)
             .await?;
-        let (profile, mut windows) = (Arc::clone(&profiled.profile), Vec::new());
+        let profile = Arc::clone(&profiled.profile);
+        let mut windows = Vec::new();
         for (start, window) in found {
             windows.push((start, SegmentedCounts::from_log(&profile, &window)?));
         }

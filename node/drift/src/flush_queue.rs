@@ -220,7 +220,8 @@ impl FlushQueue {
             );
         }
         let results = join_all(proposals).await;
-        let (mut split, mut failed) = (None, None);
+        let mut split = None;
+        let mut failed = None;
         for (part, result) in std::mem::take(&mut self.parts).into_iter().zip(results) {
             match result {
                 Ok(_) => {}
@@ -273,7 +274,8 @@ impl FlushQueue {
             served: Some(served).filter(|served| is_recorded && !served.rows.is_empty()),
             details: delta.details.clone(),
         };
-        let (caller, home) = (step_caller(), groups.group_of_name(&self.deployment));
+        let caller = step_caller();
+        let home = groups.group_of_name(&self.deployment);
         match groups.propose_unique(&caller, home, command).await {
             Ok(_) => Ok(delta.rows),
             Err(Failure::Rejected(rejection)) if !log_routing::is_already_spread(&rejection) => {
@@ -322,7 +324,8 @@ mod tests {
 
     #[test]
     fn rows_that_are_routed_again_never_reuse_the_key_of_a_stored_part() {
-        let (mut numbers, [parent, child]) = (FlushNumbers(BTreeSet::new()), [1, 2].map(GroupId::new));
+        let mut numbers = FlushNumbers(BTreeSet::new());
+        let [parent, child] = [1, 2].map(GroupId::new);
         assert_eq!((numbers.claim(7, parent), numbers.claim(7, child)), (7, 7));
         numbers.release(7, parent);
         assert_eq!((numbers.claim(7, parent), numbers.claim(7, child)), (7, 8));

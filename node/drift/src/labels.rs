@@ -31,7 +31,8 @@ pub async fn record_labels(
     request: v1::RecordLabelsRequest,
     request_id: u128,
 ) -> Result<v1::RecordLabelsReply, Failure> {
-    let (deployment, correct) = (request.deployment, request.correct);
+    let deployment = request.deployment;
+    let correct = request.correct;
     // All corrections of a request are checked before any is applied.
     if correct && request.labels.len() > LABELS_MAX {
         let count = request.labels.len();
@@ -77,7 +78,8 @@ async fn submit(
     request_id: u128,
     part: u32,
 ) -> Result<Vec<CommandOutput>, Failure> {
-    let (mut outputs, mut responded) = (Vec::new(), Vec::new());
+    let mut outputs = Vec::new();
+    let mut responded = Vec::new();
     loop {
         let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
         let groups = log_routing::route(context, caller, &batch.deployment, &ids).await?;
@@ -89,7 +91,8 @@ async fn submit(
             }
             try_join_all(checks).await?;
         }
-        let (recipients, mut proposals) = (Vec::from_iter(batches.keys().copied()), Vec::new());
+        let recipients = Vec::from_iter(batches.keys().copied());
+        let mut proposals = Vec::new();
         for (group, batch) in batches {
             let id = command_id(request_id, part, group, &responded);
             proposals.push(
@@ -98,7 +101,8 @@ async fn submit(
                     .propose(caller, group, id, Command::SubmitLabels(batch)),
             );
         }
-        let (results, mut moved) = (join_all(proposals).await, Vec::new());
+        let results = join_all(proposals).await;
+        let mut moved = Vec::new();
         for (group, result) in recipients.into_iter().zip(results) {
             match result {
                 Ok(applied) => {
@@ -210,7 +214,8 @@ pub async fn mature_labels(
         .collect();
     let ids: Vec<String> = mature.iter().map(|row| predictions[*row].0.clone()).collect();
     let records = prediction_records(context, caller, deployment, &ids).await?;
-    let (mut labels, mut classes) = (vec![None; predictions.len()], VersionClasses::default());
+    let mut labels = vec![None; predictions.len()];
+    let mut classes = VersionClasses::default();
     for (row, record) in mature.into_iter().zip(records) {
         let (id, at) = &predictions[row];
         labels[row] = match record {

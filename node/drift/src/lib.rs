@@ -131,11 +131,10 @@ pub fn recent_verdicts<'a>(
     deployment: &'a str,
 ) -> BoxFuture<'a, Result<Vec<WindowReport>, Failure>> {
     Box::pin(async move {
-        let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
-        let (book, consistency) = (
-            Key::DriftSummary(deployment.to_owned()),
-            Consistency::Linearizable,
-        );
+        let groups = &context.groups;
+        let group = context.groups.group_of_name(deployment);
+        let book = Key::DriftSummary(deployment.to_owned());
+        let consistency = Consistency::Linearizable;
         let Some(Record::DriftSummary(book)) = groups.get(caller, group, book, consistency).await? else {
             return Ok(Vec::new());
         };

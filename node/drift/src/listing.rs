@@ -100,7 +100,8 @@ pub(super) async fn visit(
 ) -> Result<(), Failure> {
     let groups = &context.groups;
     let group = groups.group_of_name(from.name().map_or("", String::as_str));
-    let (mut size, mut repeated) = (PAGE_MIN, None);
+    let mut size = PAGE_MIN;
+    let mut repeated = None;
     loop {
         let page = groups
             .scan(caller, group, from, same_named, size, consistency)
@@ -129,15 +130,14 @@ async fn select(
     kind: Kind,
 ) -> Result<Vec<Entry>, Failure> {
     check_request(request)?;
-    let (name, limit) = (&request.deployment, request.limit as usize);
+    let name = &request.deployment;
+    let limit = request.limit as usize;
     let oldest = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
     if limit == 0 {
         return read(context, caller, request, kind, oldest).await;
     }
-    let (group, key) = (
-        context.groups.group_of_name(name),
-        Key::DriftSummary(name.clone()),
-    );
+    let group = context.groups.group_of_name(name);
+    let key = Key::DriftSummary(name.clone());
     let book = context
         .groups
         .get(caller, group, key, Consistency::Linearizable)
@@ -170,7 +170,8 @@ async fn read(
     kind: Kind,
     from: Timestamp,
 ) -> Result<Vec<Entry>, Failure> {
-    let (name, segment) = (request.deployment.clone(), &request.segment);
+    let name = request.deployment.clone();
+    let segment = &request.segment;
     let first = match kind {
         Kind::Reports if segment.is_empty() => Key::DriftReport(name, from, VersionId::default()),
         Kind::Reports => Key::DriftSegment(name, segment.clone(), from, VersionId::default()),

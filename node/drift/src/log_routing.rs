@@ -84,7 +84,8 @@ async fn spread(context: &Context, caller: &Caller, deployment: &str) -> Result<
     if let Some(cached) = context.results.get::<LogSpread>(&cache_key) {
         return Ok(*cached);
     }
-    let (groups, home) = (&context.groups, context.groups.group_of_name(deployment));
+    let groups = &context.groups;
+    let home = context.groups.group_of_name(deployment);
     let key = Key::DriftSummary(deployment.to_owned());
     let stored = match groups.get(caller, home, key, Consistency::Linearizable).await? {
         Some(Record::DriftSummary(summary)) => summary.spread,

@@ -107,8 +107,9 @@ impl PredictionBuffer {
 
     /// Removes one flush's worth of predictions, oldest days first.
     pub(super) fn take(&mut self) -> Vec<ServedRows> {
-        let (mut taken, mut rows_left, mut bytes_left) =
-            (Vec::new(), ROWS_PER_FLUSH_MAX, BYTES_PER_FLUSH_MAX);
+        let mut taken = Vec::new();
+        let mut rows_left = ROWS_PER_FLUSH_MAX;
+        let mut bytes_left = BYTES_PER_FLUSH_MAX;
         let mut days = BTreeSet::new();
         while let Some(mut first) = self.days.first_entry() {
             days.insert(first.key().0);
@@ -127,7 +128,8 @@ impl PredictionBuffer {
             if rows.is_empty() {
                 first.get_mut().pop();
             }
-            (rows_left, bytes_left) = (rows_left - count, bytes_left - bytes);
+            rows_left = rows_left - count;
+            bytes_left = bytes_left - bytes;
             (self.rows, self.bytes) = (self.rows - count, self.bytes - bytes);
         }
         taken
@@ -136,13 +138,15 @@ impl PredictionBuffer {
 
 /// How many of the first rows fit, and their bytes.
 fn fitting_prefix(rows: &ServedRows, count_max: usize, bytes_max: usize) -> (usize, usize) {
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     while count < rows.len().min(count_max) {
         let row = row_bytes(&rows.keys, count) + row_bytes(&rows.features, count) + rows.ids[count].len();
         if bytes + row > bytes_max {
             break;
         }
-        (count, bytes) = (count + 1, bytes + row);
+        count = count + 1;
+        bytes = bytes + row;
     }
     (count, bytes)
 }
@@ -196,7 +200,8 @@ mod tests {
     #[test]
     fn flushes_are_bounded_and_drain_the_buffer() {
         let mut buffer = PredictionBuffer::default();
-        let (short, long) = (amount("x"), amount(&"x".repeat(100_000)));
+        let short = amount("x");
+        let long = amount(&"x".repeat(100_000));
         for number in 0..3_000 {
             assert!(add(
                 &mut buffer,

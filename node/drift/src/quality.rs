@@ -74,7 +74,8 @@ pub fn performance<'a>(
         let mut days = LabeledDays::list(context, caller, &plan, &state).await?;
         let mut spans = state.spans(context, caller, &plan).await?;
         spans.retain(|span| span.overlaps(from, until));
-        let (mut reply, mut bytes) = (v1::GetPerformanceReply::default(), 0);
+        let mut reply = v1::GetPerformanceReply::default();
+        let mut bytes = 0;
         while let Some(span) = spans.pop() {
             let mut windows =
                 span_windows(context, caller, &plan, &state, &mut days, span, Freshness::Exact).await?;
@@ -114,7 +115,8 @@ pub fn newest_performance<'a>(
         let mut days = LabeledDays::list(context, caller, &plan, &state).await?;
         let mut spans = state.spans(context, caller, &plan).await?;
         spans.retain(|span| span.end > since && (plan.estimates || plan.is_mature(span.start)));
-        let (mut newest, mut starts) = (Vec::new(), Vec::new());
+        let mut newest = Vec::new();
+        let mut starts = Vec::new();
         while starts.len() < 2
             && let Some(span) = spans.pop()
         {
@@ -192,14 +194,16 @@ async fn compute(
     span: Span,
     days: Vec<Arc<LabeledDay>>,
 ) -> Result<CachedSpan, Failure> {
-    let (started, calibration) = (Instant::now(), fingerprints(&days));
+    let started = Instant::now();
+    let calibration = fingerprints(&days);
     let mut rows = rows::read(context, caller, plan, state, span).await?;
     let sources = if plan.estimates {
         Some(CalibrationSources::load(context, caller, &mut rows, days).await?)
     } else {
         None
     };
-    let (valid_until, plan) = (rows.valid_until, Arc::clone(plan));
+    let valid_until = rows.valid_until;
+    let plan = Arc::clone(plan);
     let measure = move || {
         let windows = measure::windows(&plan, &rows, sources.as_ref());
         v1::GetPerformanceReply {

@@ -156,7 +156,8 @@ impl References {
         let cached = self.lock().segments.get(&key).cloned();
         if let Some(segments) = cached {
             // Counts from a training set are valid only while it exists, because a node without them could not count them again.
-            let (version, profile) = (&profiled.version, &profiled.profile);
+            let version = &profiled.version;
+            let profile = &profiled.profile;
             let is_stored = profile.segments.keys().any(|it| segment_column(it) == column);
             if is_stored
                 || matches!(

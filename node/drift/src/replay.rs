@@ -44,7 +44,8 @@ pub fn replay<'a>(
 ) -> BoxFuture<'a, Result<Vec<v1::DriftReport>, Failure>> {
     Box::pin(async move {
         let (monitor, mut period) = parse(context, request)?;
-        let (name, length) = (monitor.deployment.as_str(), monitor.window_micros);
+        let name = monitor.deployment.as_str();
+        let length = monitor.window_micros;
         let references = super::cached_references(context).await?;
         let counted = match manifest {
             Some(manifest) => {
@@ -58,7 +59,8 @@ pub fn replay<'a>(
         };
         let windows = counted.as_ref().map_or(Windows::Merged(length), Windows::Counted);
         let mut evaluation = Evaluation::new(context, &references, name, Some(&monitor), windows);
-        let (mut reports, mut scores) = (Vec::new(), 0);
+        let mut reports = Vec::new();
+        let mut scores = 0;
         let mut unknown = named_features(&monitor);
         loop {
             let page = read_page(context, caller, name, windows, period.clone()).await?;
@@ -115,10 +117,8 @@ async fn mark_differences(
     let (Some(first), Some(last)) = (reports.first(), reports.last()) else {
         return Ok(());
     };
-    let (first, last) = (
-        Timestamp::from_micros(first.window_start_micros),
-        last.window_start_micros,
-    );
+    let first = Timestamp::from_micros(first.window_start_micros);
+    let last = last.window_start_micros;
     let length = reports[0].window_micros;
     let mark = |key: Key, record: Record| {
         let (Key::DriftReport(_, start, version), Record::DriftReport(stored)) = (key, record) else {
@@ -229,7 +229,8 @@ async fn read_page(
 /// Rejects the settings that a window's counters cannot show the effect of.
 fn check_counted(monitor: &Monitor, profiled: &ProfiledVersion, window: &DriftWindow) -> Result<(), Failure> {
     if let Some(own) = window.window_micros().filter(|own| *own != monitor.window_micros) {
-        let (wanted, own) = (format_time_span(monitor.window_micros), format_time_span(own));
+        let wanted = format_time_span(monitor.window_micros);
+        let own = format_time_span(own);
         let reason = format!(
             "{wanted} is not a multiple of {own}, in which the served rows were counted; choose one, or replay a dataset"
         );

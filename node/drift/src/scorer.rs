@@ -118,7 +118,8 @@ struct ScoreSummary {
 impl ScorerState {
     /// The deployments whose group this node leads, and that are not idle.
     fn due(&mut self) -> Vec<String> {
-        let (catalog, groups) = (self.context.control.current(), &self.context.groups);
+        let catalog = self.context.control.current();
+        let groups = &self.context.groups;
         let is_led = |name: &str| groups.leads(groups.group_of_name(name));
         // Reversed, because a deployment's first monitor applies.
         let monitors = catalog.monitors.values().rev();
@@ -160,8 +161,10 @@ impl ScorerState {
     }
 
     async fn poll_deployment(&mut self, name: &str) -> Result<(), Failure> {
-        let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
-        let (group, key) = (groups.group_of_name(name), Key::DriftSummary(name.to_owned()));
+        let caller = Caller::internal("drift");
+        let groups = &self.context.groups;
+        let group = groups.group_of_name(name);
+        let key = Key::DriftSummary(name.to_owned());
         // The leader's own state has every verdict that this actor has written.
         let stored = groups
             .get(&caller, group, key.clone(), Consistency::Local)
@@ -207,8 +210,10 @@ impl ScorerState {
         name: &str,
         last: Option<Key>,
     ) -> Result<(Vec<WindowId>, Option<Key>), Failure> {
-        let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
-        let (group, oldest) = (groups.group_of_name(name), (Timestamp::MIN, VersionId::default()));
+        let caller = Caller::internal("drift");
+        let groups = &self.context.groups;
+        let group = groups.group_of_name(name);
+        let oldest = (Timestamp::MIN, VersionId::default());
         let from = last
             .clone()
             .unwrap_or(Key::DriftOpen(name.to_owned(), oldest.0, oldest.1));
@@ -236,7 +241,8 @@ impl ScorerState {
         if !catalog.deployments.contains_key(name) {
             return Ok(ScoreSummary::default());
         }
-        let (monitor, now) = (monitor_of(&catalog, name), self.context.clock.now());
+        let monitor = monitor_of(&catalog, name);
+        let now = self.context.clock.now();
         let window_micros = window_micros_of(&catalog, name);
         // Cluster version 1 has no preliminary verdicts, so a request gets a final one.
         let supports_preliminary = catalog.version().supports(ClusterFeature::PreliminaryReports);
@@ -247,7 +253,8 @@ impl ScorerState {
             monitor,
             Windows::Stored(Consistency::Local),
         );
-        let (mut scored, mut last) = (ScoreSummary::default(), None);
+        let mut scored = ScoreSummary::default();
+        let mut last = None;
         loop {
             let (windows, next) = self.open_windows(name, last).await?;
             for window_id in windows {
@@ -262,7 +269,8 @@ impl ScorerState {
                 if !is_due {
                     continue;
                 }
-                let (version, start) = (window_id.0.clone(), window_id.1);
+                let version = window_id.0.clone();
+                let start = window_id.1;
                 let result = match evaluation.report(&version, start).await {
                     Ok(Some(mut report)) => {
                         report.preliminary = (!is_final).then_some(true);
@@ -324,7 +332,8 @@ impl ScorerState {
             report,
             alert,
         };
-        let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
+        let caller = Caller::internal("drift");
+        let groups = &self.context.groups;
         groups
             .propose_unique(&caller, groups.group_of_name(name), command)
             .await

@@ -46,7 +46,8 @@ impl Tallies {
             tallies.retain(|tally| {
                 // Read first, because a request may add rows until it drops its reference.
                 let is_used = Arc::strong_count(tally) > 1;
-                let (has_rows, lost) = (!tally.is_empty(), tally.take_lost());
+                let has_rows = !tally.is_empty();
+                let lost = tally.take_lost();
                 if has_rows || lost > 0 {
                     *active.entry(name.clone()).or_default() += lost;
                 }

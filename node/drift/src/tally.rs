@@ -230,7 +230,8 @@ impl Tally {
     /// Removes one flush's worth of data for a cluster at `cluster`, if there is any.
     pub(super) fn take(&self, cluster: ClusterVersion) -> Option<Delta> {
         let mut state = self.lock();
-        let (mut delta, mut counters) = (Delta::default(), 0);
+        let mut delta = Delta::default();
+        let mut counters = 0;
         while delta.windows.len() < WINDOWS_PER_FLUSH_MAX && counters < SEGMENT_COUNTERS_PER_FLUSH_MAX {
             let Some(((version, start, length), mut window)) = state.windows.pop_first() else {
                 break;

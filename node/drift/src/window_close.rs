@@ -63,7 +63,8 @@ impl FlushTracker {
     /// Records what the log has counted. Returns the windows that are due, if it is time to check them.
     pub(super) fn observe(&mut self, book: &DriftSummary, now: Instant) -> Option<Due> {
         if book.flushes != self.flushes {
-            (self.flushes, self.changed) = (book.flushes, now);
+            self.flushes = book.flushes;
+            self.changed = now;
             self.next_check = self.next_check.or(Some(now));
         }
         if self.newest.1 + SETTLED_AFTER <= now {

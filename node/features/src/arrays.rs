@@ -146,7 +146,8 @@ mod tests {
             Value::Bytes(vec![0xff].into()),
             Value::Vector(Vector::new(&[0.1, 2.0]).unwrap()),
         ] {
-            let (data_type, column) = (value.data_type().unwrap(), [Value::Null, value]);
+            let data_type = value.data_type().unwrap();
+            let column = [Value::Null, value];
             let sent = batch(vec![arrow_array("x", data_type, &column).unwrap()]).unwrap();
             let received: WireBatch = decode(&encode(&WireBatch(sent))).unwrap();
             assert_eq!(values(received.0.column(0), data_type).unwrap(), column);

@@ -36,7 +36,8 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut task = ctx.periodic("backfill", TURN).delayed().on_change(&ctx.control);
         let mut checked = Checked::new();
-        let (mut backfills, mut conversions) = (Walks::new(), Walks::new());
+        let mut backfills = Walks::new();
+        let mut conversions = Walks::new();
         loop {
             task.tick().await;
             let catalog = ctx.control.current();
@@ -93,7 +94,8 @@ async fn reorganize(
     }
     let end = Instant::now() + TURN;
     while *groups < view.span.groups && Instant::now() < end {
-        let (walk, caller) = (walk_of(walks, view, *groups), Caller::internal("backfill"));
+        let walk = walk_of(walks, view, *groups);
+        let caller = Caller::internal("backfill");
         let Some(group) = walk.current() else {
             *groups += 1;
             continue;
@@ -158,7 +160,9 @@ async fn take_turn(
     progress: &BackfillProgress,
     walks: &mut Walks,
 ) -> Result<(), Failure> {
-    let (mut rows, mut groups, end) = (progress.rows, progress.groups, Instant::now() + TURN);
+    let mut rows = progress.rows;
+    let mut groups = progress.groups;
+    let end = Instant::now() + TURN;
     while groups < view.span.groups {
         let walk = walk_of(walks, view, groups);
         let Some(group) = walk.current() else {

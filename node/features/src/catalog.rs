@@ -56,7 +56,8 @@ pub async fn apply(
         .services
         .into_iter()
         .map(|it| (ObjectKind::Service, it.name.clone(), Command::PutService(it)));
-    let (mut applied, mut through) = (Vec::new(), 0);
+    let mut applied = Vec::new();
+    let mut through = 0;
     for (kind, name, command) in entities.chain(views).chain(services) {
         if kind == ObjectKind::View && !together.is_empty() {
             let declared = Declarations {

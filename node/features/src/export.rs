@@ -60,7 +60,8 @@ impl Export {
     ) -> Result<mpsc::Receiver<Progress>, Failure> {
         ctx.groups.require_inside(self.id.name())?;
         let location = allowed(ctx, location)?;
-        let (shown, claim) = (location.to_string(), self.artifact.digest.to_string());
+        let shown = location.to_string();
+        let claim = self.artifact.digest.to_string();
         let connections = ctx.config.connections.clone();
         let open =
             covey_runtime::blocking::spawn(move || Target::open(location, connections.buckets(), &claim));

@@ -36,7 +36,8 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
 
 /// `backfilling` has the derived views whose schemas are in their groups. Their [backfill](crate::stream::backfill) activates them.
 async fn install_all(ctx: &Context, task: &mut Periodic, backfilling: &mut BTreeSet<(ViewId, u32)>) {
-    let (views, previous) = (installing(ctx), std::mem::take(backfilling));
+    let views = installing(ctx);
+    let previous = std::mem::take(backfilling);
     for view in &views {
         let id = (view.id, view.schema_version);
         let mut result = if previous.contains(&id) { Ok(()) } else { install_schema(ctx, view).await };
@@ -73,7 +74,8 @@ pub(crate) async fn install_schema(ctx: &Context, view: &InstalledView) -> Resul
 
 /// Marks an installed schema as active.
 pub(crate) async fn activate(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
-    let (name, version) = (&view.definition.name, view.schema_version);
+    let name = &view.definition.name;
+    let version = view.schema_version;
     let command = Command::ActivateView {
         name: name.clone(),
         schema_version: version,

@@ -199,7 +199,8 @@ impl GroupReads {
             .last()
             .is_none_or(|destinations| destinations.first != plan.first)
         {
-            let (view, sources) = (Arc::clone(&plan.view), Arc::clone(&plan.sources));
+            let view = Arc::clone(&plan.view);
+            let sources = Arc::clone(&plan.sources);
             self.reads.push(ViewRead::from_rows(view, sources, Vec::new()));
             self.destinations.push(ReadDestination {
                 first: plan.first,
@@ -277,8 +278,8 @@ impl Vectors {
     fn scatter(&mut self, destination: &ReadDestination, values: ViewValues) {
         let features = values.columns.into_iter().zip(values.statuses);
         for (position, (column, statuses)) in (destination.first..).zip(features) {
-            let (all_values, all_statuses) =
-                (&mut self.columns[position][..], &mut self.statuses[position][..]);
+            let all_values = &mut self.columns[position][..];
+            let all_statuses = &mut self.statuses[position][..];
             for ((row, value), status) in destination.rows.iter().zip(column).zip(statuses) {
                 all_values[*row] = value;
                 all_statuses[*row] = status;
@@ -396,7 +397,8 @@ mod tests {
 
     #[test]
     fn results_are_mapped_back_to_their_rows() {
-        let (plan, now) = (plan(), now());
+        let plan = plan();
+        let now = now();
         let airports = ["JFK", "LGA", "JFK", "BOS", "LGA"];
         let origins: Vec<Value> = airports
             .iter()
@@ -427,7 +429,8 @@ mod tests {
 
     #[test]
     fn moving_whole_columns_gives_the_same_vectors_as_copying() {
-        let (plan, now) = (plan(), now());
+        let plan = plan();
+        let now = now();
         for origins in [
             vec![text("JFK")],
             vec![Value::Null],
@@ -461,7 +464,8 @@ mod tests {
 
     #[test]
     fn row_indexes_are_relative_to_the_range() {
-        let (plan, now) = (plan(), now());
+        let plan = plan();
+        let now = now();
         let table = table(vec![text("JFK"); 3], vec![Value::Null; 3]);
         let reads = split_by_group(&plan, &table, 2..3, &now, &SlotTable::default()).unwrap();
         assert_eq!(reads[0].destinations[0].rows, [0]);
@@ -478,7 +482,8 @@ mod tests {
 
     #[test]
     fn errors_name_missing_and_mistyped_columns() {
-        let (plan, now) = (plan(), now());
+        let plan = plan();
+        let now = now();
         let wrong = table(vec![Value::Int64(3)], vec![text("seven")]);
         assert_eq!(
             split_by_group(&plan, &wrong, 0..1, &now, &SlotTable::default())

@@ -90,7 +90,9 @@ type Part = (FilteredNeighbours, Vec<ReadPoint>);
 
 /// Runs a search. The caller must have checked permissions, including those for PII columns.
 pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<Found, Failure> {
-    let (view, column, freshness) = (search.view, search.column, search.freshness);
+    let view = search.view;
+    let column = search.column;
+    let freshness = search.freshness;
     let query = prepare(ctx, caller, search).await?;
     loop {
         let catalog = freshness.catalog(ctx, caller).await?;
@@ -181,7 +183,8 @@ fn index_of<'a>(view: &'a InstalledView, column: &str) -> Option<&'a VectorIndex
 
 /// Validates a search and resolves its names.
 async fn prepare(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<FilteredQuery, Failure> {
-    let (view, name) = (search.view, search.column);
+    let view = search.view;
+    let name = search.column;
     let (column, dimension) = vector_column(view, name)?;
     check_limits(&search)?;
     let filter = Filter::cached(ctx, view, search.filter)?;
@@ -378,8 +381,10 @@ fn for_cluster_version(version: ClusterVersion, query: &FilteredQuery) -> Result
 }
 
 fn merge(ctx: &Context, query: &Nearest, parts: Vec<Part>, mut state: Option<IndexState>) -> Found {
-    let (mut neighbours, mut read_point) = (Vec::new(), ReadPoints::new(ctx));
-    let (mut compared, mut is_approximate) = (0, false);
+    let mut neighbours = Vec::new();
+    let mut read_point = ReadPoints::new(ctx);
+    let mut compared = 0;
+    let mut is_approximate = false;
     for (found, points) in parts {
         neighbours.extend(found.neighbours.found);
         compared += found.neighbours.compared;

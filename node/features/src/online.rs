@@ -149,14 +149,16 @@ async fn execute(
     let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
     let read_point = loop {
         let catalog = consistency.catalog(ctx, caller).await?;
-        let (planned, table) = ((&*plan, &consistency), (rows, &read_times));
+        let planned = (&*plan, &consistency);
+        let table = (rows, &read_times);
         let read = read_first_stage(ctx, caller, planned, table, &catalog.slots, &mut vectors).await;
         if let Some(read) = ctx.groups.unless_moved(caller, &catalog.slots, read).await? {
             break read;
         }
     };
     if is_chained {
-        let (pinned, table) = ((&*plan, &read_point.positions), (rows, &read_times));
+        let pinned = (&*plan, &read_point.positions);
+        let table = (rows, &read_times);
         // Boxed, so that the future of a read without chained lookups is small.
         Box::pin(snapshot::read_stages(ctx, caller, pinned, 1, table, &mut vectors)).await?;
     }
@@ -216,7 +218,8 @@ async fn query_first_stage(
         pin_later_stages(plan, consistency, slots, &mut queries);
     }
     let replies = group::run_queries(ctx, caller, queries).await?;
-    let (mut read_point, mut results) = (ReadPoints::new(ctx), Vec::new());
+    let mut read_point = ReadPoints::new(ctx);
+    let mut results = Vec::new();
     replies.iter().for_each(|(_, point)| read_point.add(point));
     for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
         let Reply::Vectors(values) = reply else {

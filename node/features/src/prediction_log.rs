@@ -177,7 +177,8 @@ impl Reader {
             };
             let records = records_in(ctx, caller, &self.range.deployment, &rows.ids, &groups).await?;
             let classes = self.classes.load(ctx, caller, &rows.version).await?;
-            let (mut labels, mut expires_at) = (Vec::with_capacity(rows.len()), Timestamp::MAX);
+            let mut labels = Vec::with_capacity(rows.len());
+            let mut expires_at = Timestamp::MAX;
             for (record, group) in records.into_iter().zip(&groups) {
                 // Without its record, the prediction has just expired or been erased, and its label is unknown.
                 let Some(PredictionRecord::Served(prediction)) = record else {
@@ -378,7 +379,8 @@ mod tests {
     #[test]
     fn groups_are_merged_in_arrival_order_and_each_has_its_own_log_index() {
         let mut merged = reader(i64::MIN, i64::MAX, &[20, 5]);
-        let (first, second) = (parts(900, [19, 5]), parts(901, [20, 6]));
+        let first = parts(900, [19, 5]);
+        let second = parts(901, [20, 6]);
         let earlier = record(1, 7, &[9]);
         buffer(&mut merged, 0, vec![earlier, first[0].clone(), second[0].clone()]);
         buffer(&mut merged, 1, vec![first[1].clone(), second[1].clone()]);

@@ -35,7 +35,8 @@ pub async fn compute(
     let installed = catalog.views.get(view);
     let installed = installed.ok_or_else(|| ctx.control.missing("view", view))?;
     let replies = loop {
-        let (routed, mut queries) = (ctx.control.current(), Vec::new());
+        let routed = ctx.control.current();
+        let mut queries = Vec::new();
         for group in routed.slots.groups(installed.span) {
             let bounds = Bounds::fresh(Consistency::Local).with_load_of(installed, group);
             queries.push((
@@ -143,7 +144,8 @@ fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
         reason = "1% of a list's length"
     )]
     let tail = (numbers.len() as f64 * TAIL_FRACTION) as usize;
-    let (low, high) = (numbers[tail].0, numbers[numbers.len() - 1 - tail].0);
+    let low = numbers[tail].0;
+    let high = numbers[numbers.len() - 1 - tail].0;
     if low >= high {
         let rows = numbers.iter().map(|(_, rows)| rows).sum();
         return vec![Bin {

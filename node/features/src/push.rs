@@ -326,7 +326,9 @@ pub fn commit<'a>(
             let (summary, failure) = write.commit(ctx, caller, &id).await;
             return outcome(summary, failure, &id);
         };
-        let (ctx, mut writer, deadline) = (ctx.clone(), caller.clone(), caller.deadline);
+        let ctx = ctx.clone();
+        let mut writer = caller.clone();
+        let deadline = caller.deadline;
         // A short client deadline must not stop the write between two views.
         writer.deadline = deadline.max(Instant::now() + DEADLINE_DEFAULT);
         let written = run_to_completion(async move {
@@ -362,7 +364,8 @@ pub async fn commit_each(
         lacks_key.push(write.lacks_key.take());
         commits.push(write.commit(ctx, caller, id));
     }
-    let (mut summaries, mut first_error) = (Vec::with_capacity(commits.len()), None);
+    let mut summaries = Vec::with_capacity(commits.len());
+    let mut first_error = None;
     for (summary, failure) in join_all(commits).await {
         summaries.push(summary);
         first_error = first_error.or(failure);

@@ -40,7 +40,8 @@ pub(crate) fn check_online(
     now: Timestamp,
 ) -> Result<(), Failure> {
     let since = plan.views.iter().filter_map(|read| {
-        let (view, lookback) = (&read.view, lookback_micros(read));
+        let view = &read.view;
+        let lookback = lookback_micros(read);
         let expired = view
             .definition
             .retention_micros
@@ -73,10 +74,8 @@ fn check_times(
 /// Defaults a training set's start to the earliest time for which all views have their rows.
 pub fn set_default_start(spine: &mut Spine, plan: &ServicePlan, schemas: &Schemas, now: Timestamp) {
     let declared = schemas.values().filter_map(|view| {
-        let (lookback, retention) = (
-            view.definition.lookback_micros()?,
-            view.definition.retention_micros?,
-        );
+        let lookback = view.definition.lookback_micros()?;
+        let retention = view.definition.retention_micros?;
         Some(now.plus_micros(lookback - retention))
     });
     if let Spine::View { from, .. } = spine

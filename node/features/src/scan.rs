@@ -134,7 +134,8 @@ impl Scan {
     }
 
     async fn next_page(&mut self) -> Result<Option<Vec<SpineRow>>, Failure> {
-        let (ctx, caller) = (&self.ctx, &self.caller.attempt());
+        let ctx = &self.ctx;
+        let caller = &self.caller.attempt();
         if let Some(versions) = &mut self.versions {
             return versions.next(ctx, caller, &self.view, &self.page).await;
         }
@@ -166,7 +167,8 @@ impl Scan {
             DataType::Vector(length) => usize::from(*length) * size_of::<f32>(),
             _ => 0,
         });
-        let (mut bytes, row_bytes_min) = (0, vector_bytes.sum::<usize>());
+        let mut bytes = 0;
+        let row_bytes_min = vector_bytes.sum::<usize>();
         while let Some(mut row) = (bytes < TABLE_BYTES).then(|| self.rows.next()).flatten() {
             bytes += row.bytes().max(row_bytes_min);
             let values = mem::take(&mut row.values).into_iter().zip(&self.values);

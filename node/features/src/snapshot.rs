@@ -43,7 +43,8 @@ pub fn pin_with<'a>(
 ) -> BoxFuture<'a, Result<BTreeMap<GroupId, u64>, Failure>> {
     Box::pin(async move {
         loop {
-            let (catalog, mut groups) = (ctx.control.current(), BTreeSet::new());
+            let catalog = ctx.control.current();
+            let mut groups = BTreeSet::new();
             for root in &roots {
                 groups.extend(catalog.slots.family(*root));
             }
@@ -90,7 +91,8 @@ pub fn read<'a>(
         let bytes = memory::estimate_table(count, plan.names.len() + rows.names().len());
         caller.reserve(&ctx.memory.requests, READING, bytes)?;
         let mut vectors = Vectors::new(plan, &rows, 0..count)?;
-        let (pinned, table) = ((&**plan, indexes), (&rows, &read_times));
+        let pinned = (&**plan, indexes);
+        let table = (&rows, &read_times);
         read_stages(ctx, caller, pinned, 0, table, &mut vectors).await?;
         let mut vectors = transform::apply(ctx, caller, plan, &read_times, count, vectors).await?;
         future::clear(plan, &read_times, count, ctx.clock.now(), &mut vectors);
@@ -113,7 +115,8 @@ pub(crate) async fn read_stages(
     let mut stage = first;
     while stage < plan.stages() {
         let catalog = ctx.groups.catalog_for(caller, indexes).await?;
-        let (mut destinations, mut queries) = (Vec::new(), Vec::new());
+        let mut destinations = Vec::new();
+        let mut queries = Vec::new();
         for reads in lookup::split_stage(plan, stage, rows, &*vectors, read_times, &catalog.slots)? {
             let Some(index) = catalog.slots.position(indexes, reads.group) else {
                 return Err(Failure::invalid(

@@ -87,7 +87,8 @@ pub async fn read_some(
     stream: &InstalledView,
     pending: &mut Vec<EntityKey>,
 ) -> Result<Vec<StreamEvent>, Failure> {
-    let (catalog, mut by_group) = (ctx.control.current(), BTreeMap::<GroupId, Vec<EntityKey>>::new());
+    let catalog = ctx.control.current();
+    let mut by_group = BTreeMap::<GroupId, Vec<EntityKey>>::new();
     for id in pending.drain(..) {
         by_group
             .entry(catalog.slots.group_of_entity(stream.span, &id))
@@ -136,7 +137,8 @@ pub async fn read_some(
 
 /// Gives views the versions that events have in the stream now.
 async fn derive(ctx: &Context, caller: &Caller, work: &Work<'_>) -> Result<Derived, Failure> {
-    let (mut catalog, mut backoff) = (ctx.control.current(), RETRY.backoff());
+    let mut catalog = ctx.control.current();
+    let mut backoff = RETRY.backoff();
     loop {
         let delay = backoff.next_delay();
         match derive_with(ctx, caller, &catalog, work).await {
@@ -228,7 +230,8 @@ async fn send(
         for concurrent in commands.chunks_mut(COMMANDS_IN_FLIGHT_MAX) {
             concurrent.sort_by_key(|(group, _)| *group);
         }
-        let (slots, mut proposals) = (&routing.slots, Vec::new());
+        let slots = &routing.slots;
+        let mut proposals = Vec::new();
         for (group, rows) in commands {
             proposals.push(async move {
                 let result = propose(ctx, caller, group, StreamCommand::Derive(Box::new(rows))).await;

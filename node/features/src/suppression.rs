@@ -39,7 +39,8 @@ pub async fn list(ctx: &Context, caller: &Caller) -> Result<ListFile, Failure> {
     if header(ctx, caller, GroupId::CONTROL).await?.is_none() {
         return Ok(ListFile::default());
     }
-    let (mut entries, fresh) = (BTreeMap::new(), Consistency::Linearizable);
+    let mut entries = BTreeMap::new();
+    let fresh = Consistency::Linearizable;
     let mut pages = ctx
         .groups
         .pages(caller, GroupId::CONTROL, FIRST_ENTRY, same_kind, fresh);
@@ -63,7 +64,8 @@ pub async fn replicate(ctx: &Context, caller: &Caller, roots: Vec<GroupId>) -> R
     let Some(SuppressionList { revision, .. }) = header(ctx, caller, GroupId::CONTROL).await? else {
         return Ok(());
     };
-    let (loaded, mut updates) = (OnceCell::new(), Vec::with_capacity(roots.len()));
+    let loaded = OnceCell::new();
+    let mut updates = Vec::with_capacity(roots.len());
     for root in roots {
         updates.push(update_family(ctx, caller, root, revision, &loaded));
     }
@@ -102,7 +104,8 @@ fn updates(all: &ListFile, known: Timestamp, revision: Timestamp) -> Vec<Suppres
     let entries = all.entries.iter().filter(|(_, entry)| entry.revision > known);
     let mut changed: Vec<(Digest, Suppression)> = entries.map(|(hash, entry)| (*hash, *entry)).collect();
     changed.sort_by_key(|(_, entry)| entry.revision);
-    let (mut commands, mut rest) = (Vec::new(), changed.as_slice());
+    let mut commands = Vec::new();
+    let mut rest = changed.as_slice();
     loop {
         let (batch, later) = rest.split_at(rest.len().min(SUPPRESSION_BATCH_MAX));
         let reached = later

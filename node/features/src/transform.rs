@@ -35,7 +35,9 @@ pub(super) async fn apply(
     let bytes = memory::string_bytes(vectors.columns.iter().flatten());
     let operations = size as u64 * (rows as u64 + bytes / OPERATION_BYTES);
     let now: Vec<Timestamp> = (0..rows).map(|row| read_times.at(row)).collect();
-    let (plan, caller, budget) = (Arc::clone(plan), caller.clone(), ctx.memory.requests.clone());
+    let plan = Arc::clone(plan);
+    let caller = caller.clone();
+    let budget = ctx.memory.requests.clone();
     let work = move || {
         for computed in &plan.computed {
             let column = compute_column(computed, &vectors.columns, &now, &caller)?;

@@ -197,7 +197,8 @@ pub(crate) async fn admit_to(
             return error.response();
         }
     };
-    let (method, streams) = (call.method.as_str(), call.streams);
+    let method = call.method.as_str();
+    let streams = call.streams;
     let (request_id, id_error) = match parse_request_id(request.headers()) {
         Ok(id) => (id, None),
         Err(failure) => (Uuid::new_v4(), call.writes().then_some(failure)),
@@ -216,7 +217,8 @@ pub(crate) async fn admit_to(
         .flatten()
         .unzip();
     caller.trace = trace;
-    let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
+    let deadline = caller.deadline;
+    let delivery = request.extensions().get::<Delivery>().cloned();
     let is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
     let is_allowed = is_allowed.and(await_keys(authorizer, &call, request.headers()).await);
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
@@ -243,7 +245,8 @@ pub(crate) async fn admit_to(
     let response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
     let mut response = audit::observe(authorizer, &call, &caller, presented.as_deref(), response);
     annotate(&admission, &caller, id, response.headers_mut());
-    let (code, seconds) = (code_of(&response), started.elapsed().as_secs_f64());
+    let code = code_of(&response);
+    let seconds = started.elapsed().as_secs_f64();
     let metrics = &admission.context.metrics;
     admission.outcomes.count(metrics, &call, &code, seconds);
     if let Some(hop) = hop {

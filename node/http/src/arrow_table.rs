@@ -89,7 +89,8 @@ pub fn packing_bytes(data_type: DataType, values: &[Value]) -> u64 {
 pub fn pack(
     columns: impl Iterator<Item = (String, Option<DataType>, Vec<Value>)>,
 ) -> Result<v1::Table, Failure> {
-    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut arrays = Vec::new();
     for (name, data_type, values) in columns {
         let array = match data_type {
             Some(data_type) => array(&name, data_type, &values)?,

@@ -56,7 +56,8 @@ pub async fn receive_within(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, Failure> {
-    let (budget, holder) = (budget.clone(), caller.clone());
+    let budget = budget.clone();
+    let holder = caller.clone();
     let reserve = move |bytes: u64| holder.reserve(&budget, RECEIVING, bytes);
     let content_length: usize = text(headers, &CONTENT_LENGTH).parse().unwrap_or(0);
     check_length(content_length)?;

@@ -69,7 +69,9 @@ pub async fn serve<C>(
                     let Some(permit) = limiter.try_acquire(source(&connection)) else {
                         continue;
                     };
-                    let (routes, open, stopping) = (routes.clone(), open.clone(), stopping.child_token());
+                    let routes = routes.clone();
+                    let open = open.clone();
+                    let stopping = stopping.child_token();
                     tokio::spawn(async move {
                         serve_connection(connection, routes, stopping).await;
                         drop((open, permit));
@@ -102,7 +104,8 @@ where
     let connect_info = connection.connect_info();
     let received = RequestQueue::default();
     let deliveries = DeliveryTracker::new(received.clone());
-    let (tracker, stop_signal) = (deliveries.clone(), stopping.clone());
+    let tracker = deliveries.clone();
+    let stop_signal = stopping.clone();
     let socket = Socket::new(connection);
     let output = socket.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -231,7 +231,8 @@ pub fn check_marks(
         }
         let unmarked = view.columns.iter().filter(|column| !column.pii);
         if let Some(column) = unmarked.into_iter().find(|column| is_hidden(&column.name)) {
-            let (view, column) = (&view.name, &column.name);
+            let view = &view.name;
+            let column = &column.name;
             let reason = format!(
                 "column `{column}` of view `{view}` has personal data: only users who may read column/{view}__{column} may \
                  declare it without `pii`"
@@ -248,7 +249,8 @@ pub fn check_services(services: &[FeatureService], pii_policy: &PiiPolicy) -> Re
     for service in services {
         let mut unmarked = service.request.iter().filter(|feature| !feature.pii);
         if let Some(feature) = unmarked.find(|it| pii_policy.hides_request(&service.name, &it.name)) {
-            let (service, feature) = (&service.name, &feature.name);
+            let service = &service.name;
+            let feature = &feature.name;
             let reason = format!(
                 "request feature `{feature}` of service `{service}` has personal data: only users who may read \
                  column/{service}__{feature} may declare it without `pii`"

@@ -94,7 +94,8 @@ pub fn counts<'a>(
         {
             return Ok(None);
         }
-        let (groups, keys) = (groups_of(ctx, caller, view).await?, [Key::LetterCounts(view.id)]);
+        let groups = groups_of(ctx, caller, view).await?;
+        let keys = [Key::LetterCounts(view.id)];
         let found = ctx
             .groups
             .get_in_groups(caller, &groups, &keys, Consistency::Linearizable)
@@ -112,7 +113,8 @@ pub(crate) async fn counts_by_view(
     ctx: &Context,
     caller: &Caller,
 ) -> Result<BTreeMap<String, LetterCounts>, Failure> {
-    let (catalog, mut totals) = (ctx.control.current(), BTreeMap::<String, LetterCounts>::new());
+    let catalog = ctx.control.current();
+    let mut totals = BTreeMap::<String, LetterCounts>::new();
     if catalog.version().lacks(ClusterFeature::DeadLetterDetails) {
         return Ok(totals);
     }
@@ -148,7 +150,8 @@ pub(crate) async fn receipts(
 ) -> Result<Vec<(usize, Receipt)>, Failure> {
     let now = ctx.clock.now();
     let keys: Vec<Key> = ids.iter().flat_map(|id| Receipt::keys(*id, now)).collect();
-    let (keys_per_id, mut receipts) = (keys.len() / ids.len().max(1), Vec::new());
+    let keys_per_id = keys.len() / ids.len().max(1);
+    let mut receipts = Vec::new();
     let groups = groups_of(ctx, caller, view).await?;
     let found = ctx
         .groups

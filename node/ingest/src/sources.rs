@@ -91,9 +91,8 @@ pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result
 
 /// Rejects file options that an older node would not know, or that do not apply to the source or to their column.
 fn check_conventions(context: &Context, source: &Source, view: &InstalledView) -> Result<(), Failure> {
-    let (options, invalid) = (file_options(source)?, |reason| {
-        Failure::invalid("file_options", reason)
-    });
+    let options = file_options(source)?;
+    let invalid = |reason| Failure::invalid("file_options", reason);
     let has_files = !source.is_topic() && source.options.sql.is_none();
     let mut given = source.options.file_options.keys();
     if let Some(name) = given.find(|name| !has_files && FormatOptions::KEYS.contains(&name.as_str())) {
@@ -144,7 +143,8 @@ pub(crate) async fn find(
     caller: &Caller,
     name: &str,
 ) -> Result<Option<SourceRecord>, Failure> {
-    let (group, key) = (context.groups.group_of_name(name), Key::Source(name.to_owned()));
+    let group = context.groups.group_of_name(name);
+    let key = Key::Source(name.to_owned());
     let record = context.groups.get(caller, group, key, Consistency::Linearizable);
     Ok(record.await?.and_then(|record| record.try_into().ok()))
 }

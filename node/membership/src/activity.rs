@@ -102,7 +102,9 @@ impl ProcessTimes {
             let ticks: f64 = fields.get(field - 3)?.parse().ok()?;
             Some(ticks / TICKS_PER_SECOND)
         };
-        let (user, system, started) = (seconds(14)?, seconds(15)?, seconds(22)?);
+        let user = seconds(14)?;
+        let system = seconds(15)?;
+        let started = seconds(22)?;
         let up: f64 = uptime.split_whitespace().next()?.parse().ok()?;
         Some(Self {
             uptime: (up - started).max(0.0),

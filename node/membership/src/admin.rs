@@ -192,7 +192,8 @@ pub(crate) fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failur
 
 /// Reads the control group's state with linearizable consistency, unless the caller allows stale state and there is no quorum.
 pub async fn fresh_catalog(context: &Context, caller: &Caller) -> Result<ControlState, Failure> {
-    let (groups, fresh) = (&context.groups, Consistency::Linearizable);
+    let groups = &context.groups;
+    let fresh = Consistency::Linearizable;
     let consistency = groups.choose_consistency(caller, GroupId::CONTROL, fresh).await?;
     let read = groups.view(GroupId::CONTROL, consistency, caller.deadline);
     let (view, point) = read.await?;

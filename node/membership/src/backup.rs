@@ -108,7 +108,8 @@ pub async fn export_local_group(
     caller: &Caller,
     request: v1::BackupGroupRequest,
 ) -> Result<Parts, Failure> {
-    let (host, group) = (context.groups.host(), GroupId::new(request.group));
+    let host = context.groups.host();
+    let group = GroupId::new(request.group);
     let deadline = caller.deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
     let point = host.read(group, Consistency::Linearizable, deadline).await?;
     let state = context.groups.statedb().group(group);
@@ -259,7 +260,8 @@ impl Source {
 
     /// Sends the names of the files that records refer to, each once. False if the caller has closed the stream.
     fn send_names(&self, parts: &Sender) -> Result<bool, Failure> {
-        let (mut sent, mut is_open) = (BTreeSet::<Digest>::new(), true);
+        let mut sent = BTreeSet::<Digest>::new();
+        let mut is_open = true;
         self.view.scan(&Key::Clock, &mut |key, record| {
             for artifact in files::referenced_by(&record) {
                 if is_open && sent.insert(artifact.digest) {

@@ -51,7 +51,8 @@ impl Membership {
             return;
         }
         let mut task = self.context.periodic("clocks", POLL_INTERVAL);
-        let (mut was_skewed, mut round) = (false, 0);
+        let mut was_skewed = false;
+        let mut round = 0;
         let mut leased_until = None;
         loop {
             task.tick().await;
@@ -79,7 +80,9 @@ impl Membership {
             let skew = clock.assessment();
             let skewed = skew.is_suspect();
             self.context.metrics.clocks.update(&clock.offsets(), skewed);
-            let (ahead_micros, differing, heard) = (skew.ahead_micros, skew.differing, skew.peers);
+            let ahead_micros = skew.ahead_micros;
+            let differing = skew.differing;
+            let heard = skew.peers;
             match (was_skewed, skewed) {
                 (false, true) => {
                     tracing::error!(

@@ -54,11 +54,9 @@ pub async fn move_replica(
     caller: &Caller,
     request: v1::MoveReplicaRequest,
 ) -> Result<v1::GroupDetail, Failure> {
-    let (group, from, to) = (
-        GroupId::new(request.group),
-        parse_node_id(&request.from, "from")?,
-        parse_node_id(&request.to, "to")?,
-    );
+    let group = GroupId::new(request.group);
+    let from = parse_node_id(&request.from, "from")?;
+    let to = parse_node_id(&request.to, "to")?;
     let catalog = fresh_catalog(context, caller).await?;
     let current = placement_of(&catalog, group)?;
     if !current.contains(from) {
@@ -108,7 +106,8 @@ pub async fn transfer_leader(
     caller: &Caller,
     request: v1::TransferLeaderRequest,
 ) -> Result<v1::GroupDetail, Failure> {
-    let (group, to) = (GroupId::new(request.group), parse_node_id(&request.to, "to")?);
+    let group = GroupId::new(request.group);
+    let to = parse_node_id(&request.to, "to")?;
     let catalog = fresh_catalog(context, caller).await?;
     let current = placement_of(&catalog, group)?;
     if !current.voters.contains(&to) {

@@ -184,7 +184,8 @@ pub fn persist_seeds(
                 .values()
                 .filter(|node| node.state != NodeState::Removed && node.id != identity.node_id);
             let seeds: Vec<Peer> = others.map(peer_of).collect();
-            let (version, seeds_changed) = (catalog.version(), !seeds.is_empty() && seeds != identity.seeds);
+            let version = catalog.version();
+            let seeds_changed = !seeds.is_empty() && seeds != identity.seeds;
             // After a power failure or a rebuild, the copy may be from before authentication was enabled.
             let was_on = identity.authentication && !is_caught_up;
             let authentication = was_on || catalog.access.settings.authentication;
@@ -201,7 +202,8 @@ pub fn persist_seeds(
                     identity.seeds = seeds;
                 }
                 identity.cluster_version = version.max(identity.cluster_version);
-                let (data, identity) = (Arc::clone(&data), identity.clone());
+                let data = Arc::clone(&data);
+                let identity = identity.clone();
                 let store = move || {
                     if former.is_empty() {
                         data.store(&identity)
@@ -253,7 +255,8 @@ impl Membership {
     }
 
     async fn announce_with_retry(&self) {
-        let (mut backoff, mut has_warned) = (RETRY.backoff(), false);
+        let mut backoff = RETRY.backoff();
+        let mut has_warned = false;
         while let Err(failure) = self.announce_once().await {
             let reason = chain(&failure);
             if matches!(failure, Failure::Rejected(_)) && !replace(&mut has_warned, true) {

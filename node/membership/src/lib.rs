@@ -134,7 +134,8 @@ impl Membership {
     {
         let this = self.clone();
         root.run(name, move || {
-            let (this, pass) = (this.clone(), pass.clone());
+            let this = this.clone();
+            let pass = pass.clone();
             async move {
                 let mut task = this
                     .context

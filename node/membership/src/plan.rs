@@ -62,10 +62,8 @@ impl Membership {
                 NodeState::Decommissioning | NodeState::Removed => continue,
             };
             tracing::info!(node = %node.id, state = %next, "a serve-only node is dead");
-            let (caller, command) = (
-                Caller::internal("placement"),
-                Command::SetNodeState(node.id, next),
-            );
+            let caller = Caller::internal("placement");
+            let command = Command::SetNodeState(node.id, next);
             self.context
                 .groups
                 .propose_unique(&caller, GroupId::CONTROL, command)
@@ -91,7 +89,8 @@ impl Membership {
         if is_solved {
             return Ok(());
         }
-        let (input, from) = (problem.clone(), before.clone());
+        let input = problem.clone();
+        let from = before.clone();
         let splitting: Vec<GroupId> = catalog.slots.pending.keys().copied().collect();
         let planning = move || place_around_splits(&input, from, &splitting);
         let after = self.context.compute.run_now(planning).await;

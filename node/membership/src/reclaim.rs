@@ -54,7 +54,8 @@ pub(crate) async fn run(context: Context) {
 }
 
 async fn reclaim_if_due(context: &Context, group: GroupId, deleted: Deleted) -> Result<(), Failure> {
-    let (state, (_, is_full)) = (context.groups.statedb().group(group), context.disks.local());
+    let state = context.groups.statedb().group(group);
+    let (_, is_full) = context.disks.local();
     if !is_full && deleted.at.plus_micros(QUIET_MICROS) > context.clock.now() {
         return Ok(());
     }
@@ -66,7 +67,8 @@ async fn reclaim_if_due(context: &Context, group: GroupId, deleted: Deleted) -> 
     if is_full || is_copied {
         reclaim_log(context, group, deleted).await?;
     }
-    let (bytes, unreclaimed) = (state.bytes_in_files(), state.unreclaimed_bytes()?);
+    let bytes = state.bytes_in_files();
+    let unreclaimed = state.unreclaimed_bytes()?;
     if is_full || bytes <= SMALL_GROUP_BYTES || unreclaimed >= bytes / DELETED_FRACTION {
         reclaim_state(context, group).await?;
     }
@@ -90,10 +92,8 @@ async fn reclaim_state(context: &Context, group: GroupId) -> Result<(), Failure>
     }
     context.disks.refresh();
     // A compaction writes the remaining data before it deletes the old files.
-    let (needed, free) = (
-        state.bytes_in_files().saturating_sub(unreclaimed),
-        context.disks.local().0.free,
-    );
+    let needed = state.bytes_in_files().saturating_sub(unreclaimed);
+    let free = context.disks.local().0.free;
     if needed > free {
         let state = format!("too large to compact with {free} bytes free");
         return Err(wrong_state(
@@ -137,14 +137,16 @@ pub(crate) fn reclaimable_bytes(context: &Context) -> u64 {
 /// Reclaims all of this node's space, and returns the number of bytes.
 pub fn reclaim_local(context: &Context) -> BoxFuture<'_, Result<u64, Failure>> {
     Box::pin(async move {
-        let (host, deadline) = (context.groups.host(), Instant::now() + CATCH_UP_TIMEOUT);
+        let host = context.groups.host();
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let reads = host
             .group_ids()
             .into_iter()
             .map(|it| host.read(it, Consistency::Linearizable, deadline));
         // A replica without a quorum reclaims what it has applied.
         join_all(reads).await;
-        let (mut freed, mut result) = (0, Ok(()));
+        let mut freed = 0;
+        let mut result = Ok(());
         for (group, deleted) in deletions(context) {
             let state = context.groups.statedb().group(group);
             let size = || state.bytes_in_files() + host.log_bytes_through(group, u64::MAX);
@@ -166,10 +168,8 @@ pub fn reclaim<'a>(
     Box::pin(async move {
         let catalog = fresh_catalog(context, caller).await?;
         if catalog.version().lacks(ClusterFeature::Reclaim) {
-            let (version, hint) = (
-                catalog.version().to_string(),
-                "finish the upgrade with `covey upgrade finalize`",
-            );
+            let version = catalog.version().to_string();
+            let hint = "finish the upgrade with `covey upgrade finalize`";
             return Err(wrong_state("cluster version", &version, "too old to reclaim space", hint).into());
         }
         let views = catalog.views.iter().filter(|_| !request.keep_dropped);

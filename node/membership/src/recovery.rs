@@ -69,7 +69,8 @@ impl Membership {
         request: v1::RecoverGroupsRequest,
     ) -> BoxFuture<'a, Result<v1::RecoveryPlan, Failure>> {
         Box::pin(async move {
-            let (context, order) = (&self.context, Order::parse(request)?);
+            let context = &self.context;
+            let order = Order::parse(request)?;
             let mut catalog = ControlState::clone(&context.control.current());
             let mut survey = order.check(context, &catalog).await?;
             let control = survey.lost.get(&GroupId::CONTROL).copied().flatten();

@@ -85,7 +85,8 @@ impl Reports {
     /// The desired number of members across all groups, and how many of them have caught up.
     pub fn progress(&self, placements: &BTreeMap<GroupId, Placement>) -> (u64, u64) {
         let leaders = self.leaders();
-        let (mut desired, mut caught_up) = (0, 0);
+        let mut desired = 0;
+        let mut caught_up = 0;
         for (group, placement) in placements {
             for node in placement.members() {
                 desired += 1;

@@ -55,7 +55,8 @@ pub(crate) async fn pending(
     reports: &Reports,
     namespace: &Namespace,
 ) -> Vec<String> {
-    let (name, regions) = (namespace.name.as_str(), &namespace.regions);
+    let name = namespace.name.as_str();
+    let regions = &namespace.regions;
     let mut reasons = Vec::new();
     for node in catalog.nodes.values() {
         if node.state == NodeState::Removed
@@ -99,7 +100,9 @@ async fn survey(
     namespace: &str,
     regions: &Regions,
 ) -> Result<Findings, Failure> {
-    let (groups, catalog, mut found) = (&context.groups, context.control.current(), Findings::default());
+    let groups = &context.groups;
+    let catalog = context.control.current();
+    let mut found = Findings::default();
     for group in groups.data_groups() {
         let is_own = catalog.namespace_of(group).is_some_and(|it| it.name == namespace);
         for from in Graph::data_keys() {

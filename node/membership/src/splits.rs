@@ -125,7 +125,8 @@ fn check_disk_space(reports: &Reports, group: GroupId) -> Result<(), Failure> {
             continue;
         };
         if machine.disk_full || machine.disk_free_bytes < replica.bytes {
-            let (bytes, free) = (replica.bytes, machine.disk_free_bytes);
+            let bytes = replica.bytes;
+            let free = machine.disk_free_bytes;
             let state =
                 format!("too large to split on node {node}: it has {bytes} bytes, and {free} are free");
             return Err(wrong_state(

@@ -218,7 +218,8 @@ impl AlertLoop {
         let mut changes: Vec<AlertCommand> = checked
             .flat_map(|(rule_state, violations)| self.evaluator.evaluate(rule_state, violations, now))
             .collect();
-        let (receivers, clock) = (&self.context.config.receivers, self.context.clock.now());
+        let receivers = &self.context.config.receivers;
+        let clock = self.context.clock.now();
         for rule_state in rules {
             let settled = self
                 .notifier
@@ -275,10 +276,8 @@ impl AlertLoop {
                 let Some(alert) = rule_state.raised.get_key_value(&notification.subject) else {
                     continue;
                 };
-                let (context, message) = (
-                    self.context.clone(),
-                    Message::new(&self.context, rule_state, alert),
-                );
+                let context = self.context.clone();
+                let message = Message::new(&self.context, rule_state, alert);
                 self.deliveries.spawn(async move {
                     let outcome = deliver(&context, &notification.receiver, &message).await;
                     (notification, outcome)

@@ -46,12 +46,14 @@ pub fn cluster_costs<'a>(
     visibility: &'a Visibility,
 ) -> BoxFuture<'a, Result<v1::GetCostsReply, Failure>> {
     Box::pin(async move {
-        let (catalog, caller) = (context.control.current(), &caller.clone().for_listing());
+        let catalog = context.control.current();
+        let caller = &caller.clone().for_listing();
         let nodes = catalog.nodes.values();
         let nodes = nodes.filter(|node| node.state != NodeState::Removed);
         let queries = nodes.map(|node| query_node(context, caller, node.id));
         let (reports, files) = join(join_all(queries), files(context, caller, visibility)).await;
-        let (files, now) = (files?, context.clock.now());
+        let files = files?;
+        let now = context.clock.now();
         let stored = stored_usage(context, caller).await?;
         let bill = Bill {
             catalog: &catalog,
@@ -66,11 +68,9 @@ pub fn cluster_costs<'a>(
 
 /// The stored usage of all views, and of the models in the groups that the request lists.
 async fn stored_usage(context: &Context, caller: &Caller) -> Result<BTreeMap<Key, Usage>, Failure> {
-    let (groups, from, fresh) = (
-        &context.groups,
-        Key::Usage(String::new()),
-        Consistency::Linearizable,
-    );
+    let groups = &context.groups;
+    let from = Key::Usage(String::new());
+    let fresh = Consistency::Linearizable;
     // Nodes of earlier releases cannot decode the key.
     if context
         .control
@@ -106,7 +106,8 @@ pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
         Some(_) => v1::Weighing::Whole,
     };
     let sizes = sizes.unwrap_or_default();
-    let (node_activity, spending) = (activity::collect_local(context), &context.metrics.usage);
+    let node_activity = activity::collect_local(context);
+    let spending = &context.metrics.usage;
     let active = node_activity
         .deployments
         .into_iter()
@@ -146,7 +147,8 @@ async fn query_node(
 
 /// Measures storage in a low-priority job.
 async fn measure_storage(context: &Context) -> Option<StateUsage> {
-    let (state, until) = (context.groups.statedb().clone(), Instant::now() + MEASURE_TIMEOUT);
+    let state = context.groups.statedb().clone();
+    let until = Instant::now() + MEASURE_TIMEOUT;
     let work = move || state.estimate_usage(SAMPLE_KEYS, &|| Instant::now() < until);
     let measured = timeout_at(until, context.compute.run(work)).await.ok()?;
     measured

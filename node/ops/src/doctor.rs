@@ -89,7 +89,8 @@ pub fn examine<'a>(
         {
             facts.artifacts = health;
         }
-        let (node, degraded) = (context.groups.node(), context.groups.degraded());
+        let node = context.groups.node();
+        let degraded = context.groups.degraded();
         let is_isolated = degraded.is_some_and(|it| it.is_isolated);
         let local_state = is_local_state.then(|| quorum::examine(node, is_isolated));
         Ok(local_state

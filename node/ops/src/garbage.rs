@@ -89,7 +89,8 @@ async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<usize, Fa
 
 /// Removes the chunks that a record marks as garbage and that nothing else needs.
 pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure> {
-    let (mut candidates, now) = (ChunkTimes::new(), SystemTime::now());
+    let mut candidates = ChunkTimes::new();
+    let now = SystemTime::now();
     let kinds = [Key::Dataset(String::new(), 0), Key::Job(String::new())];
     for_each_record(ctx, caller, &kinds, |record| {
         collect_garbage(record, now, &mut candidates)
@@ -274,7 +275,8 @@ mod tests {
 
     /// The files that are removed two days later, if all were last written at `stored`.
     fn removed(jobs: &[Job], stored: u64) -> Vec<&'static str> {
-        let (mut candidates, now) = (ChunkTimes::new(), at(200_000));
+        let mut candidates = ChunkTimes::new();
+        let now = at(200_000);
         let records: Vec<Record> = jobs.iter().cloned().map(Record::from).collect();
         for record in &records {
             collect_garbage(record, now, &mut candidates).unwrap();

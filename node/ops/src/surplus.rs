@@ -56,7 +56,8 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
             interval if interval.is_zero() => INTERVAL_MAX,
             interval => interval.min(INTERVAL_MAX),
         };
-        let (mut changes, mut due) = (ctx.control.changes(), Instant::now() + interval);
+        let mut changes = ctx.control.changes();
+        let mut due = Instant::now() + interval;
         loop {
             let is_vacated = eviction::advance(&ctx).await.unwrap_or_else(|failure| {
                 tracing::debug!(%failure, "data of restricted namespaces not removed yet");

@@ -130,7 +130,8 @@ pub async fn import(
     caller: &Caller,
     import: Import,
 ) -> Result<(ModelVersion, Vec<String>), Failure> {
-    let (model, alias) = (import.model.clone(), import.alias.clone());
+    let model = import.model.clone();
+    let alias = import.alias.clone();
     let spec = prepare(context, caller, import).await?;
     let mut warnings = Vec::new();
     if let Some(alias) = &alias {
@@ -240,7 +241,8 @@ async fn read_file(context: &Context, caller: &Caller, file: &Artifact) -> Resul
     let limit = caller.remaining().min(READ_TIMEOUT);
     let scorer = context.background.run(&name, limit, read).await??;
     if scorer.is_python() && file.name != python::DESCRIPTION_FILE {
-        let (given, required) = (&file.name, python::DESCRIPTION_FILE);
+        let given = &file.name;
+        let required = python::DESCRIPTION_FILE;
         let reason = format!("`{given}` describes a Python model, so it must be named `{required}`");
         return Err(Failure::invalid("file", reason));
     }

@@ -130,7 +130,8 @@ pub fn row_errors(spec: &VersionSpec, rows: &TableRows) -> Result<Vec<Option<Fai
     let mut faults: Vec<Option<Failure>> = (0..rows.len()).map(|_| None).collect();
     let mut vectors: Vec<&str> = Vec::new();
     for (index, field) in spec.signature.iter().enumerate() {
-        let (input, vector) = ((field.name.as_str(), spec.input_type(field)), field.feature());
+        let input = (field.name.as_str(), spec.input_type(field));
+        let vector = field.feature();
         let (values, components) = match source(spec, index, field, rows)? {
             Source::Omitted(_) | Source::Constant(..) => continue,
             Source::Column(values) => (values, None),
@@ -186,7 +187,8 @@ impl<'a> VectorInput<'a> {
                 return Ok(numbers);
             }
         }
-        let (name, data_type) = (self.name, DataType::Vector(self.dimension));
+        let name = self.name;
+        let data_type = DataType::Vector(self.dimension);
         match value.provided_as(data_type) {
             Ok(Value::Vector(vector)) => Ok(vector.numbers().map(f64::from).collect()),
             Ok(_) => Ok(Vec::new()),

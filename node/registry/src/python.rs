@@ -53,7 +53,8 @@ pub(crate) fn worker(context: &Context, arguments: &[&str]) -> Result<Invocation
     let environments = std::path::absolute(context.config.store_path(ENVIRONMENTS_DIR));
     let environments =
         environments.map_err(|error| Failure::internal("locating the Python environments", error))?;
-    let (python, environments) = (python.display().to_string(), environments.display().to_string());
+    let python = python.display().to_string();
+    let environments = environments.display().to_string();
     let command = [python.as_str(), "-m", "covey.runtime", environments.as_str()];
     // Each library's thread pool would otherwise claim every CPU, and memory for each thread.
     let pools = ["OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"];
@@ -103,10 +104,8 @@ struct Converted {
 
 /// Replaces the model's own input names with the given ones.
 fn rename_inputs(typed: &mut TypedSignature, own: &[String], given: Vec<String>) {
-    let (types, optional) = (
-        std::mem::take(&mut typed.inputs),
-        std::mem::take(&mut typed.optional_inputs),
-    );
+    let types = std::mem::take(&mut typed.inputs);
+    let optional = std::mem::take(&mut typed.optional_inputs);
     for (own, given) in own.iter().zip(given) {
         typed.inputs.extend(types.get(own).map(|it| (given.clone(), *it)));
         typed
@@ -140,10 +139,8 @@ pub async fn prepare_mlflow(
     let what = format!("converting model `{}`", import.model);
     let ended = tokio::time::timeout_at(caller.deadline, run_to_end(&what, &invocation, &workdir)).await;
     let ended = ended.map_err(|_| Failure::DeadlineExceeded { what: what.clone() })??;
-    let (directory, artifacts) = (
-        workdir.files().join(CONVERTED_DIR),
-        context.artifacts.of(&import.model),
-    );
+    let directory = workdir.files().join(CONVERTED_DIR);
+    let artifacts = context.artifacts.of(&import.model);
     let result = tokio::fs::read(directory.join("result.json")).await;
     let result = result.map_err(|_| Failure::invalid("model", format!("the conversion failed; {ended}")))?;
     let converted: Converted =

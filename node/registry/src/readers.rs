@@ -84,7 +84,8 @@ pub fn deny(context: &Context, deployment: &str, read: &ColumnRead, cause: &str)
         // It may have been granted while this node was down.
         return Failure::unavailable("the list of grants");
     }
-    let (view, project) = (&read.column.object, read.project(deployment));
+    let view = &read.column.object;
+    let project = read.project(deployment);
     let reason = format!(
         "{} may not use {}, which has personal data: {cause}, and its `model_readers` do not include project `{project}`; \
          a user who may read the column can run `covey feature grant {} {} --to {project} --project {}`",

@@ -61,7 +61,8 @@ impl ExpectedOutputs {
     /// Reads the rows of a version with these inputs and typed columns.
     pub async fn read(&self, context: &Context, spec: &VersionSpec) -> Result<ExpectedRows, Failure> {
         check_size(self.file.bytes)?;
-        let (bytes, spec) = (context.artifacts.load(&self.file).await?, spec.clone());
+        let bytes = context.artifacts.load(&self.file).await?;
+        let spec = spec.clone();
         context
             .compute
             .run(move || ExpectedRows::read(bytes, &spec))
@@ -157,9 +158,11 @@ fn compare(
             largest = largest.max(difference);
         }
         // Votes tie exactly, and rounding must not decide the label then.
-        let (label, expected_label) = (argmax(served) as usize, argmax(&expected) as usize);
+        let label = argmax(served) as usize;
+        let expected_label = argmax(&expected) as usize;
         if classes.len() == width && label != expected_label && expected[label] >= expected[expected_label] {
-            let (label, expected) = (&classes[label], &classes[expected_label]);
+            let label = &classes[label];
+            let expected = &classes[expected_label];
             return Err(invalid(format!(
                 "row {row}: the label is `{label}`, but the original returns `{expected}`"
             )));

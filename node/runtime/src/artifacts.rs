@@ -216,7 +216,8 @@ impl Artifacts {
                     Ok(bytes) => {
                         *self.last_source.lock().unwrap_or_else(PoisonError::into_inner) = node;
                         if self.may_cache() {
-                            let (store, chunk) = (self.store.clone(), bytes.clone());
+                            let store = self.store.clone();
+                            let chunk = bytes.clone();
                             blocking(move || store.cache(&chunk)).await?;
                         }
                         return Ok(bytes);
@@ -380,7 +381,8 @@ where
 /// Checks that a manifest can belong to a stored file: its size is within the limit, and it has exactly as many chunks as its
 /// size needs. Otherwise a small manifest could make the node read one chunk any number of times.
 fn check_size(artifact: &Artifact, bytes_max: u64) -> Result<(), Failure> {
-    let (bytes, chunks) = (artifact.bytes, artifact.chunks.len() as u64);
+    let bytes = artifact.bytes;
+    let chunks = artifact.chunks.len() as u64;
     if bytes > bytes_max {
         let reason = format!("`{}` has {bytes} bytes, more than {bytes_max}", artifact.name);
         return Err(Failure::invalid("artifact.bytes", reason));

@@ -447,8 +447,10 @@ mod tests {
 
     #[test]
     fn errors_have_the_request_id_once_whether_or_not_its_span_is_enabled() {
-        let (caller, log) = (Caller::internal("ada"), CapturedLog::default());
-        let (id, writer) = (format!("{:032x}", caller.request_id), log.clone());
+        let caller = Caller::internal("ada");
+        let log = CapturedLog::default();
+        let id = format!("{:032x}", caller.request_id);
+        let writer = log.clone();
         let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
         tracing::subscriber::with_default(subscriber.finish(), || {
             let fail = || caller.log_span().in_scope(|| tracing::error!("failed"));

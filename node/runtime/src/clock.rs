@@ -88,7 +88,8 @@ impl Clock {
         }
         let (now, assessment) = self.assess();
         if assessment.is_suspect() {
-            let (node, limit) = (self.shared.node, self.shared.limit);
+            let node = self.shared.node;
+            let limit = self.shared.limit;
             return Err(Skew::Suspect {
                 node,
                 judgement: assessment,

@@ -158,7 +158,8 @@ impl Config {
     pub fn resolve(options: Options) -> Result<Self, Failure> {
         let options = options.with_file()?;
         let issuers = options.issuers()?;
-        let (data_dir, files) = (options.data_dir(), options.certificate_files());
+        let data_dir = options.data_dir();
+        let files = options.certificate_files();
         let api_listen = options.api_listen.unwrap_or(([127, 0, 0, 1], API_PORT).into());
         let peer_listen = options.peer_listen.unwrap_or(([127, 0, 0, 1], PEER_PORT).into());
         let min_version = if options.allow_tls12 { MinTlsVersion::Tls12 } else { MinTlsVersion::Tls13 };
@@ -213,19 +214,22 @@ impl Config {
     fn validate(&self) -> Result<(), Failure> {
         self.validate_addresses()?;
         if self.dead_after < DEAD_AFTER_MIN {
-            let (given, min) = (self.dead_after.as_secs(), DEAD_AFTER_MIN.as_secs());
+            let given = self.dead_after.as_secs();
+            let min = DEAD_AFTER_MIN.as_secs();
             let reason =
                 format!("{given} s is shorter than an election and a restart may take; use at least {min} s");
             return Err(Failure::invalid("dead-after", reason));
         }
         if self.max_clock_skew < MAX_CLOCK_SKEW_MIN {
-            let (given, min) = (self.max_clock_skew.as_millis(), MAX_CLOCK_SKEW_MIN.as_millis());
+            let given = self.max_clock_skew.as_millis();
+            let min = MAX_CLOCK_SKEW_MIN.as_millis();
             let reason =
                 format!("{given} ms is less than synchronized clocks may differ; use at least {min} ms");
             return Err(Failure::invalid("max-clock-skew", reason));
         }
         if !DISK_FULL_AT_RANGE.contains(&self.disk_full_at) {
-            let (min, max) = (DISK_FULL_AT_RANGE.start(), DISK_FULL_AT_RANGE.end());
+            let min = DISK_FULL_AT_RANGE.start();
+            let max = DISK_FULL_AT_RANGE.end();
             let reason = format!("`{}` is not a percentage from {min} to {max}", self.disk_full_at);
             return Err(Failure::invalid("disk-full-at", reason));
         }
@@ -239,7 +243,8 @@ impl Config {
         if let Some(every) = self.snapshot_every
             && !SNAPSHOT_EVERY_RANGE.contains(&every)
         {
-            let (min, max) = (SNAPSHOT_EVERY_RANGE.start(), SNAPSHOT_EVERY_RANGE.end());
+            let min = SNAPSHOT_EVERY_RANGE.start();
+            let max = SNAPSHOT_EVERY_RANGE.end();
             let reason = format!("`{every}` is not a number from {min} to {max}");
             return Err(Failure::invalid("snapshot-every", reason));
         }

@@ -121,7 +121,8 @@ impl DataDir {
         let versioned: Option<VersionHeader> = self.read(IDENTITY)?;
         let version = versioned.map_or(ClusterVersion::V1, |versioned| versioned.cluster_version);
         if version > ClusterVersion::CURRENT {
-            let (display_path, supported) = (self.path.display(), ClusterVersion::CURRENT);
+            let display_path = self.path.display();
+            let supported = ClusterVersion::CURRENT;
             bail!(
                 "`{display_path}` belongs to a cluster at version {version}, and this binary supports versions up to {supported}: \
                  start a newer release"

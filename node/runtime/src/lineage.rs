@@ -180,10 +180,8 @@ async fn of_deleted(context: &Context, caller: &Caller, model: &str) -> Result<O
     if context.control.current().version().lacks(ClusterFeature::Lineage) {
         return Ok(None);
     }
-    let (group, key) = (
-        context.groups.group_of_name(model),
-        Key::DeletedVersions(model.to_owned()),
-    );
+    let group = context.groups.group_of_name(model);
+    let key = Key::DeletedVersions(model.to_owned());
     let record = context
         .groups
         .get(caller, group, key, Consistency::Linearizable)

@@ -267,7 +267,8 @@ mod tests {
             responded: nodes.iter().copied().collect(),
             ..HeartbeatRound::default()
         };
-        let (both, one) = (responded(&[N1, N2]), responded(&[N1]));
+        let both = responded(&[N1, N2]);
+        let one = responded(&[N1]);
         tracker.record(&both, &[N1, N2], start);
         let dead_after = Duration::from_secs(60);
         for (second, silent, dead) in [(4, false, false), (10, true, false), (61, true, true)] {

@@ -59,7 +59,8 @@ impl Memory {
 
     /// The current usage of every pool.
     pub fn pool_usage(&self) -> Vec<PoolUsage> {
-        let (log, state) = (self.raftdb.memory(), self.statedb.memory());
+        let log = self.raftdb.memory();
+        let state = self.statedb.memory();
         let used = |name: &str| match name {
             "requests" => Some(self.requests.used()),
             "jobs" => Some(self.jobs.used()),

@@ -215,7 +215,8 @@ impl Metrics {
 
     /// Like [`Self::text`], without the series of objects that are not listed.
     pub fn listed_text(&self, is_listed: impl Fn(ObjectKind, &str) -> bool) -> Result<String, Failure> {
-        let (mut families, mut bytes) = (self.registry.gather(), Vec::new());
+        let mut families = self.registry.gather();
+        let mut bytes = Vec::new();
         families.extend(self.signals.families().map_err(metrics_error)?);
         objects::retain_listed(&mut families, is_listed);
         families.sort_by(|one, other| one.name().cmp(other.name()));

@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn lease_excludes_others_until_its_own_release_or_expiry() {
-        let (mut leases, now) = (Leases::default(), Instant::now());
+        let mut leases = Leases::default();
+        let now = Instant::now();
         let expired = leases.acquire("ads", now).unwrap();
         assert_eq!(leases.acquire("ads", now + CHANGE_TIMEOUT), None);
         assert!(leases.acquire("risk", now).is_some());

@@ -128,7 +128,8 @@ impl Periodic {
         if self.is_delayed {
             self.postpone(self.period);
         }
-        let (since, last_success) = (Instant::now(), self.last_success);
+        let since = Instant::now();
+        let last_success = self.last_success;
         if has_succeeded {
             self.last_success = Some(since);
             self.health.lock().remove(self.name);

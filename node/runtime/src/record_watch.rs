@@ -133,7 +133,8 @@ async fn run(
         while let Ok(waiter) = added.try_recv() {
             waiters.added.push(waiter);
         }
-        let (started, is_local) = (Instant::now(), groups.serves(group, Consistency::Local));
+        let started = Instant::now();
+        let is_local = groups.serves(group, Consistency::Local);
         let mut applied = groups
             .applied(group)
             .filter(|it| is_local && it.has_changed().is_ok());
@@ -142,7 +143,8 @@ async fn run(
         let keys: Vec<Key> = due.iter().map(|waiter| waiter.key.clone()).collect();
         let records = read(&groups, group, &keys).await;
         waiters.compare(due, records);
-        let (is_watched, expires) = (!waiters.unchanged.is_empty(), waiters.expires);
+        let is_watched = !waiters.unchanged.is_empty();
+        let expires = waiters.expires;
         let has_entries = OptionFuture::from(applied.map(|mut it| async move { it.changed().await }));
         tokio::select! {
             waiter = added.recv() => match waiter {
@@ -192,7 +194,8 @@ mod tests {
 
     /// Runs a pass in which only the record `existing` exists, and returns the number of records read.
     fn pass(waiters: &mut Waiters, index: Option<u64>, now: Instant, existing: &str) -> usize {
-        let (due, existing) = (waiters.take_due(index, now), Key::View(existing.to_owned()));
+        let due = waiters.take_due(index, now);
+        let existing = Key::View(existing.to_owned());
         let records: Vec<_> = due
             .iter()
             .map(|it| (it.key == existing).then_some(Record::Marker))

@@ -153,7 +153,8 @@ impl ProgressGuard {
     pub fn set_stage(&self, stage: &str, done: u32, total: u32) {
         self.update(|entry| {
             stage.clone_into(&mut entry.progress.stage);
-            (entry.progress.done, entry.progress.total) = (done.into(), total.into());
+            entry.progress.done = done.into();
+            entry.progress.total = total.into();
         });
     }
 
@@ -172,7 +173,8 @@ impl Drop for ProgressGuard {
 
 /// Notifies the leader of a new job's group. If that fails, the leader finds the job at its next poll.
 pub fn wake_coordinator(context: &Context, job: &str) {
-    let (groups, group) = (&context.groups, context.groups.group_of_name(job));
+    let groups = &context.groups;
+    let group = context.groups.group_of_name(job);
     let leader = groups.leader(group);
     for node in leader.map_or_else(|| groups.members(group), |leader| vec![leader]) {
         if node == groups.node() {

@@ -21,12 +21,11 @@ pub fn last_due(schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
         let at = jiff::Timestamp::from_microsecond(at.micros()).ok()?;
         Some(at.to_zoned(zone.clone()).date())
     };
-    let (mut date, first) = (local(now)?, local(schedule.since)?);
+    let mut date = local(now)?;
+    let first = local(schedule.since)?;
     while date >= first {
-        let (month, day) = (
-            date.month().unsigned_abs().into(),
-            date.day().unsigned_abs().into(),
-        );
+        let month = date.month().unsigned_abs().into();
+        let day = date.day().unsigned_abs().into();
         let weekday = date.weekday().to_sunday_zero_offset().unsigned_abs().into();
         if cron.matches_day(month, day, weekday) {
             let at = |(hour, minute): (u32, u32)| {

@@ -208,7 +208,8 @@ impl ServicePlan {
         let mut sources = Vec::with_capacity(selected.len());
         for feature in selected {
             let position = known.iter().position(|name| name == feature).ok_or_else(|| {
-                let (view, known) = (&selection.view, quoted(&known));
+                let view = &selection.view;
+                let known = quoted(&known);
                 Failure::invalid(
                     "service",
                     format!("`{feature}` is not a feature of view `{view}`; known: {known}"),

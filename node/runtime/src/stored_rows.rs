@@ -126,7 +126,8 @@ impl StoredRows {
                     .to_owned(),
             }));
         }
-        (sum.rows, sum.is_estimate) = (sum.rows + rows, true);
+        sum.rows = sum.rows + rows;
+        sum.is_estimate = true;
         Ok(())
     }
 
@@ -148,7 +149,8 @@ pub fn project_rows<'a>(
     (now, consistency): (Timestamp, Consistency),
 ) -> BoxFuture<'a, Result<u64, Failure>> {
     Box::pin(async move {
-        let (prefix, mut rows) = (qualify(project, ""), 0_u64);
+        let prefix = qualify(project, "");
+        let mut rows = 0_u64;
         for (name, view) in catalog.views.range(prefix.clone()..) {
             if !name.starts_with(&prefix) {
                 break;
@@ -185,11 +187,13 @@ impl RowTotal {
         let mut counts = stream::iter(created)
             .map(|group| groups.scan_all(caller, group, from.clone(), same_named, Consistency::Local))
             .buffer_unordered(CONCURRENT_GROUPS_MAX);
-        let (mut rows, mut first_expiry) = (0_u64, Timestamp::MAX);
+        let mut rows = 0_u64;
+        let mut first_expiry = Timestamp::MAX;
         while let Some(group_counts) = counts.next().await {
             for count in group_counts? {
                 if let (Key::StoredRows(_, until), Record::Number(more)) = count {
-                    (rows, first_expiry) = (rows.saturating_add(more), first_expiry.min(until));
+                    rows = rows.saturating_add(more);
+                    first_expiry = first_expiry.min(until);
                 }
             }
         }

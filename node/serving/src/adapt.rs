@@ -165,7 +165,8 @@ fn name_columns(query: &PredictQuery, inputs: &[(String, DataType)]) -> Result<T
 
 /// Rejects a request with the wrong number of columns.
 fn check_count(query: &PredictQuery, expected: usize) -> Result<(), Failure> {
-    let (rows, actual) = (query.rows.len(), query.rows.columns().len());
+    let rows = query.rows.len();
+    let actual = query.rows.columns().len();
     if actual == expected {
         return Ok(());
     }

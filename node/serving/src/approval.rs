@@ -19,7 +19,8 @@ pub async fn approve(
     request: v1::ApproveDeploymentRequest,
 ) -> Result<(), Failure> {
     let mut change = DeploymentChange::try_from(request.change.unwrap_or_default())?;
-    let (catalog, name) = (context.control.current(), request.name);
+    let catalog = context.control.current();
+    let name = request.name;
     let record = catalog.deployments.get(&name);
     let record = record.ok_or_else(|| context.control.missing("deployment", &name))?;
     // The user who makes the change needs its PII columns; the approver does not.

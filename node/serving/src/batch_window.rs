@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn the_wait_ends_when_all_callers_are_back() {
-        let (mut window, now) = (BatchWindow::default(), Instant::now());
+        let mut window = BatchWindow::default();
+        let now = Instant::now();
         window.open(3, COST, now);
         assert_eq!(decide(&mut window, 1, now), Decision::StartWaiting(COST / 2));
         assert_eq!(decide(&mut window, 2, now), Decision::KeepWaiting);
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_single_caller_a_late_request_and_a_close_deadline_never_wait() {
-        let (mut window, now) = (BatchWindow::default(), Instant::now());
+        let mut window = BatchWindow::default();
+        let now = Instant::now();
         window.open(1, COST, now);
         assert_eq!(decide(&mut window, 1, now), Decision::Score);
         window.open(3, COST, now);
@@ -116,7 +118,8 @@ mod tests {
 
     #[test]
     fn waits_that_time_out_become_rare() {
-        let (mut window, now) = (BatchWindow::default(), Instant::now());
+        let mut window = BatchWindow::default();
+        let now = Instant::now();
         let waited = (0..200).filter(|_| {
             window.open(3, COST, now);
             let first = decide(&mut window, 1, now);

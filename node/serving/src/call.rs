@@ -93,7 +93,8 @@ pub(super) async fn score(
     requests
         .iter()
         .for_each(|inputs| warm_up::observe_rows(loaded, inputs));
-    let (mut first, mut executions) = (0, 1);
+    let mut first = 0;
+    let mut executions = 1;
     let scored = parts.into_iter().zip(requests).map(|(part, inputs)| {
         let rows = first..first + part.uncached().rows();
         first = rows.end;
@@ -198,7 +199,8 @@ async fn compute(
     rows: Arc<Frame>,
     call_timeout: CallTimeout<'_>,
 ) -> Result<(ModelScores, Duration), Failure> {
-    let (started, expected) = (Instant::now(), loaded.cost_model().estimate(rows.rows()));
+    let started = Instant::now();
+    let expected = loaded.cost_model().estimate(rows.rows());
     // An external model runs in its own process, so the call does not need a thread.
     let external = loaded.model.predict_external(&rows, call_timeout.deadline);
     let external = tokio::select! {
@@ -207,7 +209,8 @@ async fn compute(
         () = call_timeout.abandoned(expected) => return Err(abandoned_error(loaded, call_timeout.deadline)),
     };
     if let Some(scores) = external {
-        let (scores, elapsed) = (scores?, started.elapsed());
+        let scores = scores?;
+        let elapsed = started.elapsed();
         loaded.cost_model().record_call(rows.rows(), elapsed);
         loaded.account.record_time(elapsed);
         return Ok((scores, elapsed));
@@ -308,7 +311,8 @@ pub(super) fn predict(loaded: &LoadedVersion, rows: &Frame) -> Result<(ModelScor
     fail::fail_point!("serving::model");
     let scores = loaded.model.predict(rows)?;
     let elapsed = started.elapsed();
-    let (actual, expected) = (scores.predictions.len(), rows.rows());
+    let actual = scores.predictions.len();
+    let expected = rows.rows();
     if actual != expected {
         let reason = format!("it returned {actual} predictions for {expected} rows");
         return Err(Failure::internal(loaded.name(), reason));

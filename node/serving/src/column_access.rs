@@ -56,7 +56,8 @@ impl ColumnAccess {
         if !context.checks_owners() {
             return Ok(());
         }
-        let (catalog, deployment) = (context.control.current(), deployment_of(entry));
+        let catalog = context.control.current();
+        let deployment = deployment_of(entry);
         let cached = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(permit) = cached.as_ref()
             && permit.index == catalog.index

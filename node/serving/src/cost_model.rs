@@ -102,7 +102,8 @@ impl CostModel {
             return 0;
         };
         let (call, row) = self.costs();
-        let (mut rows, mut end) = (first.rows, call + row * first.rows as f64);
+        let mut rows = first.rows;
+        let mut end = call + row * first.rows as f64;
         // The tightest deadline among the requests that can still meet theirs.
         let mut tightest = f64::INFINITY;
         for (batched, next) in waiting.iter().enumerate().skip(1) {

@@ -43,7 +43,8 @@ pub(super) fn bind(
         );
         return Err(reject(&version, state));
     }
-    (version.spec.service, version.spec.service_revision) = (Some(name.clone()), Some(*revision));
+    version.spec.service = Some(name.clone());
+    version.spec.service_revision = Some(*revision);
     Ok(version)
 }
 

@@ -156,7 +156,8 @@ impl FollowerState {
     /// Completes when the target or the serving version may have changed.
     fn next_change(&mut self, idle: Idle) -> impl Future<Output = ()> + Send + use<> {
         self.last_check = None;
-        let (now, spec_changed) = (Instant::now(), Arc::clone(&self.args.local.spec_changed));
+        let now = Instant::now();
+        let spec_changed = Arc::clone(&self.args.local.spec_changed);
         let alias_move = OptionFuture::from(idle.alias_move.map(RecordChange::occurred));
         async move {
             tokio::select! {
@@ -174,17 +175,16 @@ impl FollowerState {
             return Some(Idle { alias_move: None });
         };
         let group = self.args.context.groups.group_of_name(&spec.model);
-        let (key, seen) = (
-            Key::Alias(spec.model.clone(), alias.clone()),
-            Record::AliasMove(seen?),
-        );
+        let key = Key::Alias(spec.model.clone(), alias.clone());
+        let seen = Record::AliasMove(seen?);
         let alias_move = Some(self.args.aliases.changed(group, key, Some(seen)));
         Some(Idle { alias_move })
     }
 
     /// Completes when a follower that is not idle should check again.
     fn next_check(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (now, groups) = (Instant::now(), &self.args.context.groups);
+        let now = Instant::now();
+        let groups = &self.args.context.groups;
         let spec_changed = Arc::clone(&self.args.local.spec_changed);
         let (latest, log) = match &self.last_check {
             Some((spec, index, at)) => {
@@ -213,7 +213,9 @@ impl FollowerState {
         let now = Instant::now();
         let (spec, service) = self.args.local.spec_and_service();
         if service != self.service {
-            (self.service, self.last_check, self.failed) = (service, None, None);
+            self.service = service;
+            self.last_check = None;
+            self.failed = None;
         }
         let groups = &self.args.context.groups;
         let applied = groups

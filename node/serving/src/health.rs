@@ -29,7 +29,8 @@ pub(super) async fn signature(
     replicas: &[v1::Replica],
 ) -> Result<v1::DeploymentSignature, Failure> {
     let version = serving_version(context, caller, record, replicas).await?;
-    let (inputs, mut candidate_inputs) = (accepted_inputs(context, &version)?, Vec::new());
+    let inputs = accepted_inputs(context, &version)?;
+    let mut candidate_inputs = Vec::new();
     let candidate = record
         .progress
         .as_ref()
@@ -147,17 +148,16 @@ async fn add_blocked_reason(context: &Context, caller: &Caller, deployment: &mut
 /// A finding for each deployment that cannot serve, or does not serve its target version.
 pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
     let records: Vec<_> = context.control.current().deployments.values().cloned().collect();
-    let (reports, mut found) = (fetch_reports(context, caller, &records).await, Vec::new());
+    let reports = fetch_reports(context, caller, &records).await;
+    let mut found = Vec::new();
     // Unavailable groups have their own findings and must not delay them.
     let caller = &caller
         .clone()
         .with_deadline(caller.deadline.min(Instant::now() + 2 * REPORT_TIMEOUT));
     for record in records {
         found.extend(unchecked_columns(context, caller, &record).await);
-        let (name, replicas) = (
-            &record.spec.name,
-            with_replicas(record.clone(), &reports).replicas,
-        );
+        let name = &record.spec.name;
+        let replicas = with_replicas(record.clone(), &reports).replicas;
         let inputs = async {
             readers::check_searches(&context.control.current(), &record)?;
             check_features(

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn replica_of_a_deleted_deployment_is_neither_used_nor_reported() {
-        let (table, node) = (ReplicaTable::new(Tallies::default()), NodeId::new(1));
+        let table = ReplicaTable::new(Tallies::default());
+        let node = NodeId::new(1);
         table.open(live(), Some(5)).resize(1);
         assert!(table.current(&ControlState::default(), "live").is_none());
         for (incarnation, is_served) in [(5, true), (9, false)] {

@@ -137,7 +137,8 @@ pub async fn apply(
     outputs::check_declaration(context, caller, &spec).await?;
     recommend::check_declaration(context, caller, &spec).await?;
     rollout::check_limits(context, caller, &spec).await?;
-    let (name, desired) = (spec.name.clone(), spec.clone());
+    let name = spec.name.clone();
+    let desired = spec.clone();
     let commit = Box::pin(async move {
         readers::check_declaration(context, caller, &context.control.current(), &spec).await?;
         let change = DeploymentChange::Apply(Box::new(spec.clone()));

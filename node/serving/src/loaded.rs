@@ -174,7 +174,8 @@ pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc
         Some(expected) => Some(expected.read(context, &version.spec).await?.inputs),
         None => None,
     };
-    let (background, warming_up) = (&context.background, format!("warming up {}", name(&version)));
+    let background = &context.background;
+    let warming_up = format!("warming up {}", name(&version));
     let resources = (context.compute.clone(), Arc::clone(&context.metrics));
     let reader = Reader::of(context, &version).await?;
     let mut loaded = LoadedVersion::new(version, scorer, profile, reader, resources);

@@ -47,7 +47,8 @@ impl<'a> LogEntry<'a> {
         query: &PredictQuery,
         prediction: &mut Prediction,
     ) {
-        let (rows, times) = (self.rows, query.event_times(self.now));
+        let rows = self.rows;
+        let times = query.event_times(self.now);
         let LoggedColumns { keys, mut features } = self.columns;
         let arrivals = query.arrivals(context);
         if let Some(column) = features

@@ -211,7 +211,8 @@ impl OutputPlan {
         prediction: &mut Prediction,
     ) -> Result<(), Failure> {
         if let Some(plan) = plan {
-            let (inputs, rows) = (&self.reader.spec.signature[self.model_inputs..], query.rows.len());
+            let inputs = &self.reader.spec.signature[self.model_inputs..];
+            let rows = query.rows.len();
             plan.check_available(inputs)?;
             if !query.as_of.is_empty() {
                 let times = online::resolve_read_times(context, query.as_of.clone(), rows)?;

@@ -40,7 +40,8 @@ pub(super) async fn version_of(
     let catalog = context.control.current();
     let record = catalog.deployments.get(deployment);
     let record = record.ok_or_else(|| context.control.missing("deployment", deployment))?;
-    let (spec, service) = (record.effective_spec(), default_service::of(&catalog, record));
+    let spec = record.effective_spec();
+    let service = default_service::of(&catalog, record);
     if let Some(ensemble) = &spec.ensemble
         && !ensemble.members().is_empty()
     {
@@ -141,12 +142,11 @@ impl PinnedVersion {
             let inputs = Arc::new(inputs);
             let call_timeout = CallTimeout::while_awaited(Instant::now() + CALL_TIMEOUT, is_awaited);
             let scored = call::score_row_by_row(&self.0, &inputs, call_timeout).await?;
-            (prediction.scores, prediction.reasons) = (scored.scores, scored.reasons);
+            prediction.scores = scored.scores;
+            prediction.reasons = scored.reasons;
             if let Some(outputs) = &self.1 {
-                let (request, read) = (
-                    (&*valid, context.clock.now()),
-                    (read.plan.as_deref(), &*read.features),
-                );
+                let request = (&*valid, context.clock.now());
+                let read = (read.plan.as_deref(), &*read.features);
                 outputs.apply(context, caller, request, read, &mut prediction)?;
             }
         } else if !query.has_inputs(&self.0.version) {

@@ -186,7 +186,8 @@ impl PredictQuery {
     pub(super) fn for_events(&self, as_of: Vec<Timestamp>, ids: Vec<String>) -> Self {
         let mut query = self.clone();
         query.rest.as_of_micros = as_of.iter().map(|at| at.micros()).collect();
-        (query.as_of, query.ids) = (as_of, ids);
+        query.as_of = as_of;
+        query.ids = ids;
         query.rest.counted = false;
         query
     }

@@ -40,7 +40,8 @@ pub(crate) fn written_by(catalog: &ControlState, destination: &str, events: &Tab
 
 /// The digest of each event's stream and ID, if the query records events in a stored stream.
 pub(crate) fn events(context: &Context, query: &PredictQuery) -> Option<Vec<u64>> {
-    let (name, catalog) = (query.record()?, context.control.current());
+    let name = query.record()?;
+    let catalog = context.control.current();
     let stream = catalog
         .views
         .get(name)

@@ -182,7 +182,8 @@ fn check_options(
     record: &DeploymentRecord,
     version: ClusterVersion,
 ) -> Result<(), Failure> {
-    let (rows, id_bytes) = (query.rows.len(), query.request_id().len());
+    let rows = query.rows.len();
+    let id_bytes = query.request_id().len();
     let (field, reason) = if version.lacks(ClusterFeature::DeploymentOutputs) {
         let reason = "it needs cluster version 3; upgrade every node, then run `covey upgrade finalize`";
         ("record", reason.to_owned())
@@ -315,7 +316,9 @@ impl Attempt {
     async fn earlier_receipt(&self) -> Result<Option<Receipt>, Failure> {
         let groups = &self.context.groups;
         let keys = Receipt::keys(&self.receipt_id, self.context.clock.now());
-        let (caller, group, local) = (&self.caller, self.group, Consistency::Local);
+        let caller = &self.caller;
+        let group = self.group;
+        let local = Consistency::Local;
         // A thread handoff would take longer than these few point reads. On an error, `get_many` tries other replicas.
         let inline = if groups.serves(group, local) {
             let view = groups.view(group, local, caller.deadline).await;

@@ -162,7 +162,8 @@ impl ReplicaState {
             .first()
             .is_some_and(|work| work.request.loaded.concurrency() > 1)
         {
-            let (args, myself) = (Arc::clone(&self.args), myself.clone());
+            let args = Arc::clone(&self.args);
+            let myself = myself.clone();
             self.running += 1;
             tokio::spawn(async move {
                 let unscored = args.score(batch, |_| ()).await;
@@ -171,7 +172,9 @@ impl ReplicaState {
             });
             return;
         }
-        let (args, window, is_drained) = (&self.args, &mut self.window, self.queue.is_empty());
+        let args = &self.args;
+        let window = &mut self.window;
+        let is_drained = self.queue.is_empty();
         // The next batch waits for the current callers, unless this one leaves requests behind.
         let open_window = |loaded: &LoadedVersion| {
             if is_drained

@@ -157,7 +157,8 @@ impl ReplicaTable {
 
     /// The entries of a deployment and of its additional models.
     pub(super) fn entries_of(&self, deployment: &str) -> Vec<(String, Arc<ServedDeployment>)> {
-        let (all, prefix) = (lock(&self.inner.deployments), format!("{deployment}/"));
+        let all = lock(&self.inner.deployments);
+        let prefix = format!("{deployment}/");
         let others = all
             .range(prefix.clone()..)
             .take_while(|(name, _)| name.starts_with(&prefix));
@@ -307,7 +308,8 @@ impl ServedDeployment {
 
     /// Whether predictions with an id are logged. The catalog decides, because the entry receives a change only after it is acknowledged.
     pub(super) fn logs_predictions(&self, context: &Context) -> bool {
-        let (catalog, state) = (context.control.current(), lock(&self.state));
+        let catalog = context.control.current();
+        let state = lock(&self.state);
         let declared = catalog.deployments.get(deployment_of(&state.spec.name));
         declared.is_some_and(|record| record.spec.log_predictions)
     }
@@ -432,7 +434,8 @@ impl ServedDeployment {
         self.mark(&mut state);
         let not_ready = || AdmissionError::NotReady(state.error.clone());
         let served = state.loaded.as_ref().ok_or_else(not_ready)?;
-        let (limit, count) = (capacity(state.spec.queue_limit), state.replica_slots.len());
+        let limit = capacity(state.spec.queue_limit);
+        let count = state.replica_slots.len();
         let mut is_ready = false;
         for step in 0..count {
             let replica_slot = &state.replica_slots[(start % count + step) % count];
@@ -492,7 +495,8 @@ impl ServedDeployment {
 
 /// The problems that do not stop a version from serving; empty if there are none.
 fn warning(loaded: &LoadedVersion, health: &Health) -> String {
-    let (down, all) = (health.down.len(), health.down.len() + health.ready);
+    let down = health.down.len();
+    let all = health.down.len() + health.ready;
     let workers = match (health.down.first(), &health.replaced) {
         _ if !loaded.model.is_python() => None,
         (Some(reason), _) => Some(format!("{down} of {all} workers are being replaced: {reason}")),

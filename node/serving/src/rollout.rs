@@ -106,7 +106,8 @@ pub(super) async fn predict(
         let (result, served) = request.serve(side, query, comparing).await;
         (result, [served, None])
     } else {
-        let (stable_query, candidate_query) = (query.select(&stable), query.select(&candidate));
+        let stable_query = query.select(&stable);
+        let candidate_query = query.select(&candidate);
         let ((old, served_old), (new, served_new)) = join(
             request.serve(Side::Stable, &stable_query, comparing),
             request.serve(Side::Candidate, &candidate_query, comparing),
@@ -161,7 +162,8 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
         .iter()
         .map(|(indexes, part)| (indexes.as_slice(), &part.scores));
     let scores = gather_scores(rows, width, partial);
-    let (mut reasons, mut row_versions) = (Vec::new(), vec![0; rows]);
+    let mut reasons = Vec::new();
+    let mut row_versions = vec![0; rows];
     let mut read_point = ReadPoints::default();
     for (number, (indexes, part)) in (0..).zip(&parts) {
         if !part.reasons.is_empty() {
@@ -177,10 +179,8 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
         model: part.model.clone(),
         number: part.version,
     });
-    let (served_by, cached) = (
-        versions.collect(),
-        parts.iter().map(|(_, part)| part.cached).sum(),
-    );
+    let served_by = versions.collect();
+    let cached = parts.iter().map(|(_, part)| part.cached).sum();
     let features = merge_features(rows, &parts);
     let outputs = parts
         .iter()

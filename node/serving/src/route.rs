@@ -184,7 +184,8 @@ async fn score(
     local: &ServedDeployment,
     slot: QueueSlot<'_>,
 ) -> Result<Prediction, Failure> {
-    let (started, now) = (Instant::now(), context.clock.now());
+    let started = Instant::now();
+    let now = context.clock.now();
     let loaded = Arc::clone(&slot.loaded);
     // If the replica fails, the request is retried, so the memory of this attempt must be released by then.
     let attempt = caller.attempt();

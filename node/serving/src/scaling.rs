@@ -64,7 +64,8 @@ impl Autoscaler {
         now: Timestamp,
     ) -> Option<ScalingChange> {
         let scaling = record.spec.scaling.as_ref()?;
-        let (replicas, counts) = (record.replicas(), sum_counts(&record.spec.name, reports));
+        let replicas = record.replicas();
+        let counts = sum_counts(&record.spec.name, reports);
         let history = self.0.entry(record.spec.name.clone()).or_default();
         if counts.ready < replicas as usize {
             // The replicas that are starting may be enough.
@@ -103,7 +104,8 @@ pub(super) fn local_load(local: &ServedDeployment) -> Reported {
         let number = loaded.id.number;
         let stats = meter.statistics(&loaded.id.model, number).inference_stats;
         let stats = stats.unwrap_or_default();
-        let (success, queue) = (stats.success.unwrap_or_default(), stats.queue.unwrap_or_default());
+        let success = stats.success.unwrap_or_default();
+        let queue = stats.queue.unwrap_or_default();
         // Both versions belong to one model and share its account.
         total.busy_micros = loaded.account.time_micros();
         total.versions.push(number);

@@ -91,7 +91,8 @@ pub(super) struct Counters {
 impl ScoreRequest {
     /// Scores the request without batching.
     pub(super) async fn score(&self, call_timeout: CallTimeout<'_>) -> Result<ScoredRows, Failure> {
-        let (loaded, inputs) = (&self.loaded, &self.input.inputs);
+        let loaded = &self.loaded;
+        let inputs = &self.input.inputs;
         match call::score_one(loaded, inputs, call_timeout).await {
             Err(failure) if self.input.row_by_row => {
                 call::retry_separately(failure, loaded, inputs, call_timeout).await
@@ -149,7 +150,8 @@ impl ReplicaContext<'_> {
         };
         let rows = failed_rows::count_succeeded(predictions.len(), &scored.reasons);
         self.replica_slot.predictions.fetch_add(rows, Ordering::Relaxed);
-        let (metrics, counters) = (&context.metrics.serving, &self.local.counters);
+        let metrics = &context.metrics.serving;
+        let counters = &self.local.counters;
         counters.record_predictions(metrics, name, request.loaded.version.number, rows);
         counters.cache_hits(metrics, name).inc_by(scored.cached.into());
         let catalog = context.control.current();

@@ -35,7 +35,8 @@ impl std::error::Error for TooStale {}
 
 /// Rejects features that are too stale for the deployment to which `entry` belongs. Another node may have fresher ones.
 pub(super) fn check(context: &Context, entry: &str, read_point: &ReadPoints) -> Result<(), Failure> {
-    let (staleness, name) = (read_point.staleness, deployment_of(entry));
+    let staleness = read_point.staleness;
+    let name = deployment_of(entry);
     if staleness <= Duration::from_micros(MAX_STALENESS_MICROS_MIN.unsigned_abs()) {
         return Ok(());
     }

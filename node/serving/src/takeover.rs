@@ -37,7 +37,8 @@ impl RecentRequests {
     pub(super) fn record(&self, query: &PredictQuery) {
         // Under contention another request is being recorded, and a sample is enough.
         let Ok(mut shapes) = self.0.try_lock() else { return };
-        let (raw, seen) = (query.raw, Instant::now());
+        let raw = query.raw;
+        let seen = Instant::now();
         let positional = query.tensors().map(|tensors| tensors.in_order);
         match shapes.iter_mut().find(|it| {
             (it.raw, it.positional) == (raw, positional) && query.available_columns().eq(&it.columns)

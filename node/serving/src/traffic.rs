@@ -57,7 +57,8 @@ pub(super) struct InFlight<'a> {
 impl Traffic {
     /// Selects a node: of two random candidates, the one with less load. Nodes that failed recently come last.
     pub(super) fn choose(&self, deployment: &str, candidates: &[NodeId]) -> Option<SelectedNode> {
-        let (now, nodes) = (Instant::now(), self.lock());
+        let now = Instant::now();
+        let nodes = self.lock();
         let chosen = |node: &NodeId| SelectedNode {
             node: *node,
             load: nodes.get(node).map_or(Some(0), |peer| peer.load(deployment, now)),
@@ -72,7 +73,8 @@ impl Traffic {
 
     /// Records the queue depth that a node reported for a deployment.
     pub(super) fn record_queue_depth(&self, node: NodeId, deployment: &str, waiting: u32) {
-        let (now, mut nodes) = (Instant::now(), self.lock());
+        let now = Instant::now();
+        let mut nodes = self.lock();
         let queues = &mut nodes.entry(node).or_default().queues;
         queues.retain(|_, (_, at)| now < *at + QUEUE_DEPTH_TTL);
         queues.insert(deployment.to_owned(), (waiting, now));
@@ -136,7 +138,8 @@ mod tests {
         let traffic = Traffic::default();
         traffic.record_queue_depth(ONE, "live", 9);
         let nodes = traffic.lock();
-        let (peer, reported_at) = (&nodes[&ONE], nodes[&ONE].queues["live"].1);
+        let peer = &nodes[&ONE];
+        let reported_at = nodes[&ONE].queues["live"].1;
         assert_eq!(
             (peer.load("live", reported_at), peer.load("other", reported_at)),
             (Some(9), Some(0))

@@ -15,7 +15,8 @@ pub(super) fn width(data_type: DataType) -> usize {
 
 /// Names the columns of a tensor with all inputs, and joins those of each vector. They must match the [`width`] of the inputs.
 pub(super) fn join(rows: &TableRows, inputs: &[(String, DataType)]) -> Result<TableRows, Failure> {
-    let (mut rest, mut columns) = (rows.columns(), Vec::new());
+    let mut rest = rows.columns();
+    let mut columns = Vec::new();
     for (name, data_type) in inputs {
         let (own, others) = rest.split_at(width(*data_type));
         rest = others;

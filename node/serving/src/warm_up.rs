@@ -75,13 +75,15 @@ pub(super) fn observe_rows(loaded: &Arc<LoadedVersion>, served: &Frame) {
     let Some(rows) = loaded.sample.add(served, ROWS) else {
         return;
     };
-    let (own, compute) = (Arc::clone(loaded), loaded.compute.clone());
+    let own = Arc::clone(loaded);
+    let compute = loaded.compute.clone();
     let measured = move || {
         catch_panic(&own, |loaded| {
             match measure(&rows, |rows| Ok(predict(loaded, rows)?.0)) {
                 Ok(measurements) => record(loaded, &measurements),
                 Err(reason) => {
-                    let (version, reason) = (loaded.name(), chain(&*reason));
+                    let version = loaded.name();
+                    let reason = chain(&*reason);
                     tracing::info!(version, reason, "the model rejects rows that it scored earlier");
                 }
             }
@@ -119,8 +121,10 @@ fn measure(
     rows: &Frame,
     predict: impl Fn(&Frame) -> Result<ModelScores, BoxError>,
 ) -> Result<Measurements, BoxError> {
-    let (started, mut cost_model) = (Instant::now(), CostModel::default());
-    let (mut singles, mut scores) = (Vec::new(), ModelScores::default());
+    let started = Instant::now();
+    let mut cost_model = CostModel::default();
+    let mut singles = Vec::new();
+    let mut scores = ModelScores::default();
     let mut fastest = Duration::MAX;
     while singles.len() < rows.rows() && (singles.is_empty() || started.elapsed() < MEASUREMENT_BUDGET) {
         let row = rows.slice(singles.len()..singles.len() + 1)?;
@@ -144,7 +148,8 @@ fn measure(
     measurements
         .cost_model
         .record_batching(singles.len(), concat_started.elapsed());
-    let (mut fastest, mut calls) = (Duration::MAX, 0);
+    let mut fastest = Duration::MAX;
+    let mut calls = 0;
     measurements.is_batchable = true;
     while calls == 0 || (calls < BATCH_CALLS && started.elapsed() < MEASUREMENT_BUDGET) {
         let call_started = Instant::now();

@@ -25,7 +25,8 @@ const GROUPS: &[(&str, &str)] = &[
 /// Replaces the flat list of subcommands in the help of `command`.
 pub(super) fn group_subcommands(command: Command) -> Command {
     let styles = command.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let names = command.get_subcommands().map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or_default();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();

@@ -89,7 +89,8 @@ impl MirrorCommand {
                 .await
             }
             Self::Fence { lift } => {
-                let (fenced, cluster_id) = (!lift, String::new());
+                let fenced = !lift;
+                let cluster_id = String::new();
                 access
                     .connect()
                     .await?

@@ -181,7 +181,8 @@ fn print(plan: &v1::RecoveryPlan, choices: &[Choice], output: Output) {
             Some(Source::Empty) => ("empty".to_owned(), None, 0),
             None => ("none".to_owned(), None, 0),
         };
-        let (group, namespace) = (format!("g{}", lost.group), lost.namespace.clone());
+        let group = format!("g{}", lost.group);
+        let namespace = lost.namespace.clone();
         listing.row([
             group.into(),
             namespace.into(),

@@ -115,7 +115,8 @@ fn warn_about_point(store: &Store, path: &Path, point: &RestorePoint) {
         && point.next.is_none()
         && newest.name != point.base.name
     {
-        let (name, groups) = (&newest.name, newest.manifest.missing_group_names());
+        let name = &newest.name;
+        let groups = newest.manifest.missing_group_names();
         warn(&format!(
             "the newer backup `{name}` lacks {groups}; name it to restore its other groups"
         ));

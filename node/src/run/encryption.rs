@@ -51,12 +51,15 @@ pub(super) fn spawn_key_rotation(context: &Context, root: &RootSupervisor, encry
         return;
     };
     if let Some(period) = source.poll_interval() {
-        let (context, source, keyring) = (context.clone(), source.clone(), keyring.clone());
+        let context = context.clone();
+        let source = source.clone();
+        let keyring = keyring.clone();
         root.run("keys", move || {
             watch_key(context.clone(), source.clone(), period, keyring.clone())
         });
     }
-    let (context, keyring) = (context.clone(), keyring.clone());
+    let context = context.clone();
+    let keyring = keyring.clone();
     root.run("older keys", move || reencrypt(context.clone(), keyring.clone()));
 }
 

@@ -35,10 +35,8 @@ pub(crate) async fn claim_certificate(
     let [ca, certificate, key] = received_files(&options.data_dir());
     let secret = Secret::new(invitation.secret());
     // Until the node has joined, a new invitation replaces the certificate: the first may have had the wrong address.
-    let (digest_path, digest) = (
-        certificate.with_file_name(TOKEN_DIGEST_FILE),
-        secret.digest().to_string(),
-    );
+    let digest_path = certificate.with_file_name(TOKEN_DIGEST_FILE);
+    let digest = secret.digest().to_string();
     if data.identity()?.is_some() || fs::read_to_string(&digest_path).is_ok_and(|stored| stored == digest) {
         return Ok(());
     }

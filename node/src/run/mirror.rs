@@ -197,7 +197,8 @@ impl Mirror {
         self.status.is_promoted = true;
         self.status.write(&self.config.data_dir)?;
         restore_splits::reconcile(&self.stores, &BTreeSet::new())?;
-        let (created, statedb) = (restore::created_groups(&self.stores)?, &self.stores.statedb);
+        let created = restore::created_groups(&self.stores)?;
+        let statedb = &self.stores.statedb;
         for group in statedb
             .groups()?
             .into_iter()
@@ -265,7 +266,8 @@ impl Mirror {
             self.status.write(&self.config.data_dir)?;
         } else if is_last || self.status.as_of_micros.is_some() {
             if is_last {
-                (self.status.groups_behind, self.status.others_as_of_micros) = (BTreeSet::new(), None);
+                self.status.groups_behind = BTreeSet::new();
+                self.status.others_as_of_micros = None;
             }
             self.status.as_of_micros = self.status.as_of_micros.max(Some(reached.micros()));
             self.status.write(&self.config.data_dir)?;

@@ -90,7 +90,8 @@ impl RunningNode {
         let metrics = Arc::new(Metrics::new()?);
         tracing::info!("memory: {}", PoolSizes::from_total(config.memory));
         let stores = open_stores(&config, &identity, &metrics, &encryption).await?;
-        let (raftdb, statedb) = (stores.raftdb.clone(), stores.statedb.clone());
+        let raftdb = stores.raftdb.clone();
+        let statedb = stores.statedb.clone();
         let clock = Clock::new(identity.node_id, config.max_clock_skew);
         if identity.founding.is_some() {
             // There are no other clocks to compare with yet.
@@ -116,10 +117,12 @@ impl RunningNode {
         let (failure_tx, failures) = mpsc::channel(4);
         watch_stores(&root, raftdb, statedb, failure_tx.clone());
         let listeners = Listeners::new(failure_tx);
-        let (membership, tls) = (Membership::new(context.clone()), context.config.tls.clone());
+        let membership = Membership::new(context.clone());
+        let tls = context.config.tls.clone();
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
-        let (scheduling, mlflow_error) = (authorizer.clone(), covey_mlflow::error_response);
+        let scheduling = authorizer.clone();
+        let mlflow_error = covey_mlflow::error_response;
         let admission = AdmissionControl::new(context.clone(), membership.clone(), authorizer, mlflow_error);
         let peer_routes = covey_api::routes::peer(&context, &membership, admission.clone());
         listeners
@@ -327,11 +330,13 @@ fn spawn_catalog_watch(
     root: &RootSupervisor,
     catalog_tx: watch::Sender<Arc<ControlState>>,
 ) {
-    let (host, statedb) = (context.groups.host().clone(), context.groups.statedb().clone());
+    let host = context.groups.host().clone();
+    let statedb = context.groups.statedb().clone();
     root.run("catalog", move || {
         run_updater(host.clone(), statedb.clone(), catalog_tx.clone())
     });
-    let (host, catalog) = (context.groups.host().clone(), context.control.clone());
+    let host = context.groups.host().clone();
+    let catalog = context.control.clone();
     root.run("catalog confirmation", move || {
         confirm_caught_up(host.clone(), catalog.clone())
     });
@@ -347,7 +352,8 @@ fn spawn_quorum_monitor(context: &Context, root: &RootSupervisor) -> QuorumMonit
 /// Waits until the catalog has caught up, if that needs no other node. The first requests then need no retry. A node that depends
 /// on peers does not wait, because it must start serving without a quorum.
 async fn wait_for_own_catalog(context: &Context) {
-    let (host, node) = (context.groups.host(), context.groups.node());
+    let host = context.groups.host();
+    let node = context.groups.node();
     if host
         .group(GroupId::CONTROL)
         .is_some_and(|group| group.voters == [node])
@@ -365,7 +371,8 @@ async fn wait_for_own_catalog(context: &Context) {
 /// Saves the addresses of the other nodes outside the groups, so that a node that has lost all its groups can still find the
 /// others.
 fn spawn_seed_persistence(context: &Context, root: &RootSupervisor, data: &Arc<DataDir>, identity: Identity) {
-    let (catalog, data) = (context.control.clone(), Arc::clone(data));
+    let catalog = context.control.clone();
+    let data = Arc::clone(data);
     let identity = Identity {
         founding: None,
         ..identity
@@ -383,7 +390,9 @@ fn watch_stores(
     failure_tx: mpsc::Sender<anyhow::Error>,
 ) {
     root.run("stores", move || {
-        let (raftdb, statedb, failure_tx) = (raftdb.clone(), statedb.clone(), failure_tx.clone());
+        let raftdb = raftdb.clone();
+        let statedb = statedb.clone();
+        let failure_tx = failure_tx.clone();
         async move {
             let reason = loop {
                 if let Some(failure) = raftdb.failure() {

@@ -102,7 +102,8 @@ pub(crate) async fn restore(
 ) -> anyhow::Result<Report> {
     super::restore::check_version(point)?;
     let interrupt = Interrupt::listen()?;
-    let (mut report, (catalog, applied)) = (Report::default(), Scratch::new()?.catalog(point)?);
+    let mut report = Report::default();
+    let (catalog, applied) = Scratch::new()?.catalog(point)?;
     let mut list = std::mem::take(&mut selection.erasures.list);
     let live = recover_groups::suppression_list(cluster)
         .await
@@ -262,7 +263,8 @@ impl Origin<'_> {
         let (derived, views): (Vec<_>, Vec<_>) =
             views.iter().cloned().partition(|(view, _)| has_stream(view));
         let views = views.as_slice();
-        let (mut groups, mut definitions) = (BTreeSet::<GroupId>::new(), Vec::new());
+        let mut groups = BTreeSet::<GroupId>::new();
+        let mut definitions = Vec::new();
         for (view, name) in views {
             let mut definition = self.definition(target, view, name).await?;
             let is_renamed = matches!(views, [(view, _)] if self.local(&view.definition.name) != *name);
@@ -278,7 +280,8 @@ impl Origin<'_> {
             groups.extend(self.catalog.slots.groups(view.span));
             definitions.push(definition);
         }
-        let (mut rows, mut erased) = (BTreeMap::<ViewId, u64>::new(), BTreeMap::<ViewId, u64>::new());
+        let mut rows = BTreeMap::<ViewId, u64>::new();
+        let mut erased = BTreeMap::<ViewId, u64>::new();
         let erased_events = self.erased_events(views)?;
         for group in groups {
             let scratch = Scratch::new()?;
@@ -297,7 +300,8 @@ impl Origin<'_> {
                 .into_iter()
                 .for_each(|(id, count)| *erased.entry(id).or_default() += count);
             for (view, name) in views {
-                let (stored, at) = (state.read(), self.point.complete_until());
+                let stored = state.read();
+                let at = self.point.complete_until();
                 let copy = rows::copy(target.client, &stored, view, name, at);
                 let copied = target.interrupt.cancels(copy).await;
                 *rows.entry(view.id).or_default() +=
@@ -306,10 +310,8 @@ impl Origin<'_> {
         }
         for ((view, name), definition) in views.iter().zip(definitions) {
             target.finish_view(definition).await?;
-            let (rows, erased) = (
-                rows.get(&view.id).copied(),
-                erased.get(&view.id).copied().unwrap_or(0),
-            );
+            let rows = rows.get(&view.id).copied();
+            let erased = erased.get(&view.id).copied().unwrap_or(0);
             report.restored.push(Restored::view(view, name, rows, erased));
         }
         for (view, name) in derived {
@@ -436,10 +438,8 @@ impl Origin<'_> {
     }
 
     fn lacks(&self, kind: &str, name: &str) -> anyhow::Error {
-        let (backup, at) = (
-            &self.point.base.name,
-            covey_files::format_timestamp(self.point.complete_until().micros()),
-        );
+        let backup = &self.point.base.name;
+        let at = covey_files::format_timestamp(self.point.complete_until().micros());
         let project = if kind == "view" { ", --project" } else { "" };
         anyhow!(
             "backup `{backup}` has no {kind} `{name}` as of {at}; choose another backup{project} or --as-of"

@@ -56,7 +56,8 @@ pub(crate) async fn recover(
     let survivors = Survivors::open(config, others).await?;
     let config = config.clone();
     let recovering = covey_runtime::blocking::spawn(move || {
-        let (report, (data, stores)) = (inspect_stores(&survivors)?, survivors.own());
+        let report = inspect_stores(&survivors)?;
+        let (data, stores) = survivors.own();
         if let Some(group) = report.missing.first() {
             bail!(
                 "this node has no replica of group {group}: add the directories of other survivors with --from, or start the survivors and run `covey recover groups`"
@@ -138,7 +139,8 @@ fn inspect_stores(survivors: &Survivors) -> anyhow::Result<RecoveryReport> {
     let slots = slots.transpose()?.unwrap_or_default();
     let mut remaining: BTreeSet<GroupId> = (0..cluster.next_group).map(GroupId::new).collect();
     // The control group may not have placed these yet.
-    let (mut children, mut states) = (BTreeSet::new(), BTreeMap::new());
+    let mut children = BTreeSet::new();
+    let mut states = BTreeMap::new();
     while let Some(group) = remaining.pop_first() {
         let is_required = match control.get(&Key::Placement(group))? {
             Some(Record::Placement(placement)) => {

@@ -47,16 +47,12 @@ pub(crate) fn restore_points(
     plan: &v1::RecoveryPlan,
 ) -> anyhow::Result<Vec<RestorePoint>> {
     let store = Store::for_path(path)?;
-    let (all, origin_as_of) = (
-        Backup::all_at(&store, path)?,
-        Timestamp::from_micros(plan.origin_as_of_micros),
-    );
+    let all = Backup::all_at(&store, path)?;
+    let origin_as_of = Timestamp::from_micros(plan.origin_as_of_micros);
     let mut points = Vec::new();
     for backup in &all {
-        let (cluster, at) = (
-            &backup.manifest.cluster.0,
-            backup.manifest.cut_micros.map(Timestamp::from_micros),
-        );
+        let cluster = &backup.manifest.cluster.0;
+        let at = backup.manifest.cut_micros.map(Timestamp::from_micros);
         let point = RestorePoint {
             base: backup.clone(),
             next: None,
@@ -164,8 +160,8 @@ pub(crate) async fn load(
     let scratch = Scratch::new()?;
     let state = match point {
         Some(point) => {
-            let (state, (catalog, applied)) =
-                (scratch.restore(point, group, slots)?, scratch.catalog(point)?);
+            let state = scratch.restore(point, group, slots)?;
+            let (catalog, applied) = scratch.catalog(point)?;
             let list = unapplied(suppression_list(client).await?, &applied);
             erase_listed_events(&state, &catalog, &list)?;
             erase_listed(&state, &list)?;

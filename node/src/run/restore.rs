@@ -90,7 +90,8 @@ pub(crate) async fn restore(
     }
     let encryption = encryption::unlock(config, &data).await?;
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
-    let (settings, point) = (config.clone(), restore_point.clone());
+    let settings = config.clone();
+    let point = restore_point.clone();
     let restored = covey_runtime::blocking::spawn(move || {
         let restored = restore_stores(&settings, &point, &stores, regions, extent)?;
         let notices = if erasures.follows_newer_backups {
@@ -131,7 +132,8 @@ fn restore_stores(
     regions: RegionCheck,
     extent: Extent,
 ) -> anyhow::Result<(Identity, BTreeSet<GroupId>)> {
-    let (staging, control) = (config.store_path(STAGING), stores.statedb.group(GroupId::CONTROL));
+    let staging = config.store_path(STAGING);
+    let control = stores.statedb.group(GroupId::CONTROL);
     let target = (staging.as_path(), stores.statedb.encryption());
     install_group(point, &control, target)?;
     advance(point, &control)?;
@@ -199,7 +201,8 @@ pub(super) fn install_group(
     state: &GroupState,
     (staging, encryption): (&Path, &Encryption),
 ) -> anyhow::Result<()> {
-    let (base, group) = (&point.base, state.id().get());
+    let base = &point.base;
+    let group = state.id().get();
     let install = || {
         let files = base.manifest.groups.get(&group).context("the backup lacks it")?;
         state.install(&stage(base, group, files, staging, encryption)?, staging)?;
@@ -316,7 +319,8 @@ fn restart_groups(
     control: Vec<Change>,
 ) -> anyhow::Result<()> {
     // No log has more than one entry per microsecond.
-    let (mut control, index) = (Some(control), now.micros().unsigned_abs());
+    let mut control = Some(control);
+    let index = now.micros().unsigned_abs();
     for group in groups {
         let mut changes = control
             .take_if(|_| *group == GroupId::CONTROL)
@@ -406,7 +410,8 @@ fn copy(
     let target = encryption
         .create(to)
         .with_context(|| format!("cannot write `{}`", to.display()))?;
-    let (mut data, mut written) = (Vec::with_capacity(CHUNK_BYTES), 0);
+    let mut data = Vec::with_capacity(CHUNK_BYTES);
+    let mut written = 0;
     loop {
         data.clear();
         (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut data)?;

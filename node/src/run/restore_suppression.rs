@@ -45,7 +45,8 @@ pub(super) fn add_newer_backup(point: &RestorePoint, list: &mut ListFile) -> Vec
     newer.retain(|backup| {
         ClusterVersion::new(backup.manifest.cluster_version).supports(ClusterFeature::Suppression)
     });
-    let ((id, name), mut notices) = (&point.base.manifest.cluster, Vec::new());
+    let (id, name) = &point.base.manifest.cluster;
+    let mut notices = Vec::new();
     let is_own = |backup: &&Backup| backup.manifest.cluster.0 == *id;
     // A cluster keeps its name in a restore, but not its id.
     let is_namesake = |backup: &&Backup| !is_own(backup) && backup.manifest.cluster.1 == *name;

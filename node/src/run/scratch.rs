@@ -103,7 +103,8 @@ impl Scratch {
 
     /// Creates a group without data.
     pub(super) fn empty(&self, group: GroupId, slots: &SlotTable) -> anyhow::Result<GroupState> {
-        let (state, mut batch) = (self.statedb.group(group), self.statedb.group(group).batch());
+        let state = self.statedb.group(group);
+        let mut batch = self.statedb.group(group).batch();
         if let Some(shard) = shard_state(slots, group) {
             batch.stage(covey_state::Change::Put(Key::Shard, shard.into()));
             batch.skip_child();
@@ -136,7 +137,8 @@ pub(super) fn unapplied(mut list: ListFile, applied: &ListFile) -> ListFile {
 
 /// Erases the rows of the listed entities up to the times of their erasures. Returns the number of entities in each view.
 pub(super) fn erase_listed(state: &GroupState, list: &ListFile) -> anyhow::Result<BTreeMap<ViewId, u64>> {
-    let (view, mut found) = (state.read(), BTreeMap::new());
+    let view = state.read();
+    let mut found = BTreeMap::new();
     if list.entries.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -148,7 +150,8 @@ pub(super) fn erase_listed(state: &GroupState, list: &ListFile) -> anyhow::Resul
                 .map(|schema| (schema.id, schema)),
         );
     })?;
-    let (empty, first) = (|| EntityKey(Vec::new()), ViewId::new(0));
+    let empty = || EntityKey(Vec::new());
+    let first = ViewId::new(0);
     for from in [Key::Latest(empty(), first), Key::Event(empty(), first, empty())] {
         scan_kind(&view, &from, &mut |key, _| {
             if let Key::Latest(entity, id) | Key::Event(entity, id, _) = key

@@ -7,7 +7,8 @@ use crate::access::fixture::{client, start_secured, valid_token};
 
 /// The calls that pass authorization. The requests are invalid or name nothing, so they change nothing.
 async fn allowed_calls(client: &Client) -> Vec<&'static str> {
-    let (mut cluster, name) = (client.cluster(), || "missing".to_owned());
+    let mut cluster = client.cluster();
+    let name = || "missing".to_owned();
     let mut allowed = Vec::new();
     let mut record = |call: &'static str, error: Option<tonic::Status>| {
         let code = error.map(|status| status.code());

@@ -98,10 +98,8 @@ async fn a_custom_job_requires_operator_opt_in_and_authentication() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_runs_within_its_limits_and_its_token_expires_on_exit() {
     let (nodes, admin) = start_secured_with(1, &[ALLOW]).await;
-    let (directory, ada) = (
-        tempfile::tempdir().unwrap(),
-        valid_token(&admin, "ada", "admin").await,
-    );
+    let directory = tempfile::tempdir().unwrap();
+    let ada = valid_token(&admin, "ada", "admin").await;
     let terminal = Terminal::new(nodes.node(0))
         .with_tables()
         .with_variable("COVEY_TOKEN", &ada);
@@ -216,10 +214,8 @@ async fn until_exited(pid: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_custom_job_restarts_elsewhere_when_its_node_dies_and_stops_when_cancelled() {
     let (mut nodes, admin) = start_secured_with(3, &[ALLOW]).await;
-    let (directory, ada) = (
-        tempfile::tempdir().unwrap(),
-        valid_token(&admin, "ada", "admin").await,
-    );
+    let directory = tempfile::tempdir().unwrap();
+    let ada = valid_token(&admin, "ada", "admin").await;
     let file = directory.path().join("attempts");
     let script = format!(
         "echo $$ $COVEY_TOKEN >> '{}'; echo at $COVEY_ENDPOINT.; exec tail -f /dev/null",
@@ -283,10 +279,8 @@ request: [{name: amount, type: float64}]
 async fn a_pipeline_gates_and_promotes_the_version_that_its_custom_job_registers() {
     let (nodes, admin) = start_secured_with(1, &[ALLOW]).await;
     let directory = tempfile::tempdir().unwrap();
-    let (ada, bob) = (
-        valid_token(&admin, "ada", "admin").await,
-        valid_token(&admin, "bob", "engineer").await,
-    );
+    let ada = valid_token(&admin, "ada", "admin").await;
+    let bob = valid_token(&admin, "bob", "engineer").await;
     let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
     let terminal = Terminal::new(nodes.node(0)).with_tables();
     let covey = |token: &str, line: &str| {

@@ -134,7 +134,8 @@ type Outcome = Result<u64, String>;
 
 /// Continuously writes to and reads from a node until stopped, reconnecting every tenth request. Stops at the first failure.
 fn spawn_load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) -> JoinHandle<Outcome> {
-    let (directory, stop) = (machines.directory(OPERATOR), Arc::clone(stop));
+    let directory = machines.directory(OPERATOR);
+    let stop = Arc::clone(stop);
     machines.spawn_on(OPERATOR, move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -153,7 +154,8 @@ fn spawn_load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) ->
                 let client = client.token(&token).without_retries().connect().await;
                 client.map_err(|error| format!("{error:?}"))
             };
-            let (mut client, mut completed) = (connect().await?, 0);
+            let mut client = connect().await?;
+            let mut completed = 0;
             while !stop.load(Ordering::Relaxed) {
                 if completed % 10 == 0 {
                     client = connect().await?;

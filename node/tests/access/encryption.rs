@@ -55,10 +55,8 @@ impl Certificates {
     /// The options of a node with its certificate.
     pub(crate) fn options(&self, name: &str) -> Vec<String> {
         self.node(name);
-        let (certificate, key) = (
-            self.path(&format!("{name}.crt")),
-            self.path(&format!("{name}.key")),
-        );
+        let certificate = self.path(&format!("{name}.crt"));
+        let key = self.path(&format!("{name}.key"));
         let options = [
             ("--tls-ca", self.path("ca.crt")),
             ("--tls-cert", certificate),

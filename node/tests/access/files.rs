@@ -143,7 +143,8 @@ async fn another_teams_file_cannot_be_attached_copied_or_used_as_an_input() {
         service: String::new(),
         ..admin.version().await
     };
-    let (foreign, own) = (spec.artifacts[0].clone(), upload(&team, b"own").await);
+    let foreign = spec.artifacts[0].clone();
+    let own = upload(&team, b"own").await;
     assert_denied(attach(&team, "ads", &foreign).await);
     let request = v1::CreateVersionRequest {
         model: "ads".to_owned(),

@@ -14,7 +14,8 @@ use crate::access::encryption::{Certificates, covey};
 
 /// Starts a single-node cluster with TLS and authentication disabled.
 async fn start_tls_cluster(certificates: &Certificates) -> (Nodes, Client) {
-    let (mut nodes, options) = (Nodes::empty(), certificates.options("covey-1"));
+    let mut nodes = Nodes::empty();
+    let options = certificates.options("covey-1");
     let node = nodes
         .next_node()
         .with(&options.iter().map(String::as_str).collect::<Vec<_>>());
@@ -44,10 +45,8 @@ async fn until_reachable(client: &Client, names: &[&str]) {
 
 /// Returns the stdout and stderr of `covey node add`. `directory` may or may not contain the CA key.
 fn run_node_add(nodes: &Nodes, certificates: &Certificates, directory: &str) -> (String, String) {
-    let (endpoint, ca) = (
-        format!("https://{}", nodes.node(0).api()),
-        certificates.path("ca.crt"),
-    );
+    let endpoint = format!("https://{}", nodes.node(0).api());
+    let ca = certificates.path("ca.crt");
     covey(&[
         "node",
         "add",
@@ -99,11 +98,10 @@ async fn a_join_token_issues_one_certificate_that_survives_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncated_revoked_or_foreign_join_token_is_rejected() {
-    let (certificates, others) = (Certificates::new("ours"), Certificates::new("ours"));
-    let ((nodes, client), (other_nodes, _)) = (
-        start_tls_cluster(&certificates).await,
-        start_tls_cluster(&others).await,
-    );
+    let certificates = Certificates::new("ours");
+    let others = Certificates::new("ours");
+    let (nodes, client) = start_tls_cluster(&certificates).await;
+    let (other_nodes, _) = start_tls_cluster(&others).await;
     let token = invitation(&nodes, &certificates);
     let error = join_error(nodes.node(0), &token[..token.len() - 9]);
     assert!(error.contains("the token is incomplete"), "{error}");

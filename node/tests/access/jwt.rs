@@ -139,7 +139,8 @@ async fn serve_jwks(certificates: &Certificates, keys: Arc<Mutex<String>>) -> (u
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_jwks_is_fetched_from_its_url_and_cached_while_the_provider_is_down() {
     let certificates = Certificates::new("provider");
-    let (before, after) = (Provider::new(), Provider::new());
+    let before = Provider::new();
+    let after = Provider::new();
     let keys = Arc::new(Mutex::new(before.keys()));
     let (port, serving) = serve_jwks(&certificates, Arc::clone(&keys)).await;
     let mut options = options(&format!("https://127.0.0.1:{port}/keys"));

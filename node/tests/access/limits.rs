@@ -109,7 +109,8 @@ async fn role_limits_throttle_requests_and_bytes_and_return_a_retry_delay() {
 async fn one_caller_with_many_connections_does_not_starve_others() {
     let (nodes, admin) = start_secured(1).await;
     let [greedy, modest] = ["greedy", "modest"].map(|name| valid_token(&admin, name, "engineer"));
-    let (greedy, modest) = (greedy.await, modest.await);
+    let greedy = greedy.await;
+    let modest = modest.await;
     let mut in_flight = JoinSet::new();
     // A node admits 2,048 concurrent requests across all connections.
     for _ in 0..15 {

@@ -39,7 +39,8 @@ impl Machines {
         ip(&["-n", &hub, "link", "add", "name", "bridge", "type", "bridge"])?;
         ip(&["-n", &hub, "link", "set", "bridge", "up"])?;
         for (number, (name, address)) in machines.iter().enumerate() {
-            let (namespace, port) = (this.namespace(name), format!("port{number}"));
+            let namespace = this.namespace(name);
+            let port = format!("port{number}");
             ip(&["netns", "add", &namespace])?;
             ip(&[
                 "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &namespace,

@@ -214,7 +214,8 @@ struct Fixture {
 
 impl Fixture {
     async fn new(provider: &Provider) -> (Self, Client) {
-        let (ours, mut nodes) = (Certificates::new("ours"), Nodes::empty());
+        let ours = Certificates::new("ours");
+        let mut nodes = Nodes::empty();
         let options = [ours.options("covey-1"), provider.options()].concat();
         let options: Vec<&str> = options.iter().map(String::as_str).collect();
         let node = nodes.next_node().with(&options);

@@ -143,10 +143,8 @@ async fn an_erasure_names_the_models_that_were_trained_on_the_entity() {
     };
     assert!(!left("c4").contains("model"), "this card has no payments");
     for finding in ["held these entities", "was erased earlier"] {
-        let (left, expected) = (
-            left("c1"),
-            format!("model `risk@1`, trained on `risk version 1`, which {finding}"),
-        );
+        let left = left("c1");
+        let expected = format!("model `risk@1`, trained on `risk version 1`, which {finding}");
         assert!(left.contains(&expected), "{left}");
     }
 }

@@ -129,7 +129,8 @@ async fn verification_identifies_an_audit_record_with_a_flipped_bit() {
     assert!(nodes.node_mut(0).stop().await);
     {
         let state = StateDb::open(&nodes.node(0).dir().join("state"), StateDbConfig::default());
-        let (group, key) = (state.unwrap().group(GroupId::CONTROL), Key::Audit(2));
+        let group = state.unwrap().group(GroupId::CONTROL);
+        let key = Key::Audit(2);
         let mut batch = group.batch();
         let Some(Record::Audit(mut sealed)) = batch.get(&key).unwrap() else {
             panic!("three changes have three records");

@@ -181,7 +181,8 @@ pub(crate) async fn start_with_model(service: &str, label: &str) -> (Nodes, Acco
         .map(|i| format!("c{i},2026-01-01,holder{i}@example.org,{i}"))
         .collect();
     let outcome = |i| {
-        let (card, payee) = (i % 4, i % 5);
+        let card = i % 4;
+        let payee = i % 5;
         format!(
             "{i},2026-01-02,c{card},payee{payee}@example.org,{}",
             i % 11 < card + payee

@@ -356,7 +356,8 @@ async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
                 until_micros: None,
             };
             let reply = caller.monitoring().export_predictions(request).await;
-            let (mut parts, mut file) = (reply.unwrap().into_inner(), Vec::new());
+            let mut parts = reply.unwrap().into_inner();
+            let mut file = Vec::new();
             while let Some(part) = parts.message().await.unwrap() {
                 file.extend_from_slice(&part.data);
             }

@@ -106,7 +106,8 @@ async fn a_batch_of_remote_groups_falls_back_to_other_replicas() {
     let serving = nodes.next_node().with(&["--serve-only"]);
     nodes.join_as(serving);
     nodes.settled(4).await;
-    let (local, remote) = (client(&nodes, 0, ""), client(&nodes, 3, ""));
+    let local = client(&nodes, 0, "");
+    let remote = client(&nodes, 3, "");
     declare(&local).await;
     push(&local).await;
     let read = async |client: &Client| {

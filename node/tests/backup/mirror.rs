@@ -56,8 +56,10 @@ async fn caught_up(node: &Node) -> i64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_source() {
-    let (old, mut new) = (Nodes::start(3, 4).await, Nodes::empty());
-    let (source, first) = (old.node(1).endpoint(), new.next_node());
+    let old = Nodes::start(3, 4).await;
+    let mut new = Nodes::empty();
+    let source = old.node(1).endpoint();
+    let first = new.next_node();
     let mut follower = follow(&first, &source);
     caught_up(&first).await;
     succeeds(&["--endpoint", &source, "namespace", "create", "later"]);
@@ -109,8 +111,10 @@ async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_so
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_survives_log_truncation_applies_erasures_and_replaces_a_lost_cluster() {
-    let (mut old, mut new) = (Nodes::start(1, 2).await, Nodes::empty());
-    let (source, first) = (old.node(0).endpoint(), new.next_node());
+    let mut old = Nodes::start(1, 2).await;
+    let mut new = Nodes::empty();
+    let source = old.node(0).endpoint();
+    let first = new.next_node();
     populate(&mut FeaturesClient::new(old.node(0).channel())).await;
     let secret = table([
         ("flight_id", vec![text("F1")]),

@@ -24,7 +24,8 @@ async fn restore_cluster(backups: &Path, options: &[&str]) -> Nodes {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() {
     let mut lost = Nodes::start(3, 4).await;
-    let (backups, endpoint) = (tempfile::tempdir().unwrap(), lost.node(1).endpoint());
+    let backups = tempfile::tempdir().unwrap();
+    let endpoint = lost.node(1).endpoint();
     let directory = backups.path().to_str().unwrap();
     let create = ["--endpoint", &endpoint, "backup", "create", directory];
     succeeds(&create);
@@ -56,10 +57,8 @@ async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() 
         "{found}"
     );
     let cluster = restore_cluster(backups.path(), &["--as-of", &format_timestamp(restore_point)]).await;
-    let (found, written) = (
-        writer.stored_rows(cluster.node(0)).await,
-        writer.acknowledged_before(restore_point),
-    );
+    let found = writer.stored_rows(cluster.node(0)).await;
+    let written = writer.acknowledged_before(restore_point);
     assert!((written..=written + 1).contains(&found), "{found} of {written}");
     let endpoint = cluster.node(0).endpoint();
     succeeds(&["--endpoint", &endpoint, "dataset", "verify", "late_flights"]);

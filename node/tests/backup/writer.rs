@@ -32,7 +32,8 @@ pub(crate) fn row(number: usize) -> v1::PushRequest {
 impl Writer {
     pub(crate) fn start(node: &Node) -> Self {
         let acknowledged = Arc::<Mutex<Vec<i64>>>::default();
-        let (mut features, ack_times) = (FeaturesClient::new(node.channel()), Arc::clone(&acknowledged));
+        let mut features = FeaturesClient::new(node.channel());
+        let ack_times = Arc::clone(&acknowledged);
         let task = tokio::spawn(async move {
             for number in 0.. {
                 match features.push(row(number)).await {

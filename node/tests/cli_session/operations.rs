@@ -182,7 +182,9 @@ async fn a_pipeline_is_started_manually(session: &Terminal) {
     // The champion was trained on the first ten days, so only later days can be used to compare it with a candidate.
     let mut newer = "shop,event_time,amount,sold_out\n".to_owned();
     for number in 0..60 {
-        let (shop, day, sold_out) = (number % 20, 11 + number / 20, number % 3 == 0);
+        let shop = number % 20;
+        let day = 11 + number / 20;
+        let sold_out = number % 3 == 0;
         let amount = if sold_out { 95 } else { 15 };
         writeln!(newer, "s{shop},2024-01-{day}T12:00:00Z,{amount},{sold_out}").unwrap();
     }

@@ -157,7 +157,8 @@ async fn a_version_that_fails_to_start_and_its_predecessor_are_retried_with_back
     let cluster = Nodes::start_with(1, GROUPS, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
     let directory = tempfile::tempdir().unwrap();
-    let (allowed, attempt_log) = (directory.path().join("allowed"), directory.path().join("tries"));
+    let allowed = directory.path().join("allowed");
+    let attempt_log = directory.path().join("tries");
     std::fs::write(&allowed, "").unwrap();
     let script = format!(
         "echo $0 >> {}; test -e {} && exec {python} {SERVER_SCRIPT} 127.0.0.1:$1",

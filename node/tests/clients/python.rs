@@ -24,7 +24,8 @@ impl Python {
         // Concurrent test runs may share the target directory.
         let lock = File::create(directory.join("lock")).unwrap();
         lock.lock().unwrap();
-        let (installed, environment) = (directory.join("installed.txt"), directory.join("environment"));
+        let installed = directory.join("installed.txt");
+        let environment = directory.join("environment");
         let python = Self {
             interpreter: environment.join("bin/python"),
             bytecode: directory.join("bytecode"),

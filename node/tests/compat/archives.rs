@@ -29,7 +29,8 @@ async fn the_backup_of_a_release_restores_with_a_suppression_list() {
     };
     for release in release::with_file(BACKUP) {
         let root = tempfile::tempdir().unwrap();
-        let (backup, file) = (root.path().join("backup"), root.path().join("erased.list"));
+        let backup = root.path().join("backup");
+        let file = root.path().join("erased.list");
         release.extract(BACKUP, &backup);
         std::fs::write(&file, list.encode()).unwrap();
         let mut node = Node::new(root.path(), 1);
@@ -104,7 +105,8 @@ async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
 #[ignore = "needs releases"]
 async fn the_delta_source_of_a_release_resumes_and_catches_up() {
     for release in release::with_file(QuerySet::Resumed.file()) {
-        let (root, lake) = (tempfile::tempdir().unwrap(), release.lake());
+        let root = tempfile::tempdir().unwrap();
+        let lake = release.lake();
         let allowed = lake.directory.path().to_str().unwrap();
         let mut node = Node::new(root.path(), 1).with(&["--allow-source", allowed]);
         release.data(node.dir());

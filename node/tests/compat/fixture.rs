@@ -182,7 +182,9 @@ pub(crate) async fn wait_until_serving(node: &Node) {
 fn readings() -> String {
     let mut csv = "machine,event_time,heat,failed\n".to_owned();
     for number in 0..400 {
-        let (machine, day, failed) = (number % 20, 1 + number / 20, number % 3 == 0);
+        let machine = number % 20;
+        let day = 1 + number / 20;
+        let failed = number % 3 == 0;
         let heat = number % 10 + if failed { 90 } else { 10 };
         writeln!(csv, "m{machine},2026-01-{day:02}T12:00:00Z,{heat},{failed}").unwrap();
     }

@@ -155,7 +155,8 @@ async fn building_and_training_warn_about_an_all_null_feature_and_name_the_cause
 async fn an_upgrade_lists_changing_definitions_and_keeps_old_rows_deduplicated() {
     for release in release::all() {
         let root = tempfile::tempdir().unwrap();
-        let (released, mut cluster) = (release.covey(root.path()), Nodes::empty());
+        let released = release.covey(root.path());
+        let mut cluster = Nodes::empty();
         let mut node = cluster.next_node();
         node.set_binary(&released);
         cluster.bootstrap(node, 2, 1);

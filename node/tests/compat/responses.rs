@@ -71,7 +71,8 @@ impl Difference {
 
     /// The path of the metric, if this is one of its bounds and has moved outwards.
     fn widened_metric(&self) -> Option<&str> {
-        let (before, after) = (self.before.parse::<f64>().ok()?, self.after.parse::<f64>().ok()?);
+        let before = self.before.parse::<f64>().ok()?;
+        let after = self.after.parse::<f64>().ok()?;
         self.path
             .strip_suffix(if after < before { ".lower" } else { ".upper" })
     }
@@ -309,7 +310,8 @@ exit 1
 
     #[test]
     fn integers_beyond_float_precision_are_distinguished() {
-        let (one, next) = (Value::from(1_u64 << 53), Value::from((1_u64 << 53) + 1));
+        let one = Value::from(1_u64 << 53);
+        let next = Value::from((1_u64 << 53) + 1);
         assert!(is_same(&one, &one) && !is_same(&one, &next));
     }
 

@@ -85,7 +85,8 @@ async fn a_node_with_a_full_disk_rejects_writes_serves_reads_and_recovers_when_s
     let mut number = 0;
     let error = until("writes are rejected", || {
         number += 1;
-        let (node, name) = (cluster.node(0), format!("late-{number}"));
+        let node = cluster.node(0);
+        let name = format!("late-{number}");
         async move { create_model(node, &name).await.err() }
     })
     .await;

@@ -36,7 +36,8 @@ async fn an_erased_entity_is_removed_from_features_dead_letters_and_training_set
         panic!("expected a view spine");
     };
     // Only the second flight, from LGA.
-    (spine.from_micros, spine.until_micros) = (NOON + HOUR / 4, NOON + HOUR);
+    spine.from_micros = NOON + HOUR / 4;
+    spine.until_micros = NOON + HOUR;
     let unaffected = build(&mut features, lga_spec).await.unwrap();
     assert_eq!((with_both.rows, unaffected.rows), (3, 1));
 
@@ -90,7 +91,8 @@ async fn an_erased_entity_is_removed_from_features_dead_letters_and_training_set
 #[tokio::test]
 async fn no_file_of_the_node_holds_an_erased_value() {
     // Compression leaves the first occurrence of a string intact.
-    let (secret, other) = ("Zk3vQx9TqLw8RbY1", "mP7dHs2JcUf5GnE4");
+    let secret = "Zk3vQx9TqLw8RbY1";
+    let other = "mP7dHs2JcUf5GnE4";
     let (nodes, mut features) = start_with_catalog().await;
     let directory = nodes.node(0).dir();
     let flight = |number: &str, origin: &str| {

@@ -73,7 +73,8 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
     let nodes = Nodes::start(1, 4).await;
     let mut features = nodes.features(0);
     features.apply_catalog(trades()).await.unwrap();
-    let (users, amounts) = (["ann", "bob", "cid"], [1.0, 20.0, 300.0]);
+    let users = ["ann", "bob", "cid"];
+    let amounts = [1.0, 20.0, 300.0];
     let payments = table([
         ("user_id", users.map(text).to_vec()),
         ("event_time", vec![timestamp(NOON); 3]),
@@ -168,7 +169,8 @@ fn floats(batch: &RecordBatch, name: &str) -> Vec<f64> {
 async fn deploy(nodes: &Nodes, features: &mut Features) {
     features.apply_catalog(trades()).await.unwrap();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros();
-    let (paid, traded) = (now as i64 - HOUR / 4, now as i64 - HOUR / 8);
+    let paid = now as i64 - HOUR / 4;
+    let traded = now as i64 - HOUR / 8;
     let users = |factor: usize, count: usize| {
         let users = (0..count).map(move |number| format!("user{}", number * factor % 10));
         users.map(|user| text(&user)).collect::<Vec<_>>()

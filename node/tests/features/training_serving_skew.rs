@@ -265,7 +265,9 @@ async fn training_matches_serving_with_late_corrected_repeated_and_deleted_rows_
         .unwrap();
 
     let mut rng = Lcg(17);
-    let (mut known, mut sent, mut served) = (Vec::new(), Vec::<v1::Table>::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut sent = Vec::<v1::Table>::new();
+    let mut served = Vec::new();
     for step in 0..400 {
         match (step % 100, usize::try_from(step / 100).unwrap() % 3) {
             (50, node) => fleet.nodes.node_mut(node).kill(),

@@ -20,7 +20,9 @@ async fn with_model() -> (Nodes, Terminal) {
     let (nodes, terminal) = Terminal::start(&definitions("definitions")).await;
     let mut visits = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
     for number in 0..300 {
-        let (day, hour, branch) = (1 + number / 24, number % 24, ["001", "002"][number % 2]);
+        let day = 1 + number / 24;
+        let hour = number % 24;
+        let branch = ["001", "002"][number % 2];
         let came_back = (number / 2 % 10 < 8) == (branch == "001");
         writeln!(
             visits,

@@ -16,8 +16,11 @@ fn visits() -> String {
     let mut csv = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
     for number in 0..300 {
         let (branch, tenths) = [("001", 9), ("002", 1), ("010", 5)][number % 3];
-        let (day, hour, turn) = (1 + number / 24, number % 24, number / 3);
-        let (minutes, came_back) = (5 + turn * 7 % 50, turn % 10 < tenths);
+        let day = 1 + number / 24;
+        let hour = number % 24;
+        let turn = number / 3;
+        let minutes = 5 + turn * 7 % 50;
+        let came_back = turn % 10 < tenths;
         writeln!(
             csv,
             "{number:05},2024-01-{day:02}T{hour:02}:00:00Z,{branch},{minutes},{came_back}"
@@ -41,7 +44,8 @@ async fn a_row_gets_the_same_score_in_every_input_format() {
     let row = ["predict", "comes-back", "--row", "branch=001", "minutes=20"];
     let first = scores(&terminal.eventually(&row, |_| true).await)[0];
     assert!(first > 0.7, "{first}");
-    let (csv, jsonl) = (input("branches/ask.csv"), input("branches/ask.jsonl"));
+    let csv = input("branches/ask.csv");
+    let jsonl = input("branches/ask.jsonl");
     let predict = |file: &str, extra_args: &[&str]| {
         terminal.json(&[&["predict", "comes-back", "--file", file], extra_args].concat())
     };
@@ -98,8 +102,11 @@ async fn a_row_gets_the_same_score_in_every_input_format() {
 fn orders() -> String {
     let mut csv = "order_id,event_time,customer_id,amount,channel,returned\n".to_owned();
     for number in 0..400 {
-        let (day, hour, customer) = (1 + number / 24, number % 24, number % 40);
-        let (amount, channel) = (5 + number * 37 % 190, ["online", "shop"][number % 2]);
+        let day = 1 + number / 24;
+        let hour = number % 24;
+        let customer = number % 40;
+        let amount = 5 + number * 37 % 190;
+        let channel = ["online", "shop"][number % 2];
         let returned = amount > 60 + number % 70;
         writeln!(
             csv,

@@ -67,10 +67,8 @@ async fn calibrated_trees_predict_the_same_after_an_onnx_round_trip_and_invalid_
         terminal.succeeds(&format!("deploy {model} --model {model} --alias champion"));
     }
     for amount in [10, 60, 110, 190] {
-        let (original, copied) = (
-            predict(&terminal, "returns", amount),
-            predict(&terminal, "copy", amount),
-        );
+        let original = predict(&terminal, "returns", amount);
+        let copied = predict(&terminal, "copy", amount);
         assert!((original - copied).abs() < 1e-5, "{original} {copied}");
     }
     let error = terminal.fails("model export returns --format lightgbm --to nowhere.txt");

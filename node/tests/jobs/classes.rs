@@ -25,7 +25,8 @@ request: [{name: amount, type: float64}, {name: country, type: string}]
 fn payments() -> String {
     let mut csv = "payment_id,event_time,amount,country,outcome\n".to_owned();
     for number in 0..900 {
-        let (amount, country) = (number * 7 % 100, ["nl", "de", "fr"][number % 3]);
+        let amount = number * 7 % 100;
+        let country = ["nl", "de", "fr"][number % 3];
         let outcome = match amount {
             80.. => "fraud",
             60.. if country == "fr" => "chargeback",

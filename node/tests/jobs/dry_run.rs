@@ -36,10 +36,8 @@ views: [{view: nowhere}]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_reports_every_rejection_and_changes_nothing() {
     let (_nodes, terminal) = with_orders().await;
-    let (new, invalid) = (
-        terminal.file("new.yaml", NEW),
-        terminal.file("wrong.yaml", INVALID),
-    );
+    let new = terminal.file("new.yaml", NEW);
+    let invalid = terminal.file("wrong.yaml", INVALID);
     let error = terminal.fails(&format!("apply -f {new} -f {invalid} --dry-run"));
     assert!(
         error.contains("FeatureView `orders`: ") && error.contains("FeatureService `lost`: "),

@@ -47,7 +47,8 @@ fn orders() -> String {
             // Most orders belong to the first merchants.
             _ => (spread(number, 0.618_033_988).powi(3) * 1_500.0) as u32,
         };
-        let (device, postcode) = (number * 7 % 2_500, number * 11 % 1_200);
+        let device = number * 7 % 2_500;
+        let postcode = number * 11 % 1_200;
         let amount = 5.0 + 195.0 * spread(number, 0.754_877_666);
         let chance = if merchant < 40 { 0.85 } else { amount / 400.0 };
         let returned = spread(number, 0.569_840_291) < chance;

@@ -59,7 +59,8 @@ fn checks() -> String {
     let mut csv = "check_id,event_time,vibration,age,failed\n".to_owned();
     for number in 0..1_500 {
         let day = number / 12;
-        let (vibration, age) = (10.0 * spread(number, 0.618_033_988), 1 + number % 20);
+        let vibration = 10.0 * spread(number, 0.618_033_988);
+        let age = 1 + number % 20;
         let shakes = vibration + 4.0 * spread(number, 0.754_877_666) > 8.0;
         let failed = shakes && !(60..91).contains(&day);
         let at = jiff::Timestamp::from_second(1_704_067_200 + i64::from(number) * 7_200).unwrap();

@@ -31,11 +31,9 @@ async fn logging_during_leader_failure_loses_and_duplicates_nothing() {
     // The client knows only one address, so that node must stay up.
     let node = cluster.node((leader + 1) % NODES).api().to_owned();
     let directory = tempfile::tempdir().unwrap();
-    let (run_file, started, killed) = (
-        directory.path().join("run"),
-        directory.path().join("begun"),
-        directory.path().join("killed"),
-    );
+    let run_file = directory.path().join("run");
+    let started = directory.path().join("begun");
+    let killed = directory.path().join("killed");
     std::fs::write(&run_file, &run).unwrap();
     let logging = tokio::spawn(async move {
         run_script(&python, Release::Three, "failover.py", &node, &run_file).await;

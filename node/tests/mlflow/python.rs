@@ -41,10 +41,8 @@ impl Python {
             mlflow_2: directory.join("former"),
             bytecode: directory.join("bytecode"),
         };
-        let (installed, expected) = (
-            directory.join("installed.txt"),
-            format!("{REQUIREMENTS}{MLFLOW_2}\n"),
-        );
+        let installed = directory.join("installed.txt");
+        let expected = format!("{REQUIREMENTS}{MLFLOW_2}\n");
         if fs::read_to_string(&installed).is_ok_and(|installed| installed == expected) {
             return python;
         }

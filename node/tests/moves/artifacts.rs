@@ -194,7 +194,8 @@ async fn a_version_is_registered_only_when_the_voters_of_its_group_store_its_fil
     cluster.settled(3).await;
     let (_, voter) = crate::moves::settled(cluster.node(0), 1).await;
     let position = voter[1..].parse::<usize>().unwrap() - 1;
-    let (voter, other) = (cluster.node(position), cluster.node((position + 1) % 3));
+    let voter = cluster.node(position);
+    let other = cluster.node((position + 1) % 3);
     fs::remove_dir(staging(voter)).unwrap();
     fs::remove_file(model_chunk(voter)).unwrap();
     // The upload reaches two of three nodes, but not the group's only voter.

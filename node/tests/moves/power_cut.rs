@@ -140,11 +140,9 @@ async fn crashes_at_step(
     let quiet_polls = Cell::new(0);
     until(&format!("the move that leads to {step} is done"), || {
         *crashes += cluster.restart_exited();
-        let (done, has_crashed, quiet_polls) = (
-            trigger.is_done(cluster.node(0).channel()),
-            *crashes > 0,
-            &quiet_polls,
-        );
+        let done = trigger.is_done(cluster.node(0).channel());
+        let has_crashed = *crashes > 0;
+        let quiet_polls = &quiet_polls;
         async move {
             done.await?;
             quiet_polls.set(quiet_polls.get() + 1);

@@ -82,7 +82,9 @@ pub(crate) async fn open() -> (Nodes, Terminal) {
     push(&shop, "spending", &spending);
     let mut visits = "visit_id,event_time,user_id,pages,bought\n".to_owned();
     for visit in 0..1_500 {
-        let (user, day, pages) = (user_of(visit), 1 + visit % 28, 1 + visit % 20);
+        let user = user_of(visit);
+        let day = 1 + visit % 28;
+        let pages = 1 + visit % 20;
         let bought = spread(visit + 1, 0.569_840_29) < monthly(user) / 120.0;
         writeln!(
             visits,

@@ -169,7 +169,8 @@ async fn assert_model_signals(cluster: &Nodes, receiver: &Receiver) {
 async fn alertmanager_is_refreshed_without_a_quorum() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
-    let (name, address) = (receiver::NAME, listener.local_addr().unwrap());
+    let name = receiver::NAME;
+    let address = listener.local_addr().unwrap();
     std::fs::write(
         file.path(),
         format!("{name}:\n  url: http://{address}/\n  format: alertmanager\n"),
@@ -272,7 +273,8 @@ async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resol
     apply_rule(&cluster, 0, "lenient", "latency", "", 60.0).await;
     apply_rule(&cluster, 0, "slow", "latency", "live", 1e-6).await;
     apply_rule(&cluster, 0, "failing", "errors", PUSH, 0.5).await;
-    let (slow, failing) = (("slow", LIVE, "raised"), ("failing", PUSHES, "raised"));
+    let slow = ("slow", LIVE, "raised");
+    let failing = ("failing", PUSHES, "raised");
     let first = [
         repeat_until_notified(&receiver, slow, 1, async || predict(&cluster, 1).await).await,
         repeat_until_notified(&receiver, failing, 1, async || {

@@ -162,10 +162,8 @@ async fn every_row_matches_its_online_prediction_after_the_coordinator_is_killed
     assert_eq!(found.num_rows(), ROWS);
     let order = found.column_by_name("row").unwrap().as_primitive::<Int64Type>();
     assert!(order.values().iter().copied().eq(0..ROWS as i64));
-    let (predictions, reasons) = (
-        numbers(&found, "prediction"),
-        found.column_by_name("reason").unwrap(),
-    );
+    let predictions = numbers(&found, "prediction");
+    let reasons = found.column_by_name("reason").unwrap();
     for row in (0..ROWS).filter(|row| *row != invalid_row) {
         let expected = online.predictions[row % trips.len()];
         assert_eq!(predictions.value(row).to_bits(), expected.to_bits(), "row {row}");

@@ -52,7 +52,8 @@ async fn a_recreated_deployment_never_serves_the_model_of_the_deleted_one() {
     world::train_model(&cluster, "other", "second", 0.1, "champion").await;
     let query = request(keys(&trips(0..1, 0.0)[..1]), false);
     for (round, model) in ["other", "delay"].repeat(NODES).into_iter().enumerate() {
-        let (node, name) = (round % NODES, "live".to_owned());
+        let node = round % NODES;
+        let name = "live".to_owned();
         let removal = v1::RemoveDeploymentRequest { name: name.clone() };
         cluster.serving(node).remove_deployment(removal).await.unwrap();
         let spec = Some(v1::DeploymentSpec {

@@ -62,10 +62,8 @@ async fn predictions_match_grpc(cluster: &Nodes) {
     );
     assert_eq!(response.header("covey-request-id").len(), 32);
 
-    let (request, headers) = (
-        format!("POST /{PREDICT}"),
-        "Content-Type: application/proto\nConnect-Protocol-Version: 1",
-    );
+    let request = format!("POST /{PREDICT}");
+    let headers = "Content-Type: application/proto\nConnect-Protocol-Version: 1";
     let response = send(
         cluster.node(0).api(),
         &request,

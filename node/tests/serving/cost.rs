@@ -94,7 +94,8 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
         integer_field(model, "bytes_moved"),
     );
     assert_eq!(moved, (10, 200 * 3 * 8), "two inputs and one output for each row");
-    let (earlier, view) = (line(&before, "view", "trips"), line(&after, "view", "trips"));
+    let earlier = line(&before, "view", "trips");
+    let view = line(&after, "view", "trips");
     let delta = |field| integer_field(view, field) - integer_field(earlier, field);
     let pushed: u64 = new.iter().map(|trip| trip.id.len() as u64 + 3 + 4 * 8).sum();
     assert_eq!(

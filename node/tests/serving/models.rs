@@ -183,7 +183,8 @@ async fn a_hung_call_frees_its_replica_when_it_makes_another_request_time_out() 
     train_and_deploy(&cluster, 1).await;
     let sample = &trips(1..2, 0.0)[..2];
     let predict_request = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
-    let (mut client, first) = (cluster.serving(0), predict_request(&sample[0]));
+    let mut client = cluster.serving(0);
+    let first = predict_request(&sample[0]);
     let first = tokio::spawn(async move { client.predict(first).await });
     let queue_depth = "covey_replica_queue_depth{deployment=\"live\"}";
     until("the first request to be scored", async || {

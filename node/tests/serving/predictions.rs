@@ -163,7 +163,8 @@ async fn an_unserved_version_is_rejected_even_if_no_row_can_be_scored() {
 /// nodes also forward requests to each other.
 async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Nodes) {
     world::deploy(cluster, "far", 2, 2).await;
-    let (rows, rounds) = (&trips(0..1, 0.0)[..20], 100);
+    let rows = &trips(0..1, 0.0)[..20];
+    let rounds = 100;
     let window = START + 50 * DAY;
     for round in 0..rounds {
         if round == rounds / 4 {
@@ -294,11 +295,13 @@ async fn invalid_inputs_are_reported(cluster: &Nodes) {
 }
 
 async fn switching_the_alias_drops_nothing(cluster: &Nodes) {
-    let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let served = Arc::new(AtomicU64::new(0));
     let clients: Vec<_> = (0..3)
         .map(|node| {
             let mut client = cluster.serving(node);
-            let (stop, served) = (Arc::clone(&stop), Arc::clone(&served));
+            let stop = Arc::clone(&stop);
+            let served = Arc::clone(&served);
             tokio::spawn(async move {
                 let mut versions = BTreeSet::new();
                 while !stop.load(Ordering::Relaxed) {

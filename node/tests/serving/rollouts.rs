@@ -96,7 +96,8 @@ async fn a_worse_version_rolls_back_after_the_node_that_started_the_rollout_dies
     let leader = leader_of(&cluster, 0).await;
     cluster.node_mut(leader).kill();
     let survivors: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    let (sample, served) = (&trips(0..1, 0.0)[..30], ServedVersions::default());
+    let sample = &trips(0..1, 0.0)[..30];
+    let served = ServedVersions::default();
     let status = until("the worse version to roll back", async || {
         send_traffic(&cluster, &survivors, sample, &served).await;
         rollout_status(&cluster, survivors[0])
@@ -114,7 +115,8 @@ async fn a_worse_version_rolls_back_after_the_node_that_started_the_rollout_dies
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worse_version_rolls_back_and_a_good_one_is_promoted_despite_leader_failure() {
     let mut cluster = with_rollout(stepwise()).await;
-    let (sample, served) = (&trips(0..1, 0.0)[..30], ServedVersions::default());
+    let sample = &trips(0..1, 0.0)[..30];
+    let served = ServedVersions::default();
     // Regularization this strong makes the model nearly constant.
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
     let status = until("the worse version to roll back", async || {

@@ -62,10 +62,8 @@ fn traced<T>(message: T) -> Request<T> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_traced() {
-    let (collector, listener) = (
-        Collector::default(),
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let collector = Collector::default();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let server = Server::builder().add_service(TraceServiceServer::new(collector.clone()));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));

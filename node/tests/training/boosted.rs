@@ -65,7 +65,8 @@ async fn one_two_and_three_nodes_train_the_same_trees_even_after_a_node_failure(
             .set_fail_points(&format!("training::memory=return({memory})"));
         one.node_mut(0).start(None);
         one.settled(1).await;
-        let (fixture, id) = (TrainingFixture::connect(&one, 0), format!("within-{memory}"));
+        let fixture = TrainingFixture::connect(&one, 0);
+        let id = format!("within-{memory}");
         let trained = if *model == expected {
             train(&fixture, &id).await
         } else {

@@ -240,7 +240,8 @@ impl TrainingFixture {
 
     /// Moves the alias `champion`.
     pub(crate) async fn set_alias(&self, version: u64, expected: Option<u64>) -> Result<(), Status> {
-        let (model, alias) = (MODEL.to_owned(), "champion".to_owned());
+        let model = MODEL.to_owned();
+        let alias = "champion".to_owned();
         let request = v1::SetAliasRequest {
             model,
             alias,

@@ -24,7 +24,8 @@ pub fn experiments<'a>(
     caller: &'a Caller,
 ) -> BoxFuture<'a, Result<Vec<Experiment>, Failure>> {
     Box::pin(async move {
-        let (from, fresh) = (Key::Experiment(0), Consistency::Linearizable);
+        let from = Key::Experiment(0);
+        let fresh = Consistency::Linearizable;
         let found = context
             .groups
             .scan_all(caller, GroupId::CONTROL, from, same_kind, fresh)
@@ -86,7 +87,8 @@ pub async fn experiment_named(context: &Context, caller: &Caller, name: &str) ->
     if name == Experiment::DEFAULT_NAME {
         return experiment(context, caller, Experiment::DEFAULT).await;
     }
-    let (key, fresh) = (Key::ExperimentName(name.to_owned()), Consistency::Linearizable);
+    let key = Key::ExperimentName(name.to_owned());
+    let fresh = Consistency::Linearizable;
     match context.groups.get(caller, GroupId::CONTROL, key, fresh).await? {
         Some(Record::Number(id)) => match read(context, caller, id, fresh).await? {
             Some(experiment) => Ok(experiment),
@@ -98,7 +100,8 @@ pub async fn experiment_named(context: &Context, caller: &Caller, name: &str) ->
 
 /// The experiment of a run or logged model.
 pub async fn experiment_of_run(context: &Context, caller: &Caller, run: &str) -> Result<Experiment, Failure> {
-    let (groups, key) = (&context.groups, Key::Run(run.to_owned(), RunPart::Head));
+    let groups = &context.groups;
+    let key = Key::Run(run.to_owned(), RunPart::Head);
     // A run never changes its experiment.
     for consistency in [Consistency::Local, Consistency::Linearizable] {
         let found = groups.get(caller, groups.group_of_run(run), key.clone(), consistency);
@@ -207,7 +210,8 @@ pub(super) async fn deletion_times(
 ) -> Result<BTreeMap<u64, Option<Timestamp>>, Failure> {
     let ids: BTreeSet<u64> = ids.iter().copied().collect();
     let keys = ids.iter().map(|id| Key::Experiment(*id)).collect();
-    let (control, fresh) = (GroupId::CONTROL, Consistency::Linearizable);
+    let control = GroupId::CONTROL;
+    let fresh = Consistency::Linearizable;
     let found = context.groups.get_many(caller, control, keys, fresh).await?;
     let deletion = |(id, record)| match record {
         Some(Record::Experiment(experiment)) => Some((id, experiment.deleted_at)),

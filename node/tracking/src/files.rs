@@ -24,10 +24,8 @@ pub async fn put_file(
 
 /// The file at a path. Its content is read with `context.artifacts.chunks`.
 pub async fn file(context: &Context, caller: &Caller, run: &str, path: &str) -> Result<RunFile, Failure> {
-    let (group, key) = (
-        context.groups.group_of_run(run),
-        Key::RunFile(run.to_owned(), path.to_owned()),
-    );
+    let group = context.groups.group_of_run(run);
+    let key = Key::RunFile(run.to_owned(), path.to_owned());
     match context
         .groups
         .get(caller, group, key, Consistency::Linearizable)
@@ -45,7 +43,8 @@ pub async fn files(
     run: &str,
     directory: &str,
 ) -> Result<Vec<FileEntry>, Failure> {
-    let (run_id, directory) = (run.to_owned(), directory.to_owned());
+    let run_id = run.to_owned();
+    let directory = directory.to_owned();
     let query = move |view: &dyn covey_state::StateReader| {
         let head = view.get(&Key::Run(run_id.clone(), RunPart::Head))?;
         match head {

@@ -123,7 +123,8 @@ impl StateReader for RemoteReader {
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
         let groups = &self.context.groups;
-        let (mut next, mut records) = (Some(from.clone()), SCAN_RECORDS_MIN);
+        let mut next = Some(from.clone());
+        let mut records = SCAN_RECORDS_MIN;
         while let Some(start) = next {
             let page = groups.scan(
                 &self.caller,

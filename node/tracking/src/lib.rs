@@ -66,11 +66,13 @@ pub fn create_run<'a>(
         let experiment = experiments::require_active(context, caller, spec.experiment).await?;
         let home = experiments::home(context, caller, &experiment.name).await?;
         spec.id = context.groups.run_id_in(home, &spec.id);
-        let (id, group) = (spec.id.clone(), context.groups.group_of_run(&spec.id));
+        let id = spec.id.clone();
+        let group = context.groups.group_of_run(&spec.id);
         let create = Command::Track(TrackingCommand::CreateRun(spec));
         let audited = caller.for_object(Object::named(ObjectKind::Experiment, experiment.name));
         let created = context.groups.propose_unique(&audited, group, create).await?;
-        let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
+        let run_id = id.clone();
+        let written = Consistency::AtLeast(created.position.index);
         let read = move |view: &dyn StateReader| content(view, &run_id);
         let found = group::read_inline(context, caller, group, written, read).await?;
         found.ok_or_else(|| Failure::not_found("run", id))
@@ -80,7 +82,8 @@ pub fn create_run<'a>(
 /// A run or a model with its parameters, tags, newest metrics, datasets and models. `deleted_at` is also set if its experiment is
 /// deleted.
 pub async fn run(context: &Context, caller: &Caller, id: &str) -> Result<RunContent, Failure> {
-    let (group, run_id) = (context.groups.group_of_run(id), id.to_owned());
+    let group = context.groups.group_of_run(id);
+    let run_id = id.to_owned();
     let found = group::read(context, caller, group, move |view| content(view, &run_id)).await?;
     let mut found = found.ok_or_else(|| Failure::not_found("run", id))?;
     let deleted = experiments::deletion_time(context, caller, found.run.experiment).await?;

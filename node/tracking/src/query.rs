@@ -43,7 +43,9 @@ pub fn search<'a>(
         let scope = scope(search, &deletions);
         let limit = limit.clamp(1, PAGE_RUNS_MAX);
         let (hits, has_more) = gather(context, caller, search, scope, after.as_ref(), limit).await?;
-        let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
         for chunk in hits.chunks(RUN_BATCH_SIZE) {
             if bytes >= PAGE_BYTES {
                 break;
@@ -99,7 +101,8 @@ async fn gather(
             return Ok(merger.finish());
         }
         let requests = pending.into_iter().map(async |(group, after)| {
-            let (search, scope) = (search.clone(), scope.clone());
+            let search = search.clone();
+            let scope = scope.clone();
             let query = move |view: &dyn covey_state::StateReader| {
                 find(view, &search, &scope, (after.as_ref(), share))
             };
@@ -162,7 +165,8 @@ pub fn history<'a>(
     Box::pin(async move {
         let after: Option<PointKey> = token::decode(&(run, metric), page_token)?;
         let limit = limit.clamp(1, PAGE_POINTS_MAX);
-        let (run_id, name) = (run.to_owned(), metric.to_owned());
+        let run_id = run.to_owned();
+        let name = metric.to_owned();
         let query = move |view: &dyn covey_state::StateReader| {
             match view.get(&Key::Run(run_id.clone(), RunPart::Head))? {
                 // One extra point shows whether there is a next page.

@@ -82,7 +82,8 @@ async fn sync_group(
         .groups
         .get_many(&caller, group, keys.clone(), Consistency::Local)
         .await?;
-    let (catalog, mut experiments) = (context.control.current(), BTreeMap::new());
+    let catalog = context.control.current();
+    let mut experiments = BTreeMap::new();
     for (key, record) in keys.iter().zip(records) {
         let (Some(name), Some(tracked)) = (key.name(), record.as_ref().and_then(TrackedRun::from_record))
         else {
@@ -127,7 +128,8 @@ async fn sync_group(
 
 /// Whether a job has metrics that are named after the values of a PII label. Runs are not masked, so they must not have these.
 async fn has_pii_classes(context: &Context, caller: &Caller, job: &Job) -> Result<bool, Failure> {
-    let (catalog, spec) = (context.control.current(), &job.spec);
+    let catalog = context.control.current();
+    let spec = &job.spec;
     if !job.metrics.keys().any(|name| is_class_metric(name)) || !catalog.has_pii() {
         return Ok(false);
     }
@@ -165,7 +167,8 @@ async fn ended_since(
     group: GroupId,
     since: Timestamp,
 ) -> Result<(Vec<Key>, Timestamp), Failure> {
-    let (mut found, mut last) = (Vec::new(), since);
+    let mut found = Vec::new();
+    let mut last = since;
     let from = Key::Due(since, Expiry::Responses(Timestamp::MIN));
     let mut pages = context
         .groups

@@ -227,7 +227,8 @@ mod tests {
         );
         assert!(decoded.trainer.is_none());
         encoded.extend(encode_search_end().unwrap());
-        let (search_bytes, (trainer, _)) = (encoded.len(), growing());
+        let search_bytes = encoded.len();
+        let (trainer, _) = growing();
         encoded.extend(write(&trainer, ClusterVersion::V2).unwrap());
         let decoded = read(&encoded).unwrap();
         assert_eq!(

@@ -141,8 +141,10 @@ impl Claim {
     }
 
     async fn superseded(&self) {
-        let (context, id) = (&self.context, &self.job.id);
-        let (groups, group) = (&context.groups, context.groups.group_of_name(id));
+        let context = &self.context;
+        let id = &self.job.id;
+        let groups = &context.groups;
+        let group = context.groups.group_of_name(id);
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;

@@ -48,7 +48,8 @@ pub(super) fn select(
     dataset: &DatasetManifest,
     job: &JobSpec,
 ) -> Result<Vec<FeatureSpec>, Failure> {
-    let (exclude, weights) = (&job.exclude, super::weight_column(job));
+    let exclude = &job.exclude;
+    let weights = super::weight_column(job);
     if let Some(unknown) = exclude.iter().find(|name| !plan.names.contains(name)) {
         let reason = format!(
             "`{unknown}` is not a feature of service `{}`",

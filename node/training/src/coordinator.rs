@@ -52,7 +52,9 @@ pub(super) fn train(claim: Claim) -> BoxFuture<'static, ()> {
             Ok(prepared) => prepared,
             Err(error) => return claim.handle_error(&error).await,
         };
-        let (id, epoch, step) = (claim.job.id.clone(), claim.job.epoch, claim.job.step);
+        let id = claim.job.id.clone();
+        let epoch = claim.job.epoch;
+        let step = claim.job.step;
         tracing::info!(job = id, epoch, step, "coordinating training");
         let claimed = ClaimedJob {
             claim,

@@ -62,7 +62,8 @@ pub fn admit_pipeline(
     principal: &Principal,
     pipeline: &mut Pipeline,
 ) -> Result<(), Failure> {
-    let (catalog, owner) = (context.control.current(), pipeline.owner().cloned());
+    let catalog = context.control.current();
+    let owner = pipeline.owner().cloned();
     let Some(program) = pipeline.run.as_deref_mut() else {
         return Ok(());
     };
@@ -124,7 +125,8 @@ pub(crate) async fn submit_admitted(
         requested.project.clone_from(&stored.project);
     }
     if existing.spec != spec {
-        let (kind, name) = ("another job".to_owned(), existing.id);
+        let kind = "another job".to_owned();
+        let name = existing.id;
         return Err(Rejection::Exists { kind, name }.into());
     }
     Ok(existing)
@@ -184,7 +186,8 @@ fn stays_in(role: &Role, project: &str) -> bool {
 
 /// Rejects a custom job that this node cannot run.
 fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
-    let (config, is_image) = (&context.config, program.image.is_some());
+    let config = &context.config;
+    let is_image = program.image.is_some();
     let is_secured =
         context.control.current().access.settings.authentication && !config.without_authentication;
     // Without TLS, the peer port trusts any caller. A node that allows job commands already exposes it.
@@ -252,9 +255,11 @@ pub fn run_jobs(context: Context) -> BoxFuture<'static, ()> {
 
 /// Claims the oldest unclaimed job that this node can run, if any.
 async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
-    let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
+    let groups = &context.groups;
+    let caller = Caller::internal(RUNNER);
     let scanner = caller.clone().with_deadline(Instant::now() + SCAN_TIMEOUT);
-    let (catalog, mut scans) = (context.control.current(), Vec::new());
+    let catalog = context.control.current();
+    let mut scans = Vec::new();
     for group in groups.data_groups() {
         if catalog.is_inside(groups.node(), catalog.regions_of_group(group)) {
             let from = Key::OpenJob(String::new());

@@ -163,7 +163,8 @@ impl TrainingRows {
         };
         let mut slices = Vec::new();
         for (span, frame) in self.ranges.iter().zip(frames) {
-            let (start, end) = (rows.start.max(span.first), rows.end.min(span.first + span.rows));
+            let start = rows.start.max(span.first);
+            let end = rows.end.min(span.first + span.rows);
             if start < end {
                 let frame = frame.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
                 slices.push(frame.slice(start - span.first..end - span.first).ok()?);

@@ -66,7 +66,8 @@ pub(super) async fn load(
 ) -> Result<Scorer, Failure> {
     for name in version.spec.signature.iter().map(SignatureField::feature) {
         if !dataset.columns.iter().any(|column| column == name) {
-            let (model, number) = (&version.model, version.number);
+            let model = &version.model;
+            let number = version.number;
             let reason = format!("has no column `{name}`, which version {number} of `{model}` reads");
             return Err(Failure::invalid("dataset", reason));
         }
@@ -83,10 +84,8 @@ pub(super) async fn holdout_metrics(
     let Some(split) = trainer.spec().algorithm.test_split() else {
         return Ok((BTreeMap::new(), None));
     };
-    let (signature, artifact) = (
-        registry::signature(&trained.artifact.features),
-        trained.artifact.clone(),
-    );
+    let signature = registry::signature(&trained.artifact.features);
+    let artifact = trained.artifact.clone();
     let model = context.compute.run(move || Model::new(artifact)).await;
     let scorer = Scorer::Native(Box::new(model.map_err(invalid)?));
     let calibrates = scorer.output() == Output::Probability
@@ -100,7 +99,8 @@ pub(super) async fn holdout_metrics(
     } else {
         RowOrigins::default()
     };
-    let (rows, split) = (0..dataset.rows, Some(split));
+    let rows = 0..dataset.rows;
+    let split = Some(split);
     let (measurements, _memory) = score(context, scorer, &signature, dataset, rows, split, origins).await?;
     let summarize = move || {
         let scores = if calibrates { measurements.labeled_scores() } else { None };
@@ -148,7 +148,8 @@ async fn score(
         if range.is_empty() || split.is_some_and(|split| split.test_rows_in(number, *size) == 0) {
             continue;
         }
-        let (start, split) = (range.start as usize, split.cloned());
+        let start = range.start as usize;
+        let split = split.cloned();
         let (frame, _memory) = read(context, file.clone(), dataset, range).await?;
         let select = move || -> Result<(Frame, Measurements), Failure> {
             let mask = match split {
@@ -189,11 +190,13 @@ pub(super) async fn span(
 /// Reads a numeric or timestamp column of a dataset, partition by partition.
 pub async fn column(context: &Context, dataset: &DatasetManifest, name: &str) -> Result<Vec<f64>, Failure> {
     let file = StoredDataset::open(context, dataset).await?.only(name);
-    let (mut numbers, mut first) = (Vec::new(), 0_u64);
+    let mut numbers = Vec::new();
+    let mut first = 0_u64;
     for wave in dataset.partitions.chunks(CONCURRENT_READS) {
         let mut reads = Vec::new();
         for size in wave {
-            let (file, rows) = (file.clone(), first..first + size);
+            let file = file.clone();
+            let rows = first..first + size;
             first += size;
             // A finished read releases its memory at once, because the others may wait for it.
             reads.push(async move { read(context, file, dataset, rows).await.map(|(frame, _)| frame) });
@@ -231,7 +234,8 @@ pub(super) async fn read(
 }
 
 async fn reserve(context: &Context, bytes: u64) -> Result<Lease, Failure> {
-    let (budget, deadline) = (&context.memory.requests, Instant::now() + WAIT_TIMEOUT);
+    let budget = &context.memory.requests;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     budget
         .reserve_or_wait(LeaseOwner::unique(NAME), DECODING, bytes, deadline)
         .await

@@ -42,7 +42,8 @@ pub fn evaluate_dataset<'a>(
         }
         let scorer = load(context, &version, dataset).await?;
         if !scorer.has_class_outputs() && !scorer.outputs().is_empty() {
-            let (model, outputs) = (&version.model, scorer.outputs().len());
+            let model = &version.model;
+            let outputs = scorer.outputs().len();
             let reason = format!("`{model}` predicts {outputs} values per row, but a dataset has one label");
             return Err(Failure::invalid("model", reason));
         }
@@ -138,7 +139,9 @@ async fn compare_with_training_set(
         }
         found => found?,
     };
-    let (ours, theirs, mut warnings) = (name(dataset), name(&training), Vec::new());
+    let ours = name(dataset);
+    let theirs = name(&training);
+    let mut warnings = Vec::new();
     if let (Some(trained), Some(given)) = (&training.spec.label, &dataset.spec.label)
         && trained != given
     {

@@ -52,7 +52,8 @@ impl Grower {
         let rows = partitions
             .iter()
             .filter_map(|partition| order.dataset.partitions.get(*partition as usize));
-        let (rows, RowBytes { bins, others }) = (rows.sum::<u64>(), plan.row_bytes());
+        let rows = rows.sum::<u64>();
+        let RowBytes { bins, others } = plan.row_bytes();
         let reservation = |bytes: u64| (GROWING, rows.saturating_mul(bytes));
         let mut dataset = rows_with_memory(context, order, reservation(bins + others)).await;
         let must_spill = matches!(dataset, Err(Failure::TooLarge { .. } | Failure::Busy { .. }));
@@ -72,7 +73,9 @@ impl Grower {
             } else {
                 BinStorage::InMemory
             };
-            let (spec, plan, dataset) = (spec.clone(), plan.clone(), Arc::clone(&dataset));
+            let spec = spec.clone();
+            let plan = plan.clone();
+            let dataset = Arc::clone(&dataset);
             let (commands, requests) = mpsc::channel();
             // The source rows are released as soon as the shard is built.
             let shard = move || {

@@ -45,7 +45,8 @@ pub(super) async fn grow(
         task,
     };
     let context = claim.context.clone();
-    let (job, epoch) = (claim.job.id.clone(), claim.job.epoch);
+    let job = claim.job.id.clone();
+    let epoch = claim.job.epoch;
     let guard = context.jobs.begin(&job, progress::for_trees(dataset.rows));
     let on_progress =
         |rounds: usize| guard.set_stage("trees", u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max);

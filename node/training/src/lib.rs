@@ -115,7 +115,8 @@ pub fn submit<'a>(
             id: id.to_owned(),
             spec,
         };
-        let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
+        let groups = &context.groups;
+        let part = caller.request_part(JOB_PART);
         match groups
             .propose(caller, groups.group_of_name(id), part, command)
             .await

@@ -167,7 +167,8 @@ impl Measurements {
             predictions: self.scores.predictions,
             probabilities: if self.scorer.has_class_outputs() { self.scores.outputs } else { Vec::new() },
         };
-        let (labels, predictions) = (&self.labels, &scores.predictions);
+        let labels = &self.labels;
+        let predictions = &scores.predictions;
         let mut measured = EvaluationSums::of_sample(
             self.output,
             (labels.as_slice(), self.stored_labels.as_slice()),

@@ -158,10 +158,8 @@ pub async fn runs(context: &Context, caller: &Caller, name: &str) -> Result<Vec<
 
 /// The current state of a run.
 async fn run(context: &Context, caller: &Caller, name: &str, number: u64) -> Result<PipelineRun, Failure> {
-    let (group, key) = (
-        context.groups.group_of_name(name),
-        Key::PipelineRun(name.to_owned(), number),
-    );
+    let group = context.groups.group_of_name(name);
+    let key = Key::PipelineRun(name.to_owned(), number);
     match context
         .groups
         .get(caller, group, key, Consistency::Linearizable)

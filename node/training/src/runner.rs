@@ -60,7 +60,8 @@ impl JobRunner {
             let context = &self.context;
             let mut task = context.periodic("jobs", POLL_INTERVAL);
             let mut groups = LedGroups::new(context.groups.clone());
-            let (mut running, mut attempts) = (JoinSet::new(), BTreeMap::<Key, Attempt>::new());
+            let mut running = JoinSet::new();
+            let mut attempts = BTreeMap::<Key, Attempt>::new();
             loop {
                 tokio::select! {
                     () = task.tick() => {}
@@ -106,7 +107,8 @@ impl JobRunner {
 
     /// The index entries of a group's open jobs and runs, except for custom jobs.
     async fn open_work(&self, group: GroupId) -> Result<Vec<(Key, Record)>, Failure> {
-        let (groups, caller) = (&self.context.groups, Caller::internal("job runner"));
+        let groups = &self.context.groups;
+        let caller = Caller::internal("job runner");
         let scan = |from| groups.scan_all(&caller, group, from, same_kind, Consistency::Local);
         let mut open = scan(Key::OpenJob(String::new())).await?;
         open.retain(|(_, record)| !matches!(JobKind::from_record(record), Some(JobKind::Custom(_))));

@@ -68,7 +68,8 @@ pub(super) fn check_dataset(
         ("parameters.weight_column", weights),
     ] {
         if let Some(column) = column.filter(|column| !dataset.columns.contains(column)) {
-            let (name, columns) = (&dataset.spec.name, dataset.columns.join(", "));
+            let name = &dataset.spec.name;
+            let columns = dataset.columns.join(", ");
             let reason = format!("`{column}` is not a column of `{name}`, which has {columns}");
             return Err(Failure::invalid(field, reason));
         }

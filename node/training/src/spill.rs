@@ -33,7 +33,8 @@ pub(super) fn create(context: &Context, bytes: u64) -> Result<BinStorage, Failur
     context.disks.admit_file()?;
     let free = context.disks.local().0.free;
     if bytes > free / FREE_SPACE_DIVISOR {
-        let (needed, free) = (ByteCount(bytes), ByteCount(free));
+        let needed = ByteCount(bytes);
+        let free = ByteCount(free);
         return Err(disk_error(io::Error::new(
             io::ErrorKind::StorageFull,
             format!("{needed} are needed, and {free} are free"),

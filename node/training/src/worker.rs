@@ -146,7 +146,8 @@ impl WorkerState {
             Some(position) => self.datasets.remove(position),
             None => self.open(dataset, vectors).await?,
         };
-        let (jobs, owner) = (memory(&self.context), LeaseOwner::unique(NAME));
+        let jobs = memory(&self.context);
+        let owner = LeaseOwner::unique(NAME);
         let reserve = || jobs.reserve(owner, purpose, bytes);
         let mut rows = self.rows(&mut cached, dataset, whole)?;
         let mut extra_memory = self.reserve_evicting(reserve);
@@ -285,7 +286,9 @@ pub fn train(
         let task = context.compute.run(move || order.task.prepare()).await;
         let task = Arc::new(task.map_err(training_error)?);
         let partials = request.partitions.into_iter().map(|partition| {
-            let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), cache.clone());
+            let frames = Arc::clone(&frames);
+            let task = Arc::clone(&task);
+            let cache = cache.clone();
             context
                 .compute
                 .run(move || compute_partial(&task, &frames, cache.as_ref(), partition))

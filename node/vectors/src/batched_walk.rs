@@ -26,13 +26,17 @@ pub(super) fn search(
     tests_max: usize,
     passes: impl Fn(usize) -> bool,
 ) -> Option<Vec<Candidate>> {
-    let (entries, similarity) = (table.entries(), table.spec().similarity);
+    let entries = table.entries();
+    let similarity = table.spec().similarity;
     let expansions = (count / RESULTS_PER_EXPANSION).clamp(1, EXPANSIONS_MAX);
     let mut visited = vec![0_u64; entries.len().div_ceil(64)];
-    let (mut frontier, mut nearest) = (BinaryHeap::with_capacity(count), BinaryHeap::with_capacity(count));
-    let (mut reached, mut expanded) = (vec![graph.search(query, 1)?.first()?.0], Vec::new());
+    let mut frontier = BinaryHeap::with_capacity(count);
+    let mut nearest = BinaryHeap::with_capacity(count);
+    let mut reached = vec![graph.search(query, 1)?.first()?.0];
+    let mut expanded = Vec::new();
     // The rank of the farthest result, once there are enough.
-    let (mut radius, mut tests) = (u32::MAX, 0);
+    let mut radius = u32::MAX;
+    let mut tests = 0;
     while !reached.is_empty() {
         keep_unvisited(&mut reached, &mut visited);
         table.preload_vectors(&reached);
@@ -105,7 +109,8 @@ fn keep_unvisited(slots: &mut Vec<usize>, visited: &mut [u64]) {
     let mut kept = 0;
     for index in 0..slots.len() {
         let slot = slots[index];
-        let (word, bit) = (&mut visited[slot / 64], 1 << (slot % 64));
+        let word = &mut visited[slot / 64];
+        let bit = 1 << (slot % 64);
         slots[kept] = slot;
         kept += usize::from(*word & bit == 0);
         *word |= bit;

@@ -78,9 +78,11 @@ pub(super) fn name(spec: &Spec) -> String {
 
 /// The file of a table's graph, in which the `outdated` slots are tombstones. No insertion may run concurrently.
 pub(super) fn encode(table: &Table, outdated: &BTreeSet<usize>) -> Option<Vec<u8>> {
-    let (spec, graph) = (table.spec(), table.graph()?);
+    let spec = table.spec();
+    let graph = table.graph()?;
     let mut file = graph.serialize()?;
-    let (nodes, mut rows) = (u32_at(&file, 0)?, 0_usize);
+    let nodes = u32_at(&file, 0)?;
+    let mut rows = 0_usize;
     drop(file.splice(
         ..SHAPE_BYTES + nodes * Graph::vector_bytes(spec),
         [0_u8; HEADER_BYTES],
@@ -114,14 +116,16 @@ pub(super) fn decode(table: &Table, file: &[u8], rows_min: usize) -> Option<Grap
         return None;
     }
     let spec = table.spec();
-    let (header, links) = (Header::parse(spec, contents)?, contents.get(HEADER_BYTES..)?);
+    let header = Header::parse(spec, contents)?;
+    let links = contents.get(HEADER_BYTES..)?;
     let offsets = node_offsets(spec, links, header.nodes)?;
     let slots = match_rows(table, links, &offsets);
     let rows = slots.iter().flatten().count();
     if rows < rows_min || !header.suits(rows) {
         return None;
     }
-    let (graph, vector_bytes) = (Graph::new(spec).ok()?, Graph::vector_bytes(spec));
+    let graph = Graph::new(spec).ok()?;
+    let vector_bytes = Graph::vector_bytes(spec);
     let start = SHAPE_BYTES + header.nodes * vector_bytes;
     let mut serialized: Vec<u8> = Vec::with_capacity(start + links.len());
     for size in [header.nodes, vector_bytes] {

@@ -153,7 +153,8 @@ async fn search(
     let Some(index) = Indexes::find(ctx, &query.nearest).filter(|_| !groups.is_empty()) else {
         return Ok(None);
     };
-    let (host, statedb) = (ctx.groups.host(), ctx.groups.statedb());
+    let host = ctx.groups.host();
+    let statedb = ctx.groups.statedb();
     let mut reads = Vec::with_capacity(groups.len());
     for (group, bounds) in groups {
         reads.push(read_point(ctx, caller, *group, *bounds));
@@ -171,7 +172,9 @@ async fn search(
     let catalog = ctx.control.current();
     let mut found = index.search(statedb, &catalog.slots, query, &searched, Execution::Inline);
     if matches!(found, Err(Declined::NotInline)) {
-        let (index, statedb, query) = (Arc::clone(&index), statedb.clone(), query.clone());
+        let index = Arc::clone(&index);
+        let statedb = statedb.clone();
+        let query = query.clone();
         let work = move || index.search(&statedb, &catalog.slots, &query, &searched, Execution::Blocking);
         found = ctx.compute.run_now(work).await;
     }

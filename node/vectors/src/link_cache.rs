@@ -60,7 +60,8 @@ impl LinkCache {
         std::hint::black_box(lines.fold(0, |all, word| all | word.load(Ordering::Relaxed)));
         neighbors.clear();
         for &slot in slots {
-            let (version, links) = (&entry(slot)[0], &entry(slot)[1..]);
+            let version = &entry(slot)[0];
+            let links = &entry(slot)[1..];
             if version.load(Ordering::Acquire) != self.version {
                 for (link, key) in links.iter().zip(graph.base_links(slot, links.len())) {
                     link.store(u32::try_from(key).unwrap_or(slot as u32), Ordering::Relaxed);

@@ -58,7 +58,8 @@ const IDLE_WAIT: Duration = Duration::from_secs(365 * 24 * 3_600);
 /// Maintains the indexes that the catalog declares.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut changes, mut tasks) = (ctx.control.changes(), JoinSet::new());
+        let mut changes = ctx.control.changes();
+        let mut tasks = JoinSet::new();
         let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
         let mut stored: Option<Vec<Spec>> = None;
         Indexes::of(&ctx).clear();
@@ -104,7 +105,8 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
 }
 
 fn declared(ctx: &Context) -> Vec<Spec> {
-    let (catalog, mut specs) = (ctx.control.current(), Vec::new());
+    let catalog = ctx.control.current();
+    let mut specs = Vec::new();
     for view in catalog.views.values() {
         specs.extend(
             view.definition
@@ -147,7 +149,8 @@ async fn maintain_until(ctx: Context, index: Arc<Index>, changed: Arc<Notify>, s
 }
 
 async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
-    let (mut load, mut discards): (Option<Load>, u32) = (None, 0);
+    let mut load: Option<Load> = None;
+    let mut discards: u32 = 0;
     let mut inspection = Instant::now() + INSPECTION_INTERVAL;
     let mut persistence = Persistence::default();
     loop {
@@ -157,8 +160,10 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
         if is_due {
             inspection = Instant::now() + INSPECTION_INTERVAL;
         }
-        let (updated, statedb) = (Arc::clone(index), ctx.groups.statedb().clone());
-        let (previous, budget) = (load.take(), ctx.memory.requests.clone());
+        let updated = Arc::clone(index);
+        let statedb = ctx.groups.statedb().clone();
+        let previous = load.take();
+        let budget = ctx.memory.requests.clone();
         let work = move || {
             if is_due {
                 updated.inspect().map_err(Interruption::Discard)?;
@@ -251,11 +256,13 @@ async fn link_batch(ctx: &Context, index: &Arc<Index>, generation: Generation) -
     let Some((graph, rows)) = work.filter(|(_, rows)| !rows.is_empty()) else {
         return Ok(());
     };
-    let (mut slots, mut jobs) = (Vec::new(), Vec::new());
+    let mut slots = Vec::new();
+    let mut jobs = Vec::new();
     let threads = graph.insertion_threads(ctx.compute.slots());
     for batch in rows.chunks(LINKED_ROWS_MAX).take(threads) {
         slots.extend(batch.iter().map(|row| row.0));
-        let (graph, batch) = (Arc::clone(&graph), batch.to_vec());
+        let graph = Arc::clone(&graph);
+        let batch = batch.to_vec();
         jobs.push(ctx.compute.run(move || {
             batch
                 .iter()
@@ -448,7 +455,9 @@ impl Index {
         if RetiredState::of(&group, self.spec.view)? == Some(RetiredState::Cleared) {
             return Err(Failure::unavailable("a view that was replaced or deleted"));
         }
-        let (mut updates, mut next, mut scanned) = (Vec::new(), None, 0);
+        let mut updates = Vec::new();
+        let mut next = None;
+        let mut scanned = 0;
         let session = group.session().without_cache_fill();
         session.scan(&load.next, &mut |key, record| {
             if scanned == SCANNED_ROWS_MAX || updates.len() == self.batch_rows() {
@@ -490,7 +499,8 @@ impl Index {
     /// Updates the summary of the table. An index that did not fit keeps that state until it has loaded every group.
     pub(super) fn publish(&self, table: &Table) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
-        let (rows, unlinked) = (table.rows(), table.unlinked().len());
+        let rows = table.rows();
+        let unlinked = table.unlinked().len();
         let state = if self.groups().iter().all(|group| table.is_loaded(*group)) {
             crate::state_of_backlog(unlinked, rows)
         } else {

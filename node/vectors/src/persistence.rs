@@ -81,10 +81,8 @@ pub async fn read_stored(
     ctx: &Context,
     request: ReadVectorIndexRequest,
 ) -> Result<ReadVectorIndexReply, Failure> {
-    let (statedb, length) = (
-        ctx.groups.statedb().clone(),
-        PAGE_BYTES.min(request.length as usize),
-    );
+    let statedb = ctx.groups.statedb().clone();
+    let length = PAGE_BYTES.min(request.length as usize);
     let data = on_disk(move || statedb.derived().read(&request.name, request.offset, length)).await?;
     Ok(ReadVectorIndexReply { data: data.into() })
 }
@@ -108,7 +106,8 @@ impl Persistence {
         if !is_due {
             return;
         }
-        let (context, saved) = (ctx.clone(), Arc::clone(index));
+        let context = ctx.clone();
+        let saved = Arc::clone(index);
         let result = ctx.compute.run(move || save(&context, &saved, epoch)).await;
         if let Err(failure) = result {
             if !self.is_retrying && !failure.is_transient() {
@@ -132,7 +131,8 @@ impl Persistence {
 
     /// If many rows have arrived since the last attempt, the number of rows that a stored graph must link to be worth restoring.
     fn plan_restore(&mut self, table: &Table) -> Option<usize> {
-        let (version, unlinked) = (table.selections().version(), table.unlinked().len());
+        let version = table.selections().version();
+        let unlinked = table.unlinked().len();
         self.handled = self.handled.max(version.saturating_sub(unlinked as u64));
         if version < self.handled + many_rows(table) as u64 || table.is_rebuilding() {
             return None;
@@ -177,7 +177,8 @@ impl Persistence {
 
     /// This node, and then the peers that share the most groups with it.
     fn sources(&self, ctx: &Context, index: &Index) -> Vec<NodeId> {
-        let (own, groups) = (ctx.groups.node(), index.groups());
+        let own = ctx.groups.node();
+        let groups = index.groups();
         let mut shared: BTreeMap<NodeId, usize> = BTreeMap::new();
         let local = groups
             .iter()
@@ -202,8 +203,10 @@ fn many_rows(table: &Table) -> usize {
 
 /// Writes the graph's file, or deletes it if the graph is small. `epoch` must have been read before the call.
 fn save(ctx: &Context, index: &Index, epoch: u64) -> Result<(), Failure> {
-    let (files, name) = (ctx.groups.statedb().derived(), graph_file::name(&index.spec));
-    let (table, groups) = (index.read(), index.groups());
+    let files = ctx.groups.statedb().derived();
+    let name = graph_file::name(&index.spec);
+    let table = index.read();
+    let groups = index.groups();
     if let Some(graph) = table.graph().filter(|graph| graph.rows() >= ROWS_MIN) {
         // An erased row has left the table, or is among these changes.
         let changes = index.feed.changes(&groups, usize::MAX);
@@ -254,7 +257,8 @@ async fn restore_from(
     let bytes = header
         .file_bytes
         .saturating_add(nodes * Graph::node_bytes(&index.spec));
-    let (owner, deadline) = (LeaseOwner::unique(CALLER), Instant::now() + MEMORY_TIMEOUT);
+    let owner = LeaseOwner::unique(CALLER);
+    let deadline = Instant::now() + MEMORY_TIMEOUT;
     let lease = ctx
         .memory
         .requests
@@ -282,7 +286,8 @@ fn adopt(index: &Index, file: &[u8], rows_min: usize) -> Result<Option<usize>, F
     let Some(graph) = decoded else {
         return Ok(None);
     };
-    let (rows, surplus) = (graph.rows(), graph.nodes().saturating_sub(index.read().rows()));
+    let rows = graph.rows();
+    let surplus = graph.nodes().saturating_sub(index.read().rows());
     index
         .lease
         .grow(INDEXING, (surplus * Graph::node_bytes(&index.spec)) as u64)?;

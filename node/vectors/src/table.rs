@@ -271,10 +271,8 @@ impl Table {
     /// An upper bound on the memory after [`Self::apply`].
     pub(super) fn bytes_with(&self, updates: &[Update]) -> u64 {
         let times_bytes = BOOKKEEPING_BYTES + self.columns.len() * size_of::<Timestamp>();
-        let (mut slots, mut value_bytes) = (
-            self.rows(),
-            self.value_bytes + self.kept_times.len() * times_bytes,
-        );
+        let mut slots = self.rows();
+        let mut value_bytes = self.value_bytes + self.kept_times.len() * times_bytes;
         for (_, entity, row) in updates {
             if let Some(row) = row {
                 slots += usize::from(!self.slots.contains_key(entity));

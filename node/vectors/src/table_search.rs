@@ -88,7 +88,8 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         effort: Option<usize>,
         execution: Execution,
     ) -> Result<(TopK<'q>, bool), Declined> {
-        let (nearest, slots) = (&self.query.nearest, self.table.entries().len());
+        let nearest = &self.query.nearest;
+        let slots = self.table.entries().len();
         let passing = self.estimate_passing();
         let effort = effort.filter(|_| nearest.similarity == self.table.spec().similarity);
         let mut scored = nearest.count + nearest.count / 8 + ROUNDING_MARGIN;
@@ -115,7 +116,8 @@ impl<'t, 'q> TableSearch<'t, 'q> {
 
     /// Searches the graph and the unlinked rows. Also returns the graph's rows that it scored; `None` if they are too few.
     fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<(TopK<'q>, Vec<Candidate>)> {
-        let (graph, nearest) = (self.table.graph()?, &self.query.nearest);
+        let graph = self.table.graph()?;
+        let nearest = &self.query.nearest;
         // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
         let exists = |slot: usize| slot < self.table.entries().len();
         let passes = |slot: usize| exists(slot) && self.passes(slot);
@@ -176,7 +178,8 @@ impl<'t, 'q> TableSearch<'t, 'q> {
 
     /// Scores every row that passes.
     fn scan(&self, execution: Execution) -> Result<TopK<'q>, Declined> {
-        let (selections, total) = (self.table.selections(), self.table.entries().len());
+        let selections = self.table.selections();
+        let total = self.table.entries().len();
         let is_selected = |slot: usize| self.table.entries()[slot].is_some() && self.passes_filter(slot);
         // A kept value can expire without a change to its row.
         let is_stable = self.query.nearest.since.is_none() || !self.table.has_kept_values();
@@ -217,7 +220,8 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         if !self.is_restricted() {
             return self.table.rows();
         }
-        let (mut tested, mut passed) = (0_usize, 0_usize);
+        let mut tested = 0_usize;
+        let mut passed = 0_usize;
         while tested < SAMPLES_MAX.min(total) && passed < SAMPLE_PASSES_MAX {
             let slot = (tested as u64 * SAMPLE_STEP % total as u64) as usize;
             passed += usize::from(self.table.entries()[slot].is_some() && self.passes(slot));
@@ -388,7 +392,8 @@ mod tests {
                 connectivity: 16,
                 ..line().spec().clone()
             };
-            let (mut table, mut updates) = (Table::new(spec, 1), Vec::new());
+            let mut table = Table::new(spec, 1);
+            let mut updates = Vec::new();
             for entity in 0..2_000 {
                 let (group, key, mut row) = update(entity, Some(0.0));
                 row.as_mut().unwrap().values[0] = Value::Vector(vector());
@@ -503,7 +508,8 @@ mod tests {
 
     #[test]
     fn reloading_a_group_finds_the_rows_that_it_no_longer_has() {
-        let (mut table, group) = (line(), GroupId::new(1));
+        let mut table = line();
+        let group = GroupId::new(1);
         let version = table.begin_load(group);
         let remaining = (2..1_000)
             .step_by(2)

@@ -33,7 +33,8 @@ impl Messages {
     pub(super) fn load() -> Self {
         let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET)
             .expect("the build script encodes a valid descriptor set");
-        let (mut messages, mut call_types) = (BTreeMap::new(), BTreeMap::new());
+        let mut messages = BTreeMap::new();
+        let mut call_types = BTreeMap::new();
         for file in set.file {
             let package = file.package().to_owned();
             for service in &file.service {

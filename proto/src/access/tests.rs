@@ -188,7 +188,8 @@ fn unnamed_object_is_confined_to_the_project_only_where_the_effect_is() {
 #[test]
 fn list_is_left_to_the_service_unless_it_names_an_object_or_nothing_is_visible() {
     let enforced = |name: &str, holds_some: bool| {
-        let (call, name) = (call("covey.v1.Serving/ListDeployments").unwrap(), name.to_owned());
+        let call = call("covey.v1.Serving/ListDeployments").unwrap();
+        let name = name.to_owned();
         let permissions = call.permissions(&v1::ListDeploymentsRequest { name }.encode_to_vec());
         call.enforced(&permissions.unwrap(), |_, _| holds_some).len()
     };

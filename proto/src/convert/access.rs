@@ -282,7 +282,8 @@ fn field_changes(change: &DefinitionChange) -> (Vec<v1::audit_record::Change>, b
     };
     let mut all = crate::diff::changes(versions);
     all.sort_by_key(|it| it.before.is_empty());
-    let (mut kept, mut bytes) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut bytes = 0;
     for v1::FieldChange { field, before, after } in all {
         bytes += field.len() + before.len() + after.len();
         if bytes <= CHANGES_BYTES_MAX {

@@ -320,7 +320,8 @@ mod tests {
 
     #[test]
     fn manifests_round_trip_for_every_spine() {
-        let (from, until) = (Timestamp::from_micros(1), Timestamp::from_micros(2));
+        let from = Timestamp::from_micros(1);
+        let until = Timestamp::from_micros(2);
         let view = Spine::View {
             view: "flights".to_owned(),
             timestamp: None,

@@ -291,7 +291,8 @@ mod tests {
         };
         let at = Timestamp::from_micros(1);
         let trigger = "drift".to_owned();
-        let (pipeline, number) = (pipeline(None), 4);
+        let pipeline = pipeline(None);
+        let number = 4;
         let run = PipelineRun {
             cause: None,
             retested_by: None,

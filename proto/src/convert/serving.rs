@@ -132,7 +132,8 @@ mod tests {
     #[test]
     fn deployments_round_trip() {
         for target in [Target::Alias("champion".to_owned()), Target::Version(3)] {
-            let (name, model) = ("flights".to_owned(), "delay".to_owned());
+            let name = "flights".to_owned();
+            let model = "delay".to_owned();
             let deployment = Deployment {
                 name,
                 model,

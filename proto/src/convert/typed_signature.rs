@@ -75,7 +75,8 @@ impl From<TypedSignature> for v1::TypedSignature {
             data_type: data_type.to_string(),
             shape,
         };
-        let (inputs, columns) = (typed.inputs.into_iter(), typed.columns.into_iter());
+        let inputs = typed.inputs.into_iter();
+        let columns = typed.columns.into_iter();
         Self {
             inputs: inputs.map(|(name, it)| field(name, it, Vec::new())).collect(),
             tensors: convert_all(typed.tensors),

@@ -20,7 +20,8 @@ pub(super) fn scratch_bytes(json: &[u8]) -> usize {
 
 /// The length of the longest string.
 fn longest_string(json: &[u8]) -> usize {
-    let (mut longest, mut opened_at) = (0, None);
+    let mut longest = 0;
+    let mut opened_at = None;
     let mut bytes = json.iter().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match (byte, opened_at) {
@@ -68,7 +69,8 @@ impl<'p> BudgetedBuffer<'p> {
 
     /// Returns the buffer with spare capacity for `additional` bytes.
     pub(super) fn ensure_capacity(&mut self, additional: usize) -> Result<&mut Vec<u8>, ReserveError> {
-        let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
+        let length = self.bytes.len();
+        let capacity = self.bytes.capacity();
         if length + additional > capacity {
             let new_capacity = (length + additional).max(2 * capacity).max(INITIAL_CAPACITY);
             (self.reserve)((new_capacity - capacity) as u64)?;

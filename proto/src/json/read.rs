@@ -362,7 +362,8 @@ impl Item<'_, '_> {
                 describe_expected(self.kind)
             )));
         };
-        let (kind, encoder) = (self.kind, self.encoder);
+        let kind = self.kind;
+        let encoder = self.encoder;
         let key = self
             .number
             .map_or(Ok(()), |number| encoder.key(number, kind.wire_type()));

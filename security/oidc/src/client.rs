@@ -158,10 +158,8 @@ impl Client {
     fn tokens(&self, response: &Response) -> Result<Tokens, Error> {
         let access_token = response.access.secret().clone();
         let id_token = response.id.as_ref().map(|token| token.secret().clone());
-        let (issuer, audience) = (
-            self.provider.issuer().as_str(),
-            self.registration.audience.as_str(),
-        );
+        let issuer = self.provider.issuer().as_str();
+        let audience = self.registration.audience.as_str();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let selected = tokens::select(
             [access_token].into_iter().chain(id_token),

@@ -166,7 +166,8 @@ impl<'c> AsyncHttpClient<'c> for Provider {
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         let (head, body) = request.into_parts();
-        let (url, headers) = (head.uri.to_string(), head.headers);
+        let url = head.uri.to_string();
+        let headers = head.headers;
         Box::pin(async move { self.post(&url, headers, body).await })
     }
 }

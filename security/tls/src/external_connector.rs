@@ -54,10 +54,8 @@ impl Service<Uri> for ExternalConnector {
 
     fn call(&mut self, address: Uri) -> Self::Future {
         let name = parse_host(address.host().unwrap_or_default());
-        let (connecting, tls) = (
-            self.tcp.call(address),
-            TlsConnector::from(Arc::clone(&self.config)),
-        );
+        let connecting = self.tcp.call(address);
+        let tls = TlsConnector::from(Arc::clone(&self.config));
         Box::pin(async move {
             let name = name?;
             let stream = connecting.await?.into_inner();
@@ -78,7 +76,8 @@ mod tests {
 
     #[tokio::test]
     async fn server_is_verified_against_the_given_ca() {
-        let (directory, validity) = (tempfile::tempdir().unwrap(), Duration::from_secs(3_600));
+        let directory = tempfile::tempdir().unwrap();
+        let validity = Duration::from_secs(3_600);
         let [ours, theirs] =
             ["ours", "theirs"].map(|name| CertificateAuthority::create(name, validity).unwrap());
         let authority = CertificateAuthority::open(&ours.certificate, &ours.key).unwrap();

@@ -111,7 +111,8 @@ impl HttpsResource {
         let url = Url::parse(&self.url.to_string())?;
         let client = build_client(Client::builder(), &url, self.ca.as_deref())?;
         let received = client.post(url).headers(headers).body(body).send().await?;
-        let (status, headers) = (received.status(), received.headers().clone());
+        let status = received.status();
+        let headers = received.headers().clone();
         reject_redirection(status)?;
         let mut response = Response::new(read_body(received, bytes_max).await?);
         *response.status_mut() = status;

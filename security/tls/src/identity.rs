@@ -145,7 +145,8 @@ impl Identity {
                 match TlsConfigs::read(&self.files, self.min_version) {
                     Ok(loaded) => {
                         tracing::info!(files = ?self.files, "new certificates are in use");
-                        (state.loaded, state.versions) = (Arc::new(loaded), versions);
+                        state.loaded = Arc::new(loaded);
+                        state.versions = versions;
                     }
                     // The files may be partly updated. The next check picks up the rest.
                     Err(error) => {
@@ -172,7 +173,8 @@ impl Files {
 
 impl TlsConfigs {
     fn read(files: &Files, min_version: MinTlsVersion) -> Result<Self, Error> {
-        let (mut roots, cas) = (RootCertStore::empty(), certificates(&files.ca)?);
+        let mut roots = RootCertStore::empty();
+        let cas = certificates(&files.ca)?;
         for ca in &cas {
             roots.add(ca.clone()).map_err(Error::mismatch)?;
         }
@@ -189,7 +191,8 @@ impl TlsConfigs {
                 servers: None,
             });
         };
-        let (chain, key) = (certificates(certificate)?, private_key(key)?);
+        let chain = certificates(certificate)?;
+        let key = private_key(key)?;
         let subject = Subject::from_certificate(&chain[0])?;
         // `covey cert` also loads the CA's own files.
         if !cas.contains(&chain[0]) && !is_signed(&roots, &chain)? {

@@ -186,7 +186,8 @@ mod tests {
     #[test]
     fn bundle_rejects_wrong_token_and_tampering() {
         let directory = tempfile::tempdir().unwrap();
-        let ((ours, mut bundle), (other, _)) = (invite(directory.path()), invite(directory.path()));
+        let (ours, mut bundle) = invite(directory.path());
+        let (other, _) = invite(directory.path());
         assert!(matches!(other.open(bundle.clone()), Err(Error::SealedBundle)));
         bundle[7] ^= 1;
         assert!(matches!(ours.open(bundle), Err(Error::SealedBundle)));

@@ -72,7 +72,8 @@ pub fn accept(
             };
             match connection {
                 Ok((stream, from)) => {
-                    let (identity, sender) = (identity.clone(), sender.clone());
+                    let identity = identity.clone();
+                    let sender = sender.clone();
                     tokio::spawn(async move {
                         if let Some(accepted) = handshake(stream, from, &identity, callers, permit).await {
                             // An error means that the port is closed.

@@ -69,7 +69,8 @@ impl Subject {
             GeneralName::URI(uri) => uri.strip_prefix(SCHEME),
             _ => None,
         });
-        let (mut found, mut groups) = (None, Vec::new());
+        let mut found = None;
+        let mut groups = Vec::new();
         for uri in uris {
             let parts: Vec<&str> = uri.split('/').collect();
             match parts[..] {

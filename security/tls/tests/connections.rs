@@ -147,7 +147,8 @@ async fn old_client_connects(ca: &Path, address: &Uri) -> bool {
 #[tokio::test]
 async fn tls12_is_opt_in_and_never_allowed_between_nodes() {
     let ours = Cluster::new("ours");
-    let (ca, own) = (ours.path("ca.crt"), Some(ours.sign(&node("n-1"))));
+    let ca = ours.path("ca.crt");
+    let own = Some(ours.sign(&node("n-1")));
     for (min_version, callers, is_accepted) in [
         (MinTlsVersion::Tls13, Callers::All, false),
         (MinTlsVersion::Tls12, Callers::All, true),
@@ -192,7 +193,8 @@ async fn changed_files_are_reloaded_once_they_match() {
 
 #[tokio::test]
 async fn untrusted_certificate_fails_to_load_but_expired_one_loads() {
-    let (ours, theirs) = (Cluster::new("ours"), Cluster::new("ours"));
+    let ours = Cluster::new("ours");
+    let theirs = Cluster::new("ours");
     let own = Some(theirs.sign(&node("n-1")));
     let ca = ours.path("ca.crt");
     let error = Identity::open(Files { ca, own }).unwrap_err().to_string();

@@ -50,7 +50,8 @@ pub(super) fn groups<'a>(problem: &'a Problem, previous: &BTreeMap<GroupId, Plac
         .iter()
         .zip(weighed)
         .map(|((id, demand), (before, weight))| {
-            let (bytes, load) = (term(weight.bytes, bytes_mean), term(weight.load, load_mean));
+            let bytes = term(weight.bytes, bytes_mean);
+            let load = term(weight.load, load_mean);
             Group {
                 id: *id,
                 policy: &demand.policy,

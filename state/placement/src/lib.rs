@@ -135,7 +135,9 @@ fn plan(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTreeMap<
         .into_iter()
         .zip(members)
         .map(|(group, ((voters, learners), choice))| {
-            let (id, weight, before) = (group.id, group.weight, group.before);
+            let id = group.id;
+            let weight = group.weight;
+            let before = group.before;
             let creator = if before.voters.is_empty() { voters.first().copied() } else { before.maker };
             let pins = Pins {
                 replicas: before.pins.replicas && voters == before.voters,

@@ -97,7 +97,8 @@ pub fn moves(
                 reason: explainer.other(from, to),
             });
         }
-        let (from, to) = (current.preferred_leader, planned.preferred_leader);
+        let from = current.preferred_leader;
+        let to = planned.preferred_leader;
         if from != to {
             let votes = from.is_some_and(|from| planned.voters.contains(&from));
             let reason = if votes { explainer.other(from, to) } else { MoveReason::Missing };

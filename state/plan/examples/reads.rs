@@ -54,7 +54,8 @@ fn main() {
         group: state.group(GroupId::new(1)),
         index: 0,
     };
-    let (wide, busy) = (wide(), busy());
+    let wide = wide();
+    let busy = busy();
     writer.execute(Command::InstallSchema(wide.clone()));
     writer.execute(Command::InstallSchema(busy.clone()));
     writer.push(&wide, (0..ENTITIES).map(|entity| (entity, NOW - HOUR)));
@@ -112,7 +113,8 @@ fn measure(
     entities: i64,
     read: &mut dyn FnMut(&Session<'_>, &[EntityKey]),
 ) -> (f64, f64) {
-    let (run_start, mut times) = (Instant::now(), Vec::new());
+    let run_start = Instant::now();
+    let mut times = Vec::new();
     let mut next = 0;
     while run_start.elapsed() < MEASUREMENT_TIME {
         let keys = (next..next + entities).map(|entity| EntityKey::integer(entity * 7 % ENTITIES));

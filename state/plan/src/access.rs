@@ -369,7 +369,8 @@ fn configure(draft: &mut Draft<'_>, settings: AccessSettings) -> PlanResult {
     let retention = settings.audit_kept_micros;
     let range = AUDIT_RETENTION_MICROS_MIN..=AUDIT_RETENTION_MICROS_MAX;
     ensure(range.contains(&retention), "audit_kept_micros", || {
-        let (min, max) = (format_time_span(*range.start()), format_time_span(*range.end()));
+        let min = format_time_span(*range.start());
+        let max = format_time_span(*range.end());
         format!(
             "{} is not a time from {min} to {max}",
             format_time_span(retention)

@@ -212,7 +212,8 @@ pub(crate) fn activate_view(draft: &mut Draft<'_>, name: &str, schema_version: u
     let key = Key::View(name.to_owned());
     let mut view: InstalledView = draft.require(&key, "feature view", name)?;
     if view.schema_version != schema_version {
-        let (expected, found) = (schema_version.to_string(), view.schema_version.to_string());
+        let expected = schema_version.to_string();
+        let found = view.schema_version.to_string();
         return Err(conflict("schema version of feature view", name, expected, found).into());
     }
     if view.phase != Phase::Active {
@@ -228,7 +229,8 @@ fn check_request_type(
     field: &str,
     feature: &RequestFeature,
 ) -> Result<(), Rejection> {
-    let (name, data_type) = (&feature.name, feature.data_type);
+    let name = &feature.name;
+    let data_type = feature.data_type;
     let has_sequences = version.supports(ClusterFeature::Vectors);
     let is_supported = data_type.is_legacy() || (has_sequences && data_type.is_sequence());
     ensure(is_supported, &format!("{field}.data_type"), || {
@@ -338,7 +340,8 @@ pub(crate) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
 fn check_local_names(selections: &[ViewSelection]) -> Result<(), Rejection> {
     let mut views = BTreeMap::new();
     for (position, selection) in selections.iter().enumerate() {
-        let (view, local) = (&selection.view, local_name(&selection.view));
+        let view = &selection.view;
+        let local = local_name(&selection.view);
         let first = *views.entry((&selection.role, local)).or_insert(view);
         ensure(first == view, &format!("views[{position}].role"), || {
             format!(
@@ -396,7 +399,8 @@ fn check_selection(
 
 /// Rejects a new view version that would break a service.
 fn check_services(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
-    let (services, available) = (dependents::services(draft, &next.name)?, next.feature_names());
+    let services = dependents::services(draft, &next.name)?;
+    let available = next.feature_names();
     for service in &services {
         let selections = service
             .views

@@ -169,7 +169,8 @@ impl<'a> Draft<'a> {
     /// takes a logarithmic number of reads.
     pub(crate) fn newest(&self, first: u64, key: impl Fn(u64) -> Key) -> Result<u64, Fault> {
         let exists = |number| Ok::<bool, Fault>(self.view.get(&key(number))?.is_some());
-        let (mut newest, mut step) = (first, 1);
+        let mut newest = first;
+        let mut step = 1;
         while exists(newest + step)? {
             newest += step;
             step *= 2;
@@ -194,7 +195,8 @@ impl<'a> Draft<'a> {
 
     /// The records of the same kind as `from`, starting there. If `from` has a non-empty name, only those with that name.
     pub(crate) fn list(&self, from: &Key) -> Result<Vec<(Key, Record)>, Fault> {
-        let (name, mut records) = (from.name().filter(|name| !name.is_empty()), Vec::new());
+        let name = from.name().filter(|name| !name.is_empty());
+        let mut records = Vec::new();
         self.scan(from, &mut |key, record| {
             if discriminant(&key) != discriminant(from) || name.is_some() && key.name() != name {
                 return ControlFlow::Break(());

@@ -38,7 +38,8 @@ pub(crate) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str)
     }
     let created_at = draft.now;
     let deleted = draft.get::<u64>(&Key::last_number(Kind::Model, name))?;
-    let (name, description) = (name.to_owned(), description.to_owned());
+    let name = name.to_owned();
+    let description = description.to_owned();
     draft.put(
         key,
         Model {

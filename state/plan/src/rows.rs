@@ -412,7 +412,8 @@ fn put_current(
         let removed = removed.filter(was_removed);
         if let Some(removed) = removed {
             remaining = None;
-            let (scope, oldest) = ((&batch.entities[entity], schema), events::oldest(draft, schema));
+            let scope = (&batch.entities[entity], schema);
+            let oldest = events::oldest(draft, schema);
             events::visit_remaining(draft.view(), scope, Timestamp::MAX, removed, &mut |row| {
                 remaining = (row.event_time >= oldest).then(|| row.clone());
                 ControlFlow::Break(())

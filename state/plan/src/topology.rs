@@ -109,7 +109,8 @@ pub(crate) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> PlanResult {
     }
     for namespace in namespace::all(draft)? {
         if factor == 1 && namespace.policy.home().is_some() {
-            let (name, policy) = (&namespace.name, &namespace.policy);
+            let name = &namespace.name;
+            let policy = &namespace.policy;
             let state = format!("in need of a control group with more than one voter ({policy})");
             let hint = format!("take its policy away first with `covey namespace set {name}`");
             return Err(wrong_state("namespace", name, state, hint).into());
@@ -291,7 +292,8 @@ fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanE
         let desired = namespace.policy.voters(cluster.replication_factor as usize);
         let regions = &namespace.regions;
         let voters = |nodes: &[Node]| largest_odd(desired.min(regions::inside(regions, nodes).count()));
-        let (before, after) = (voters(&with), voters(&without));
+        let before = voters(&with);
+        let after = voters(&without);
         if after < before {
             let state = format!("needed: without it each group would have {after} of {before} voters");
             let hint = if regions.is_anywhere() {

@@ -193,7 +193,8 @@ fn start_time_range(predicate: &ValuePredicate) -> Option<Range<IndexValue>> {
     let at = Timestamp::from_micros(*operand as i64);
     let from = |at| IndexValue::Started(Reverse(at));
     // Widening the range slightly on either side is harmless.
-    let (newer, older) = (from(at.plus_micros(1)), from(at.plus_micros(-2)));
+    let newer = from(at.plus_micros(1));
+    let older = from(at.plus_micros(-2));
     Some(match comparison {
         Comparison::Less | Comparison::AtMost => newer..all_runs().end,
         Comparison::Equal => newer..older,

@@ -2,8 +2,10 @@
 
 /// Whether `text` matches `pattern`, where `%` matches zero or more characters and `_` exactly one.
 pub(super) fn like(pattern: &str, text: &str) -> bool {
-    let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-    let (mut at, mut from) = (0, 0);
+    let pattern: Vec<char> = pattern.chars().collect();
+    let text: Vec<char> = text.chars().collect();
+    let mut at = 0;
+    let mut from = 0;
     // The position of the last `%` and the end of its match. Only the last `%` ever needs backtracking.
     let mut backtrack: Option<(usize, usize)> = None;
     while from < text.len() {

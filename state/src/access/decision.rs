@@ -233,7 +233,8 @@ impl Rules {
 
     /// Reads the rules from the control group's state.
     pub fn read(view: &dyn StateReader) -> Result<Self, Fault> {
-        let (mut roles, mut bindings) = (Vec::new(), Vec::new());
+        let mut roles = Vec::new();
+        let mut bindings = Vec::new();
         view.scan(&Key::Role(String::new()), &mut |_, record| {
             match record {
                 Record::Role(role) => roles.push(role),

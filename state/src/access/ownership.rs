@@ -89,7 +89,8 @@ impl Ownership {
 
     /// Whether a role allows it when it is held in the project `limit`, or cluster-wide.
     pub(super) fn allows(&self, role: &Role, limit: Option<&str>, permission: &Permission<'_>) -> bool {
-        let (action, object) = (permission.action, permission.object);
+        let action = permission.action;
+        let object = permission.object;
         let stored = object.name.as_deref().unwrap_or_default();
         let mut patterns = patterns_for(role, action, object.kind);
         match (limit, permission.owner) {

@@ -114,7 +114,8 @@ impl WorkOwner {
 
     /// Whether it stands for this token.
     pub fn is_bearer_of(&self, token: &ApiToken) -> bool {
-        let (own, spec) = (&self.0, &token.spec);
+        let own = &self.0;
+        let spec = &token.spec;
         self.is_token()
             && own.name == spec.name
             && own.role.as_ref() == Some(&spec.role)

@@ -144,7 +144,8 @@ impl ServiceRevision {
 }
 
 fn stored_features(view: &InstalledView, selection: &ViewSelection, service: &str) -> Vec<FeatureDefinition> {
-    let (declared, all) = (&view.definition, view.definition.feature_names());
+    let declared = &view.definition;
+    let all = view.definition.feature_names();
     let keys: Vec<&str> = view
         .join_keys
         .iter()

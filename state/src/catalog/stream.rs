@@ -59,10 +59,8 @@ impl InstalledView {
     /// # Errors
     /// Names the stream that takes them.
     pub fn check_writable(&self) -> Result<(), Rejection> {
-        let (name, stream) = (
-            &self.definition.name,
-            self.definition.stream.as_deref().unwrap_or_default(),
-        );
+        let name = &self.definition.name;
+        let stream = self.definition.stream.as_deref().unwrap_or_default();
         ensure(!self.is_derived(), "view", || {
             format!("`{name}` is derived from the stored stream `{stream}`; write to `{stream}` instead")
         })

@@ -310,8 +310,10 @@ impl AuditBounds {
 
     /// Extends the chain by a record. Returns its number, and the record with its seal.
     pub fn append(&mut self, record: AuditRecord) -> (u64, SealedRecord) {
-        let (number, seal) = (self.next, record.seal(self.seal));
-        (self.next, self.seal) = (number + 1, seal);
+        let number = self.next;
+        let seal = record.seal(self.seal);
+        self.next = number + 1;
+        self.seal = seal;
         (number, SealedRecord { record, seal })
     }
 }

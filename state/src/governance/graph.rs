@@ -238,7 +238,8 @@ impl Graph {
     }
 
     fn add_view(&mut self, view: &InstalledView) {
-        let (definition, columns) = (&view.definition, view.stored().columns.iter());
+        let definition = &view.definition;
+        let columns = view.stored().columns.iter();
         let columns = columns.map(|column| column.last_name().to_owned());
         self.columns.insert(definition.name.clone(), columns.collect());
         let vertex = Kind::View.named(&definition.name);

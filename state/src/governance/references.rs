@@ -51,7 +51,8 @@ impl<'a> Definition<'a> {
         }
         let project = self.object.project(rules);
         if project != DEFAULT_PROJECT && rules.project(project).is_none() {
-            let (name, local) = (abbreviate(name), abbreviate(split(name).1));
+            let local = abbreviate(split(name).1);
+            let name = abbreviate(name);
             let reason = format!("`{name}` would be `{local}` in project `{project}`, which does not exist");
             return Err(invalid(field, reason));
         }
@@ -122,7 +123,8 @@ impl<'a> Reference<'a> {
         if owner == project || (self.form == Form::Input && rules.is_view_available(self.name, project)) {
             return Ok(());
         }
-        let (name, owner) = (abbreviate(self.name), abbreviate(owner));
+        let name = abbreviate(self.name);
+        let owner = abbreviate(owner);
         let reason = match self.form {
             Form::Input => {
                 format!("view `{name}` of project `{owner}` is not shared with project `{project}`")

@@ -93,7 +93,8 @@ impl StateReader for DryRunState<'_> {
             .range(from..)
             .filter(|(key, _)| key.table() == from.table());
         let put = later.filter_map(|(key, record)| Some((key.clone(), record.clone()?)));
-        let (mut put, mut flow) = (put.peekable(), ControlFlow::Continue(()));
+        let mut put = put.peekable();
+        let mut flow = ControlFlow::Continue(());
         self.map.scan(from, &mut |key, record| {
             while flow.is_continue()
                 && let Some((earlier, record)) = put.next_if(|(next, _)| *next < key)

@@ -379,10 +379,12 @@ impl DriftReport {
     /// Removes the results that need cluster version 4.
     pub fn remove_v4_results(&mut self) {
         for evidence in self.scores.iter_mut().filter_map(|score| score.evidence.as_mut()) {
-            (evidence.fault, evidence.is_usual) = (None, false);
+            evidence.fault = None;
+            evidence.is_usual = false;
         }
         if let Some(details) = &mut self.details {
-            (details.noise, details.effective_rows) = (None, None);
+            details.noise = None;
+            details.effective_rows = None;
             details.faults.clear();
             details
                 .segments

@@ -58,7 +58,8 @@ pub fn expand(inputs: &[String]) -> Vec<String> {
     let components = |input: &String| {
         let (vector, range) = input.strip_suffix(']')?.rsplit_once('[')?;
         let (first, end) = range.split_once(':')?;
-        let (first, end) = (first.parse::<u16>().ok()?, end.parse::<u16>().ok()?);
+        let first = first.parse::<u16>().ok()?;
+        let end = end.parse::<u16>().ok()?;
         let names = (first..end).map(|index| name(vector, index.into()));
         (first < end && end <= DIMENSION_MAX).then(|| names.collect::<Vec<_>>())
     };

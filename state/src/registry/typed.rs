@@ -134,7 +134,8 @@ impl Score {
             (Unspecified | Probability | Value | ClassIndex | FirstOutput | Absent, _) => false,
         };
         if !is_compatible {
-            let (old, new) = (self.meaning.describe(), next.meaning.describe());
+            let old = self.meaning.describe();
+            let new = next.meaning.describe();
             return Some(format!("`{PREDICTION}` is {new} instead of {old}"));
         }
         let mut classes = self.choices.iter().zip(&next.choices);

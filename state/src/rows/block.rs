@@ -62,10 +62,8 @@ impl Block {
             rows.is_sorted_by_key(Row::version),
             "a block's rows are in version order"
         );
-        let (mut out, mut numbers) = (
-            Vec::with_capacity(16 * rows.len()),
-            Vec::with_capacity(rows.len()),
-        );
+        let mut out = Vec::with_capacity(16 * rows.len());
+        let mut numbers = Vec::with_capacity(rows.len());
         packing::write_varint(rows.len() as u64, &mut out);
         let mut field = Field {
             rows,
@@ -203,7 +201,8 @@ impl<'a> BlockReader<'a> {
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, MalformedBlock> {
         let fields = self.fields(columns)?;
-        let (mut end, mut beyond) = (0, self.rows);
+        let mut end = 0;
+        let mut beyond = self.rows;
         while end < beyond {
             let middle = end.midpoint(beyond);
             if fields.version(middle) <= newest {
@@ -233,7 +232,8 @@ impl<'a> BlockReader<'a> {
     }
 
     pub(crate) fn fields(&self, columns: Columns<'_>) -> Result<Fields<'a>, MalformedBlock> {
-        let (input, rows) = (&mut { self.rest }, self.rows);
+        let input = &mut { self.rest };
+        let rows = self.rows;
         let mut fields = Fields {
             rows,
             event_times: self.event_times,
@@ -307,7 +307,9 @@ impl Fields<'_> {
         known: impl Fn(i64, u64) -> i64,
         known_times: &mut Vec<i64>,
     ) {
-        let (start, delays, log_indexes) = (event_times.len(), self.delays, self.log_indexes);
+        let start = event_times.len();
+        let delays = self.delays;
+        let log_indexes = self.log_indexes;
         self.event_times.append(self.rows, |time| time, event_times);
         known_times.extend(event_times[start..].iter().enumerate().map(|(index, time)| {
             known(
@@ -332,8 +334,10 @@ impl Fields<'_> {
     #[inline(always)]
     pub(crate) fn fill(&self, index: usize, row: &mut Row) -> Result<(), MalformedBlock> {
         let version = self.version(index);
-        (row.event_time, row.created_time) = (version.event_time, version.created_time);
-        (row.log_index, row.ordinal) = (version.log_index, version.ordinal);
+        row.event_time = version.event_time;
+        row.created_time = version.created_time;
+        row.log_index = version.log_index;
+        row.ordinal = version.ordinal;
         row.schema_version = self.schema_versions.get(index) as u32;
         row.producer = self
             .producers

@@ -164,7 +164,8 @@ impl<'a> RowChecker<'a> {
             if let (true, Value::String(text)) = (is_event_key, value)
                 && text.len() > KEY_BYTES_MAX
             {
-                let (name, bytes) = (&column.name, text.len());
+                let name = &column.name;
+                let bytes = text.len();
                 return Err(format!(
                     "`{name}` is of the event key and has {bytes} bytes, at most {KEY_BYTES_MAX} are taken"
                 ));

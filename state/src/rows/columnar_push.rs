@@ -125,7 +125,8 @@ impl PackedRows {
                 .zip(starts[1..].iter().chain([&count]))
                 .map(|(start, end)| (*start, end - start))
         };
-        let (mut out, mut bytes) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut bytes = 0;
         for count in [count, starts.len(), parts, columns, copies.len()] {
             packing::write_varint(count as u64, &mut out);
         }
@@ -188,11 +189,13 @@ impl PackedRows {
         require(count * (parts + width) <= VALUES_MAX)?;
         let lengths = Integers::read(input, runs)?;
         let keys = read_columns(input, parts, runs)?;
-        let (times, delays) = (Integers::read(input, count)?, Integers::read(input, count)?);
+        let times = Integers::read(input, count)?;
+        let delays = Integers::read(input, count)?;
         let copies = Integers::read(input, copy_count)?;
         let columns = read_columns(input, width, count)?;
         require(input.is_empty())?;
-        let (mut start, mut budget) = (0, CONTENT_BYTES_MAX);
+        let mut start = 0;
+        let mut budget = CONTENT_BYTES_MAX;
         for run in 0..runs {
             let length = usize::try_from(lengths.get(run)).map_err(|_| MalformedBlock)?;
             require((1..=count - start).contains(&length))?;
@@ -341,7 +344,8 @@ mod tests {
     #[test]
     fn payments_take_a_few_bytes_each() {
         let payment = |n: i64| {
-            let (card, at) = (Value::String(format!("card-{}", n / 20)), n * 777_000_000);
+            let card = Value::String(format!("card-{}", n / 20));
+            let at = n * 777_000_000;
             row(card, (at, at), vec![Value::Float64(n as f64 / 100.0)])
         };
         let rows: Vec<IncomingRow> = (0..10_000).map(payment).collect();

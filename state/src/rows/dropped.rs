@@ -21,7 +21,8 @@ impl Dropped {
         let Some(storage) = &view.storage else {
             return Self::default();
         };
-        let (name, stored) = (&view.definition.name, view.stored());
+        let name = &view.definition.name;
+        let stored = view.stored();
         let mut columns: BTreeSet<usize> = view.columns().map(|(position, _)| position).collect();
         let mut parts = parts_of(view, &[]);
         for revision in revisions {
@@ -75,7 +76,8 @@ impl Dropped {
 
 /// The tile parts of the declared aggregates with these names, or of all if there are no names.
 fn parts_of(view: &InstalledView, names: &[String]) -> BTreeSet<(u8, usize)> {
-    let (layout, declared) = (Layout::of(view.stored()), view.definition.aggregates.iter());
+    let layout = Layout::of(view.stored());
+    let declared = view.definition.aggregates.iter();
     let selected = declared.filter(|it| names.is_empty() || names.contains(&it.name()));
     selected.filter_map(|it| layout.part_of(it)).collect()
 }

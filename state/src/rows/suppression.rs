@@ -212,7 +212,8 @@ pub fn suppressed_rows(
     entity_keys: &[Vec<String>],
     version: ClusterVersion,
 ) -> Result<BTreeSet<u32>, Fault> {
-    let (list, mut suppressed) = (SuppressionList::read(group)?.unwrap_or_default(), BTreeSet::new());
+    let list = SuppressionList::read(group)?.unwrap_or_default();
+    let mut suppressed = BTreeSet::new();
     let newest = match level {
         SuppressionLevel::Removed | SuppressionLevel::Sources => list.newest,
         SuppressionLevel::Pushes => list.newest_for_pushes,
@@ -225,7 +226,9 @@ pub fn suppressed_rows(
     let qualified = version
         .supports(ClusterFeature::StoredStreams)
         .then(|| qualified_names(&view.definition.entity, &names));
-    let (mut runs, mut keys, mut start) = (Vec::new(), Vec::new(), 0);
+    let mut runs = Vec::new();
+    let mut keys = Vec::new();
+    let mut start = 0;
     for run in rows.chunk_by(IncomingRow::has_same_key) {
         if run.iter().any(|row| row.event_time <= newest) {
             for names in qualified.iter().chain([&names]) {

@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn rank_takes_precedence_over_index() {
         assert_eq!(ranked(9, &EntityKey::integer(3)), 0x8000_0300_0000_0009);
-        let (one, other) = (EntityKey::text("a"), EntityKey::text("b"));
+        let one = EntityKey::text("a");
+        let other = EntityKey::text("b");
         assert_eq!(
             ranked(1, &one).cmp(&ranked(2, &other)),
             ranked(2, &one).cmp(&ranked(1, &other))

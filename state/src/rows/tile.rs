@@ -257,7 +257,9 @@ impl Tile {
 
     /// Copies `other` into this tile, reusing its allocations.
     pub(crate) fn copy_from(&mut self, other: &Self) {
-        (self.through, self.known, self.rows) = (other.through, other.known, other.rows);
+        self.through = other.through;
+        self.known = other.known;
+        self.rows = other.rows;
         self.columns.clone_from(&other.columns);
         if !(self.details.is_empty() && other.details.is_empty()) {
             self.details.clone_from(&other.details);
@@ -282,7 +284,8 @@ impl Tile {
             &other.details.ranked,
             QuantileSketch::merge,
         );
-        let (target, source) = (&mut self.details.lists, &other.details.lists);
+        let target = &mut self.details.lists;
+        let source = &other.details.lists;
         merge(&mut target.frequent, &source.frequent, Frequent::merge);
         merge(&mut target.recent, &source.recent, Recent::merge);
     }

@@ -262,7 +262,8 @@ mod tests {
 
     #[test]
     fn default_applies_only_to_mature_predictions_without_a_label() {
-        let (with_default, received) = (rule(Some(DefaultLabel::Number(0.0))), joined(1.0, None));
+        let with_default = rule(Some(DefaultLabel::Number(0.0)));
+        let received = joined(1.0, None);
         let label = |rule: &LabelRule, received, at| {
             let label = rule.effective(received, Timestamp::from_micros(at), &[]);
             label.map(|label| (label.number, label.source))

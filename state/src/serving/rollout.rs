@@ -415,7 +415,8 @@ mod tests {
 
     #[test]
     fn routed_entities_match_the_share_and_stay_routed_as_it_grows() {
-        let (few, more) = (chosen("live/1", 50_000), chosen("live/1", 250_000));
+        let few = chosen("live/1", 50_000);
+        let more = chosen("live/1", 250_000);
         assert!((400..600).contains(&few.len()), "{} of 10,000", few.len());
         assert!((2_300..2_700).contains(&more.len()), "{} of 10,000", more.len());
         assert!(few.iter().all(|number| more.contains(number)));
@@ -427,7 +428,8 @@ mod tests {
 
     #[test]
     fn the_next_rollout_begins_with_other_entities() {
-        let (first, second) = (chosen("live/1", 100_000), chosen("live/2", 100_000));
+        let first = chosen("live/1", 100_000);
+        let second = chosen("live/2", 100_000);
         let both = first.iter().filter(|number| second.contains(number)).count();
         assert!(both < 200, "{both} of about 1,000 are the same");
     }
@@ -435,7 +437,8 @@ mod tests {
     #[test]
     fn numeric_and_string_keys_route_identically() {
         for number in 0..100 {
-            let (number, text) = (Value::Int64(number), Value::String(number.to_string()));
+            let text = Value::String(number.to_string());
+            let number = Value::Int64(number);
             let is_routed = |value| routes_to_candidate("live/1", [value], 500_000);
             assert_eq!(is_routed(&number), is_routed(&text));
         }

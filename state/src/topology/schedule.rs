@@ -77,7 +77,8 @@ impl Cron {
 
     /// Whether it matches a day. `weekday` 0 is Sunday.
     pub const fn matches_day(&self, month: u32, day: u32, weekday: u32) -> bool {
-        let (is_day, is_weekday) = (has(self.days, day), has(self.weekdays, weekday));
+        let is_day = has(self.days, day);
+        let is_weekday = has(self.weekdays, weekday);
         let day_matches = if self.either { is_day || is_weekday } else { is_day && is_weekday };
         has(self.months, month) && day_matches
     }
@@ -110,7 +111,8 @@ fn parse_field(
     names: &[&str],
     first: u32,
 ) -> Result<u64, String> {
-    let (min, max) = (*range.start(), *range.end());
+    let min = *range.start();
+    let max = *range.end();
     let invalid = |part: &str| format!("`{part}` is no {field} from {min} to {max}");
     let number = |part: &str| {
         let named = names.iter().position(|name| part.eq_ignore_ascii_case(name));

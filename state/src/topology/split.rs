@@ -121,7 +121,8 @@ impl Shard {
         if self.bits >= Self::BITS_MAX || !self.contains(self.residue) {
             return None;
         }
-        let (bits, residue) = (self.bits + 1, self.residue + (1u16 << self.bits));
+        let bits = self.bits + 1;
+        let residue = self.residue + (1u16 << self.bits);
         Some((Self { bits, ..self }, Self { bits, residue }))
     }
 

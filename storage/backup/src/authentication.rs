@@ -128,7 +128,8 @@ mod tests {
 
     /// An encrypted backup of a cluster at version 2, as this release or 0.2 writes it.
     fn backup(root: &Path, authenticity: Authenticity) -> Backup {
-        let (store, keys) = (Store::Disk, keys());
+        let store = Store::Disk;
+        let keys = keys();
         let blobs = BackupBlobs::new(&store, root, &keys);
         let is_signed = authenticity == Authenticity::Authenticated;
         let stored = if is_signed { blobs.put_group_chunk(ROWS) } else { blobs.put(ROWS) };

@@ -59,7 +59,8 @@ fn check_content(
 }
 
 fn digest(mut content: impl Read, on_progress: &dyn Fn(u64)) -> io::Result<(u64, String)> {
-    let (mut hasher, mut length) = (Sha256::new(), 0);
+    let mut hasher = Sha256::new();
+    let mut length = 0;
     let mut data = vec![0; READ_BYTES];
     loop {
         let read = content.read(&mut data)?;
@@ -84,7 +85,8 @@ mod tests {
 
     /// Writes an unfinished format 1 backup.
     fn write_unfinished(root: &Path, name: &str) -> Manifest {
-        let (content, artifact) = (b"rows", b"a model");
+        let content = b"rows";
+        let artifact = b"a model";
         let file = GroupFile {
             name: "000000-records.sst".to_owned(),
             table: "records".to_owned(),

@@ -49,7 +49,8 @@ impl ContentChunker {
 /// Generates the gear table with SplitMix64. It is the same in every release.
 const fn gear() -> [u64; 256] {
     let mut table = [0; 256];
-    let (mut state, mut index) = (0_u64, 0);
+    let mut state = 0_u64;
+    let mut index = 0;
     while index < table.len() {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = state;
@@ -79,7 +80,8 @@ mod tests {
 
     /// Chunks `content`, pushing `write_size` bytes at a time.
     fn split_chunks(content: &[u8], write_size: usize) -> Vec<Vec<u8>> {
-        let (mut chunker, mut chunks) = (ContentChunker::default(), Vec::new());
+        let mut chunker = ContentChunker::default();
+        let mut chunks = Vec::new();
         for data in content.chunks(write_size) {
             let result = chunker.push(data, |chunk| {
                 chunks.push(chunk.to_vec());

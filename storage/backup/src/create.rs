@@ -115,7 +115,8 @@ impl From<Status> for CreateError {
 ///
 /// It blocks on the destination, so a node must call it on a blocking thread.
 pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backup, CreateError> {
-    let (store, name) = (Store::connect(request.root, request.connections)?, request.name());
+    let store = Store::connect(request.root, request.connections)?;
+    let name = request.name();
     let path = request.root.join(&name);
     if Backup::exists_at(&store, &path)? {
         let message = format!("backup `{name}` already exists for this second");

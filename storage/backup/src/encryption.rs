@@ -98,7 +98,8 @@ impl Key {
     }
 
     fn mac_key(&self, label: &[u8]) -> hmac::Key {
-        let (extracted, info) = (Salt::new(HKDF_SHA256, &[]).extract(&self.secret), [label]);
+        let extracted = Salt::new(HKDF_SHA256, &[]).extract(&self.secret);
+        let info = [label];
         let expanded = extracted.expand(&info, hmac::HMAC_SHA256);
         expanded.expect("a key is not too long").into()
     }

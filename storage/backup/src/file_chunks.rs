@@ -21,7 +21,8 @@ pub struct FileChunks {
 impl FileChunks {
     /// Opens the artifact with this SHA-256.
     pub fn open(backup: &Backup, sha256: &str, chunk_bytes: usize) -> io::Result<Self> {
-        let (path, bytes) = (backup.stored_file(sha256), backup.manifest.files.get(sha256));
+        let path = backup.stored_file(sha256);
+        let bytes = backup.manifest.files.get(sha256);
         Ok(Self {
             remaining: *bytes.ok_or_else(|| {
                 io::Error::other(format!("backup `{}` lacks the file {sha256}", backup.name))
@@ -35,7 +36,8 @@ impl FileChunks {
     }
 
     fn read(&mut self) -> io::Result<Vec<u8>> {
-        let (mut chunk, path) = (Vec::with_capacity(self.chunk_bytes), self.path.display());
+        let mut chunk = Vec::with_capacity(self.chunk_bytes);
+        let path = self.path.display();
         (&mut self.source)
             .take(self.chunk_bytes as u64)
             .read_to_end(&mut chunk)?;

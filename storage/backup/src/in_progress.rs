@@ -75,7 +75,9 @@ impl Store {
     }
 
     fn start_heartbeat(&self, marker: &Path) -> (Sender<()>, JoinHandle<()>) {
-        let (store, marker, (stop, stopped)) = (self.clone(), marker.to_owned(), mpsc::channel());
+        let store = self.clone();
+        let marker = marker.to_owned();
+        let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             while stopped.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if store.exists(&marker) == Ok(true) {

@@ -89,7 +89,8 @@ impl RestorePoint {
             Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))
         });
         let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
-            let (at, root) = (format_timestamp(at.micros()), root.display());
+            let at = format_timestamp(at.micros());
+            let root = root.display();
             return Err(BackupError::rejected(
                 format!("no two backups in `{root}` have logs that cover {at}"),
                 "`covey backup list` shows the time range of each backup; to restore to a time after the newest one, create another backup",
@@ -144,7 +145,8 @@ impl RestorePoint {
 
 impl Backup {
     fn page(&self, page: &BackupChunk) -> io::Result<v1::LogPage> {
-        let (path, mut content) = (self.stored_file(&page.sha256), Vec::new());
+        let path = self.stored_file(&page.sha256);
+        let mut content = Vec::new();
         self.read(&path)?.take(page.bytes + 1).read_to_end(&mut content)?;
         let actual = Digest::of(&content).to_string();
         if actual != page.sha256 {

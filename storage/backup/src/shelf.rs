@@ -53,7 +53,8 @@ impl<'a> BackupBlobs<'a> {
             return true;
         }
         let read = || -> io::Result<String> {
-            let (mut file, mut hasher) = (self.store.open(&path)?, Sha256::new());
+            let mut file = self.store.open(&path)?;
+            let mut hasher = Sha256::new();
             match self.key {
                 Some(_) => io::copy(&mut self.keys.open(file)?, &mut hasher)?,
                 None => io::copy(&mut file, &mut hasher)?,
@@ -85,7 +86,8 @@ impl<'a> BackupBlobs<'a> {
 
     /// Like [`Self::put`], for a chunk of a group's file. With a key, the blob is marked as part of an authenticated backup.
     pub(crate) fn put_group_chunk(&self, content: &[u8]) -> Result<(BackupChunk, u64), BackupError> {
-        let (sha256, bytes) = (Digest::of(content).to_string(), content.len() as u64);
+        let sha256 = Digest::of(content).to_string();
+        let bytes = content.len() as u64;
         let chunk = BackupChunk {
             sha256: self.keys.marked_name(&sha256).unwrap_or(sha256),
             bytes,
@@ -240,7 +242,9 @@ mod tests {
 
     /// Writes a backup with one group file made of these chunks.
     fn write_backup(root: &Path, name: &str, contents: &[&[u8]]) -> u64 {
-        let (keys, mut chunks, mut added) = (Keys::default(), Vec::new(), 0);
+        let keys = Keys::default();
+        let mut chunks = Vec::new();
+        let mut added = 0;
         for content in contents {
             let (chunk, new) = BackupBlobs::new(&Store::Disk, root, &keys).put(content).unwrap();
             chunks.push(chunk);

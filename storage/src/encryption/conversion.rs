@@ -30,7 +30,8 @@ const COPY_BUFFER_BYTES: usize = 1 << 20;
 /// # Errors
 /// [`Error::Locked`], with no changes made, if the directory is encrypted and none of the keys match.
 pub fn unlock(directory: &Path, stores: &[&str], keys: &[OperatorKey]) -> Result<Encryption, Error> {
-    let (encrypting, encrypted) = (directory.join(ENCRYPTING), directory.join(ENCRYPTED));
+    let encrypting = directory.join(ENCRYPTING);
+    let encrypted = directory.join(ENCRYPTED);
     if encrypted.exists() {
         // The keyring is the last to be moved.
         let keyring_dir = if Keyring::exists_in(directory) { directory } else { &encrypted };
@@ -149,7 +150,8 @@ fn copy_directory(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64
 fn copy_file(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Error> {
     let mut source = File::open(from).map_err(Error::file("open", from))?;
     let mut buffer = vec![0; COPY_BUFFER_BYTES];
-    let (mut target, mut offset) = (None::<NewFile>, 0);
+    let mut target = None::<NewFile>;
+    let mut offset = 0;
     loop {
         let count = source.read(&mut buffer).map_err(Error::file("read", from))?;
         if count == 0 {
@@ -175,7 +177,8 @@ fn copy_file(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Err
 /// Steps 3 and 4.
 fn finish(directory: &Path, encrypted: &Path) -> Result<(), Error> {
     let install = |name: &Path| {
-        let (from, to) = (encrypted.join(name), directory.join(name));
+        let from = encrypted.join(name);
+        let to = directory.join(name);
         fs::rename(&from, to).map_err(Error::file("rename", &from))?;
         files::sync_dir(directory)
     };

@@ -97,7 +97,8 @@ impl OperatorKey {
             .enumerate()
             .map(|(index, word)| {
                 let invalid = || {
-                    let (number, length) = (index + 1, word.len());
+                    let number = index + 1;
+                    let length = word.len();
                     InvalidKey(format!(
                         "key {number} has {length} characters; a key is 32 random bytes, written as 64 hexadecimal digits or in \
                          Base64; generate one with `openssl rand -hex 32`"

@@ -182,7 +182,8 @@ impl GroupLog {
 
     /// Rejects a read that starts before the first entry.
     fn check_unpurged(&self, memory: &LogMemory, index: u64) -> Result<(), Error> {
-        let (group, first) = (self.cell.group, memory.first_index());
+        let group = self.cell.group;
+        let first = memory.first_index();
         if first > index { Err(Error::Purged { group, index, first }) } else { Ok(()) }
     }
 
@@ -289,10 +290,8 @@ impl GroupLog {
 
     /// Compacts the log to physically remove purged entries.
     pub fn compact(&self) -> Result<(), Error> {
-        let (start, end) = (
-            layout::group_start(self.cell.group),
-            layout::group_end(self.cell.group),
-        );
+        let start = layout::group_start(self.cell.group);
+        let end = layout::group_end(self.cell.group);
         let shared = &self.handle.shared;
         shared
             .db

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn keys_ascend_by_group_then_kind_then_index() {
-        let (one, two) = (GroupId::new(1), GroupId::new(2));
+        let one = GroupId::new(1);
+        let two = GroupId::new(2);
         let ascending = [
             group_start(one),
             marker_key(one, Kind::Purged),

@@ -172,7 +172,8 @@ pub(super) fn check(
     let mut options = ReadOptions::default();
     // A background check must not evict other entries from the cache.
     options.fill_cache(false);
-    let (mut next, mut bytes) = (range.start, 0);
+    let mut next = range.start;
+    let mut bytes = 0;
     for found in entries_with(db, group, range.clone(), options) {
         let entry = found?;
         if entry.index != next {

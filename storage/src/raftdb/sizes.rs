@@ -67,7 +67,8 @@ impl LogSizes {
     /// The index to purge through so that at most `keep` bytes remain, or `None` if no purge is needed. The newest segment is
     /// always retained.
     pub(super) fn purge_index(&self, keep: u64) -> Option<u64> {
-        let (mut remaining, mut through) = (self.bytes, None);
+        let mut remaining = self.bytes;
+        let mut through = None;
         for (segment, next) in self.segments.iter().zip(self.segments.iter().skip(1)) {
             if remaining <= keep {
                 break;

@@ -87,7 +87,8 @@ fn slot(value: &Value, heap: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
 
 /// Appends a variable-length value to the heap and returns a slot with its offset and length.
 fn heap_slot(bytes: &[u8], heap: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
-    let (offset, length) = (to_u32(heap.len()), to_u32(bytes.len()));
+    let offset = to_u32(heap.len());
+    let length = to_u32(bytes.len());
     heap.extend_from_slice(bytes);
     (u64::from(length) << 32 | u64::from(offset)).to_le_bytes()
 }
@@ -182,7 +183,8 @@ impl<'a> PackedRow<'a> {
 
     /// Reads a variable-length value from the heap that follows the slots.
     fn heap_value(&self, position: usize, number: u8, slot: u64) -> Result<Value, String> {
-        let (offset, length) = ((slot & u64::from(u32::MAX)) as usize, (slot >> 32) as usize);
+        let offset = (slot & u64::from(u32::MAX)) as usize;
+        let length = (slot >> 32) as usize;
         self.heap
             .get(offset..offset.saturating_add(length))
             .and_then(|bytes| Value::from_bytes(number, bytes))

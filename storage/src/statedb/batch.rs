@@ -302,7 +302,8 @@ impl GroupBatch {
         from: &Key,
         mut visit: impl FnMut(Key, &[u8], &[u8]) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Fault> {
-        let (group, table) = (self.group, from.table());
+        let group = self.group;
+        let table = from.table();
         let mut emit = |stored_key: &[u8], value: Option<&[u8]>| {
             let Some(value) = value else {
                 return Ok::<_, Error>(ControlFlow::Continue(()));
@@ -311,7 +312,8 @@ impl GroupBatch {
             visit(key, stored_key, value)
         };
         let mut staged = self.staged_from(self.table_key(from)).peekable();
-        let (mut flow, mut first) = (ControlFlow::Continue(()), None);
+        let mut flow = ControlFlow::Continue(());
+        let mut first = None;
         let start = layout::stored_key(group, self.scan_hints().seek_key(from));
         self.base.scan_stored(table, &start, |key, value| {
             if first.is_none() {

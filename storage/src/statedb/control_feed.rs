@@ -56,7 +56,8 @@ impl StateDb {
     /// Supports one consumer per database. Blocks while the control group is written.
     pub fn control_changes(&self) -> (GroupView, Option<Vec<Key>>) {
         let mut guard = self.0.control_feed.lock();
-        let (view, listed) = (self.0.view(GroupId::CONTROL), guard.replace(BTreeSet::new()));
+        let view = self.0.view(GroupId::CONTROL);
+        let listed = guard.replace(BTreeSet::new());
         drop(guard);
         let parse = |stored: Vec<u8>| layout::parse_key(GroupId::CONTROL, Table::Records, &stored).ok();
         (

@@ -54,7 +54,8 @@ impl DerivedFiles {
         if !self.lock().contains(name) {
             return Ok(Vec::new());
         }
-        let (path, mut bytes) = (self.directory.join(name), Vec::with_capacity(length));
+        let path = self.directory.join(name);
+        let mut bytes = Vec::with_capacity(length);
         let file = self.encryption.open(&path, offset);
         match file.and_then(|file| file.take(length as u64).read_to_end(&mut bytes)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::file("read", &path)(error)),
@@ -115,7 +116,8 @@ impl DerivedFiles {
 
     fn copy(&self, mut contents: impl Read, to: &Path) -> io::Result<()> {
         let file = self.encryption.create(to)?;
-        let (mut buffer, mut offset) = (vec![0_u8; SYNCED_BYTES], 0_u64);
+        let mut buffer = vec![0_u8; SYNCED_BYTES];
+        let mut offset = 0_u64;
         loop {
             let count = contents.read(&mut buffer)?;
             if count == 0 {
@@ -195,10 +197,8 @@ mod tests {
             directory.path(),
             crate::unlock(directory.path(), &[], &keys("1")).unwrap(),
         );
-        let (keyring, path) = (
-            db.encryption().keyring().unwrap(),
-            db.derived().directory.join("index"),
-        );
+        let keyring = db.encryption().keyring().unwrap();
+        let path = db.derived().directory.join("index");
         assert!(!fs::read(&path).unwrap().ends_with(b"secret"));
         keyring.rotate(&keys("2")[0]).unwrap();
         assert!(keyring.uses_old_key(&path).unwrap());

@@ -116,7 +116,8 @@ impl Export {
 
     /// Writes one file of a table, if any of its keys are left, and returns the key at which the file after it begins.
     fn write_file(&self, table: Table) -> Result<(Option<SnapshotFile>, Option<Vec<u8>>), Error> {
-        let (mut open, mut resume_key) = (None::<OpenFile<'_>>, None);
+        let mut open = None::<OpenFile<'_>>;
+        let mut resume_key = None;
         self.view.scan_stored(table, &self.next.1, |key, value| {
             let full = |open: &OpenFile<'_>| open.writer.file_size() >= self.file_bytes_max;
             if open.as_ref().is_some_and(full) {

@@ -60,7 +60,8 @@ impl StateReader for HotReader<'_> {
         columns: Columns<'_>,
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
-        let (find, mut row) = (self.0.hot_finder()?, Row::default());
+        let find = self.0.hot_finder()?;
+        let mut row = Row::default();
         let mut key = layout::group_prefix(self.0.group());
         for (index, entity) in entities.iter().enumerate() {
             key.truncate(layout::PREFIX_BYTES);

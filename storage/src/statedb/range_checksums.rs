@@ -171,7 +171,8 @@ impl GroupView {
         // A failure to list the files must not hide the corruption.
         let files = self.db().live_files().unwrap_or_default().into_iter();
         let candidates = files.filter(|file| {
-            let (first, last) = (file.start_key.as_deref(), file.end_key.as_deref());
+            let first = file.start_key.as_deref();
+            let last = file.end_key.as_deref();
             let inside = first.is_none_or(|first| first <= stored) && last.is_none_or(|last| last >= stored);
             file.column_family_name == table_name(table) && inside
         });

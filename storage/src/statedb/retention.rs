@@ -104,7 +104,8 @@ impl GroupView {
         let clock = self.read_one(&Key::Clock, &self.read_options())?;
         let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
         let now = clock.map_or(Timestamp::MIN, |clock| clock.now);
-        let (table, group) = (Table::Records, self.group());
+        let table = Table::Records;
+        let group = self.group();
         let first = layout::stored_key(group, &Key::SchemaHead(ViewId::new(0)));
         let mut newest = Vec::new();
         self.scan_stored(table, &first, |key, value| {

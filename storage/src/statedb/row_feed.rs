@@ -66,7 +66,8 @@ impl RowFeed {
 
     /// Up to `limit` unacknowledged changes in these groups; `None` if one of them is not tracked.
     pub fn changes(&self, groups: &[GroupId], limit: usize) -> Option<Vec<RowChange>> {
-        let (changes, mut listed) = (self.lock(), Vec::new());
+        let changes = self.lock();
+        let mut listed = Vec::new();
         for group in groups {
             let rows = changes.groups.get(group)?.iter().take(limit - listed.len());
             listed.extend(rows.map(|(entity, sequence)| RowChange {
@@ -239,7 +240,8 @@ mod tests {
 
     #[test]
     fn a_row_that_changes_while_it_is_handled_stays_listed() {
-        let (feeds, group) = (RowFeeds::default(), GroupId::new(1));
+        let feeds = RowFeeds::default();
+        let group = GroupId::new(1);
         let feed = feeds.add(ViewId::new(1), Box::new(|| ()));
         assert_eq!(feed.changes(&[group], 10), None);
         feed.track(group);
@@ -256,7 +258,9 @@ mod tests {
     #[test]
     fn a_child_takes_over_the_changes_of_its_entities() {
         let (_, shard) = covey_state::topology::split::Shard::ALL.halves().unwrap();
-        let (parent, child, index) = (GroupId::new(1), GroupId::new(2), 9);
+        let parent = GroupId::new(1);
+        let child = GroupId::new(2);
+        let index = 9;
         let cut = Cut {
             parent,
             child,
@@ -287,7 +291,9 @@ mod tests {
 
     #[test]
     fn overflow_and_reset_end_the_tracking_of_one_group() {
-        let (feeds, one, other) = (RowFeeds::default(), GroupId::new(1), GroupId::new(2));
+        let feeds = RowFeeds::default();
+        let one = GroupId::new(1);
+        let other = GroupId::new(2);
         let feed = feeds.add(ViewId::new(1), Box::new(|| ()));
         feed.track(one);
         feed.track(other);

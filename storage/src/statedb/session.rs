@@ -106,7 +106,9 @@ impl<'a> Session<'a> {
         row: &mut Row,
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
-        let (table, group, db) = (Table::Latest, self.view.group(), self.view.db());
+        let table = Table::Latest;
+        let group = self.view.group();
+        let db = self.view.db();
         let key = |entity: &&EntityKey| key::latest(layout::group_prefix(group), (*entity, view));
         let keys: Vec<Vec<u8>> = entities.iter().map(key).collect();
         let find = self.view.hot_finder()?;
@@ -147,7 +149,8 @@ impl StateReader for Session<'_> {
         if !hot_cache::may_be_hot(key) {
             return Ok(self.view.read_one(key, &self.options)?);
         }
-        let (table, stored_key) = (key.table(), layout::stored_key(self.view.group(), key));
+        let table = key.table();
+        let stored_key = layout::stored_key(self.view.group(), key);
         let decode = |value: &[u8]| self.view.decode(table, &stored_key, value);
         if let Some(value) = self.view.hot_finder()?(&stored_key) {
             return Ok(value.as_deref().map(decode).transpose()?);
@@ -163,7 +166,8 @@ impl StateReader for Session<'_> {
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
-        let (table, group) = (from.table(), self.view.group());
+        let table = from.table();
+        let group = self.view.group();
         let start = layout::stored_key(group, from);
         self.scan_stored(table, &start, |stored_key, value| {
             let key = layout::parse_key(group, table, stored_key)?;
@@ -192,7 +196,8 @@ impl StateReader for Session<'_> {
         columns: Columns<'_>,
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let (table, group) = (Table::History, self.view.group());
+        let table = Table::History;
+        let group = self.view.group();
         let start = layout::stored_key(group, &Key::history_from(entity.clone(), view, newest));
         let end = Key::History(entity.clone(), view, Reverse(RowVersion::OLDEST));
         let end = layout::stored_key(group, &end);
@@ -222,7 +227,8 @@ impl StateReader for Session<'_> {
         visit: VisitHistory<'_>,
     ) -> Result<(), Fault> {
         self.view.check()?;
-        let (table, group) = (Table::History, self.view.group());
+        let table = Table::History;
+        let group = self.view.group();
         let start = layout::stored_key(group, &Key::history_from(entity.clone(), view, newest));
         let end = layout::stored_key(
             group,
@@ -257,9 +263,11 @@ impl StateReader for Session<'_> {
         begin: Range<Timestamp>,
         visit: &mut dyn FnMut(Timestamp, StoredTile<'_>) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let (table, group) = (Table::Tiles, self.view.group());
+        let table = Table::Tiles;
+        let group = self.view.group();
         let at = |start| layout::stored_key(group, &Key::Tile(entity.clone(), view, hop, start));
-        let (start, end) = (at(begin.start), at(begin.end));
+        let start = at(begin.start);
+        let end = at(begin.end);
         let mut outcome = Ok(());
         self.scan_stored(table, &start, |key, value| {
             let Some(tile_start) = key::last_time(key).filter(|_| key < end.as_slice()) else {

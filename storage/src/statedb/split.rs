@@ -58,7 +58,8 @@ impl GroupState {
     /// Performs one chunk of the copy for a pending split, or else of the purge after a cut. Returns the bytes that it read, or
     /// `None` if there is nothing to do.
     pub fn split_step(&self) -> Result<Option<u64>, Error> {
-        let (shared, group) = (&*self.shared, self.id());
+        let shared = &*self.shared;
+        let group = self.id();
         let _turn = shared.copy_locks.acquire(group);
         let pending = self.shard_state()?.and_then(|state| state.pending_child());
         copy::retarget(shared, group, self.erasures, pending)?;
@@ -148,7 +149,9 @@ impl Cursor {
         };
         let mut start = layout::group_bounds(view.group()).0;
         start.extend_from_slice(&self.next);
-        let (mut keys, mut bytes, mut next) = (0, 0, None);
+        let mut keys = 0;
+        let mut bytes = 0;
+        let mut next = None;
         view.scan_stored(table, &start, |key, value| {
             if keys == CHUNK_KEYS_MAX || bytes >= CHUNK_BYTES_MAX {
                 next = Some(key[PREFIX_BYTES..].to_vec());
@@ -212,7 +215,8 @@ pub(super) fn on_clear(shared: &Shared, splits: &mut Splits, group: GroupId, bat
 
 /// Discards an unfinished copy into a group that gets its state in another way.
 pub(super) fn discard_copy_into(shared: &Shared, child: GroupId) -> Result<(), Error> {
-    let (mut gate, mut batch) = (shared.write_gate(), WriteBatch::default());
+    let mut gate = shared.write_gate();
+    let mut batch = WriteBatch::default();
     let Some(parent) = gate.splits.parent_of(child) else {
         return Ok(());
     };

@@ -86,7 +86,8 @@ impl StateUsage {
         options.fill_cache(false);
         let mut stored = db.raw_iterator_cf_opt(family(db, table), options);
         stored.seek(start);
-        let (mut sample, mut read) = (Self::default(), 0_usize);
+        let mut sample = Self::default();
+        let mut read = 0_usize;
         while let Some((key, value)) = stored.item() {
             if read > keys && read.is_multiple_of(SAMPLE_KEYS_MIN) {
                 let sampled_bytes = in_files(key);

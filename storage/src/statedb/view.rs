@@ -153,7 +153,8 @@ impl GroupView {
 
     /// The record at `key`. The options must come from [`Self::read_options`].
     pub(super) fn read_one(&self, key: &Key, options: &ReadOptions) -> Result<Option<Record>, Error> {
-        let (table, stored_key) = (key.table(), layout::stored_key(self.group, key));
+        let table = key.table();
+        let stored_key = layout::stored_key(self.group, key);
         let value = self.read_stored(table, &stored_key, options)?;
         value
             .map(|value| self.decode(table, &stored_key, &value))
@@ -193,11 +194,13 @@ impl GroupView {
         table_keys: &[&(Table, Vec<u8>)],
     ) -> Result<Vec<Option<Vec<u8>>>, Error> {
         self.check()?;
-        let (db, options) = (self.db(), self.read_options());
+        let db = self.db();
+        let options = self.read_options();
         let mut values = Vec::with_capacity(table_keys.len());
         let runs = table_keys.chunk_by(|one, next| one.0 == next.0);
         for run in runs.flat_map(|run| run.chunks(PINNED_MAX)) {
-            let (table, keys) = (run[0].0, run.iter().map(|(_, key)| key));
+            let table = run[0].0;
+            let keys = run.iter().map(|(_, key)| key);
             let read = db.batched_multi_get_cf_opt(super::family(db, table), keys.clone(), false, &options);
             for (key, value) in keys.zip(read) {
                 let location = || layout::locate(self.group, table, key);

@@ -25,7 +25,8 @@ fn failed_write_or_sync_stops_the_log() {
         let scenario = FailScenario::setup();
         let directory = TempDir::new().unwrap();
         let db = RaftDb::open(directory.path(), RaftDbConfig::default()).unwrap();
-        let (one, two) = (db.group(GroupId::new(1)), db.group(GroupId::new(2)));
+        let one = db.group(GroupId::new(1));
+        let two = db.group(GroupId::new(2));
         durably(|done| one.append(log_entries(one.id(), 0..3), done)).unwrap();
         fail::cfg(point, "1*return").unwrap();
         let failure = durably(|done| one.append(log_entries(one.id(), 3..6), done)).unwrap_err();
@@ -117,7 +118,8 @@ fn slow_disk_grows_backlog_then_rejects_writes() {
     let log = db.group(GroupId::new(1));
     fail::cfg("raftdb::before_write", "pause").unwrap();
     let mut outcomes = Vec::new();
-    let (mut next, mut was_long) = (0, false);
+    let mut next = 0;
+    let mut was_long = false;
     let error = loop {
         let (done, outcome) = done();
         let entries = log_entries(log.id(), next..next + 1);

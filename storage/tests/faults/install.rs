@@ -82,7 +82,8 @@ fn interrupted_install_is_atomic() {
     }
     for (point, expected) in STEPS {
         let scenario = FailScenario::setup();
-        let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let directory = TempDir::new().unwrap();
+        let files = TempDir::new().unwrap();
         let manifest = export_new_data(&files);
         let db = with_old_data(&directory);
         fail::cfg(point, "1*return").unwrap();
@@ -110,7 +111,8 @@ fn finishing_an_install_may_be_interrupted_too() {
     }
     for (point, _) in &STEPS[3..7] {
         let scenario = FailScenario::setup();
-        let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let directory = TempDir::new().unwrap();
+        let files = TempDir::new().unwrap();
         let manifest = export_new_data(&files);
         let db = with_old_data(&directory);
         fail::cfg(*point, "3*return").unwrap();
@@ -133,7 +135,8 @@ fn corrupt_file_in_interrupted_install_affects_only_its_group() {
         return;
     }
     let scenario = FailScenario::setup();
-    let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let directory = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let manifest = export_new_data(&files);
     let db = with_old_data(&directory);
     fail::cfg("install::removed", "1*return").unwrap();
@@ -162,14 +165,16 @@ fn install_does_not_block_other_groups() {
     }
     for (point, _) in &STEPS[2..7] {
         let scenario = FailScenario::setup();
-        let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let directory = TempDir::new().unwrap();
+        let files = TempDir::new().unwrap();
         let manifest = export_new_data(&files);
         let db = with_old_data(&directory);
         let (sender, receiver) = std::sync::mpsc::channel();
         let others = db.clone();
         // Any shared lock held at this point would block the other thread.
         fail::cfg_callback(*point, move || {
-            let (others, done) = (others.clone(), std::sync::mpsc::channel());
+            let others = others.clone();
+            let done = std::sync::mpsc::channel();
             std::thread::spawn(move || {
                 let neighbour = others.group(NEIGHBOUR);
                 apply(&neighbour, puts(4, 5), "meanwhile");
@@ -213,7 +218,8 @@ fn group_is_unavailable_until_failed_install_is_retried() {
         return;
     }
     let scenario = FailScenario::setup();
-    let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let directory = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let manifest = export_new_data(&files);
     let db = with_old_data(&directory);
     let before = db.group(ID).read();

@@ -75,7 +75,8 @@ fn compaction_removes_deleted_values_from_disk() {
 fn compaction_removes_erased_group_from_disk() {
     let directory = TempDir::new().unwrap();
     let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
-    let (erased, retained) = (GroupId::new(1), GroupId::new(2));
+    let erased = GroupId::new(1);
+    let retained = GroupId::new(2);
     apply(&db.group(erased), vec![latest(1, SECRET)], "1");
     apply(&db.group(retained), vec![latest(1, OTHER)], "1");
     // Move both to the bottom level, which automatic compaction would not revisit.
@@ -149,7 +150,8 @@ fn log_compaction_removes_purged_entries_from_disk() {
 
 #[test]
 fn compaction_removes_erased_values_from_a_pending_copy_and_from_leftovers() {
-    let (parent, child) = (GroupId::new(1), GroupId::new(2));
+    let parent = GroupId::new(1);
+    let child = GroupId::new(2);
     let (kept, given) = Shard::ALL.halves().unwrap();
     let moved = (0..64)
         .find(|number| given.owns(&EntityKey::integer(*number)))

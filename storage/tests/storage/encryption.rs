@@ -129,10 +129,8 @@ fn existing_files_can_be_reencrypted_after_rotation() {
     assert!(
         old_key_bytes("artifacts") > 0 && old_key_bytes("raft") > 1_000 && old_key_bytes("state") > 1_000
     );
-    let (logs, state) = (
-        data_dir.raftdb(&encryption).unwrap(),
-        data_dir.statedb(&encryption).unwrap(),
-    );
+    let logs = data_dir.raftdb(&encryption).unwrap();
+    let state = data_dir.statedb(&encryption).unwrap();
     logs.reencrypt(&|| true).unwrap();
     state.reencrypt(&|| true).unwrap();
     let artifacts = data_dir.artifacts(&encryption);

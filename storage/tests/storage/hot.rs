@@ -61,7 +61,8 @@ fn assert_matches_database(view: &GroupView) {
 #[test]
 fn the_row_of_an_erased_entity_does_not_stay_in_memory() {
     let (_directory, state) = open();
-    let (erased, other) = (state.group(GROUP), state.group(GroupId::new(2)));
+    let erased = state.group(GROUP);
+    let other = state.group(GroupId::new(2));
     let cached = newest(&other.read().session()).unwrap();
     let other_bytes = state.memory().hot;
     put(&erased, 0, 1);
@@ -97,7 +98,8 @@ fn session_reads_are_cached_until_changed() {
 #[test]
 fn snapshot_install_invalidates_hot_records() {
     let (directory, state) = open();
-    let (group, files) = (state.group(GROUP), directory.path().join("snapshot"));
+    let group = state.group(GROUP);
+    let files = directory.path().join("snapshot");
     put(&group, 0, 1);
     let manifest = group.export(&files).unwrap();
     put(&group, 0, 2);
@@ -109,7 +111,8 @@ fn snapshot_install_invalidates_hot_records() {
 #[test]
 fn concurrent_readers_see_consistent_rows() {
     let (_directory, state) = open();
-    let (group, is_written) = (state.group(GROUP), AtomicBool::new(false));
+    let group = state.group(GROUP);
+    let is_written = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {

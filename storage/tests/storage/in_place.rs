@@ -49,7 +49,9 @@ fn read_entity(
     entity: &EntityKey,
     columns: Columns<'_>,
 ) -> (Vec<Row>, Vec<Timestamp>, u64) {
-    let (mut rows, mut starts, mut through) = (Vec::new(), Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut starts = Vec::new();
+    let mut through = 0;
     let newest = Timestamp::from_micros(8_000);
     let history = group.history((entity, VIEW), newest, columns, &mut |row| {
         rows.push(row.clone());
@@ -83,7 +85,8 @@ fn assert_same_entries(session: &dyn StateReader) {
                 (2, 9_000, 20),
                 (3, 6_000, 5),
             ] {
-                let (scope, mut rows) = ((&entity, ViewId::new(view)), Vec::new());
+                let scope = (&entity, ViewId::new(view));
+                let mut rows = Vec::new();
                 let read = group.history_entries(
                     scope,
                     Timestamp::from_micros(newest),

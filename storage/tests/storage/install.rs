@@ -24,11 +24,9 @@ fn open(directory: &TempDir) -> StateDb {
 
 #[test]
 fn install_replaces_existing_data() {
-    let (source_dir, target_dir, files) = (
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-    );
+    let source_dir = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let source = open(&source_dir);
     apply(&source.group(ID), puts(1, 300), "at 300");
     apply(&source.group(GroupId::new(6)), puts(9, 3), "not exported");
@@ -75,11 +73,9 @@ fn install_replaces_existing_data() {
 
 #[test]
 fn install_through_stale_handle_does_not_restore_erased_group() {
-    let (source_dir, target_dir, files) = (
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-    );
+    let source_dir = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let source = open(&source_dir).group(ID);
     apply(&source, puts(1, 20), "source");
     let manifest = source.export(files.path()).unwrap();
@@ -102,11 +98,9 @@ fn install_through_stale_handle_does_not_restore_erased_group() {
 
 #[test]
 fn empty_group_exports_and_installs() {
-    let (source_dir, target_dir, files) = (
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-    );
+    let source_dir = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let manifest = open(&source_dir).group(ID).export(files.path()).unwrap();
     assert_eq!((manifest.applied.clone(), manifest.bytes()), (None, 0));
     let target = open(&target_dir).group(ID);
@@ -118,8 +112,10 @@ fn empty_group_exports_and_installs() {
 
 #[test]
 fn group_accepts_writes_and_installs_after_install() {
-    let (source_dir, target_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (source, target) = (open(&source_dir).group(ID), open(&target_dir).group(ID));
+    let source_dir = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
+    let source = open(&source_dir).group(ID);
+    let target = open(&target_dir).group(ID);
     for round in 0..3 {
         let files = TempDir::new().unwrap();
         apply(&source, puts(round, 20), "source");
@@ -136,7 +132,8 @@ fn group_accepts_writes_and_installs_after_install() {
 
 #[test]
 fn corrupt_or_mismatched_snapshot_changes_nothing() {
-    let (source_dir, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let source_dir = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let db = open(&source_dir);
     apply(&db.group(ID), puts(1, 100), "applied");
     let manifest = db.group(ID).export(files.path()).unwrap();
@@ -165,11 +162,9 @@ fn corrupt_or_mismatched_snapshot_changes_nothing() {
 #[test]
 fn snapshot_files_are_ingested_without_copying() {
     use std::os::unix::fs::MetadataExt as _;
-    let (source_dir, target_dir, files) = (
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-    );
+    let source_dir = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let source = open(&source_dir).group(ID);
     apply(&source, puts(1, 300), "source");
     let manifest = source.export(files.path()).unwrap();
@@ -195,12 +190,11 @@ fn snapshot_files_are_ingested_without_copying() {
 
 #[test]
 fn large_install_succeeds_while_old_view_is_open() {
-    let (source_dir, target_dir, files) = (
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-        TempDir::new().unwrap(),
-    );
-    let (source, target) = (open(&source_dir).group(ID), open(&target_dir).group(ID));
+    let source_dir = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
+    let source = open(&source_dir).group(ID);
+    let target = open(&target_dir).group(ID);
     apply(&source, puts(1, 2_000), "source");
     apply(&target, puts(7, 2_500), "old");
     let old = target.read();
@@ -216,7 +210,8 @@ fn large_install_succeeds_while_old_view_is_open() {
 
 #[test]
 fn row_feeds_list_commits_and_end_at_an_install_or_a_clear() {
-    let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let directory = TempDir::new().unwrap();
+    let files = TempDir::new().unwrap();
     let db = open(&directory);
     let [feed, other] = [1, 2].map(|view| db.row_feed(ViewId::new(view), Box::new(|| ())));
     feed.track(ID);

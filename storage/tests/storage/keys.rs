@@ -212,7 +212,8 @@ proptest! {
 
     #[test]
     fn encoding_preserves_order((one, two) in two_keys()) {
-        let (a, b) = (encode(Vec::new(), &one), encode(Vec::new(), &two));
+        let a = encode(Vec::new(), &one);
+        let b = encode(Vec::new(), &two);
         prop_assert_eq!(a.cmp(&b), one.cmp(&two));
     }
 
@@ -229,7 +230,8 @@ proptest! {
         versions in (row_version(), row_version()),
     ) {
         let key = |entity: &EntityKey, version| Key::History(entity.clone(), view, Reverse(version));
-        let (a, b) = (encode(Vec::new(), &key(&one, versions.0)), encode(Vec::new(), &key(&two, versions.1)));
+        let a = encode(Vec::new(), &key(&one, versions.0));
+        let b = encode(Vec::new(), &key(&two, versions.1));
         let prefix = a.len() - 28;
         prop_assert_eq!(b.starts_with(&a[..prefix]), one == two);
     }

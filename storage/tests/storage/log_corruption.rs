@@ -97,10 +97,12 @@ fn bit_flip_mid_log_is_reported_by_read_and_check() {
         );
     }
     // One entry at a time, to the end.
-    let (mut next, mut parts) = (0, 0);
+    let mut next = 0;
+    let mut parts = 0;
     while let Some((after, bytes)) = db.group(NEIGHBOUR).check(next, 1).unwrap() {
         assert_eq!((after, bytes), (next + 1, LARGE));
-        (next, parts) = (after, parts + 1);
+        next = after;
+        parts = parts + 1;
     }
     assert_eq!(parts, 5);
 }

@@ -41,8 +41,10 @@ fn child_that_appends_until_it_is_killed() {
     let (sender, durable) = mpsc::channel();
     for job in 0.. {
         let which = job % logs.len();
-        let (log, index) = (&logs[which], next[which]);
-        let (sender, group) = (sender.clone(), log.id().get());
+        let log = &logs[which];
+        let index = next[which];
+        let sender = sender.clone();
+        let group = log.id().get();
         let done = Box::new(move |outcome: Result<(), _>| {
             outcome.unwrap();
             writeln!(std::io::stdout().lock(), "durable {group} {}", index + 1).unwrap();

@@ -113,7 +113,8 @@ fn callbacks_run_in_submission_order() {
     let db = open(&directory);
     let (sender, order) = mpsc::channel();
     for number in 0..200u64 {
-        let (sender, log) = (sender.clone(), db.group(group(number % 7)));
+        let sender = sender.clone();
+        let log = db.group(group(number % 7));
         log.save_vote(Bytes::new(), Box::new(move |_| sender.send(number).unwrap()))
             .unwrap();
     }

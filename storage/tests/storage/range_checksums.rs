@@ -49,12 +49,14 @@ fn same_ranges(view: &GroupView, theirs: &[RangeChecksum]) -> Vec<RangeChecksum>
 
 #[test]
 fn equal_replicas_have_equal_checksums_for_any_split() {
-    let ((_one, local), (_other, remote)) = (replica(), replica());
+    let (_one, local) = replica();
+    let (_other, remote) = replica();
     // Sums do not depend on whether the data is in files or in memory.
     let files = TempDir::new().unwrap();
     let manifest = local.group(ID).export(files.path()).unwrap();
     remote.group(ID).install(&manifest, files.path()).unwrap();
-    let (local, remote) = (local.group(ID).read(), remote.group(ID).read());
+    let local = local.group(ID).read();
+    let remote = remote.group(ID).read();
     for keys in [1, 7, 1_000] {
         let ranges = pages(&local, keys);
         assert_eq!(same_ranges(&remote, &ranges), ranges, "{keys} keys per range");

@@ -75,7 +75,8 @@ pub(crate) fn puts(seed: u64, entities: i64) -> Vec<Change> {
         Record::Time(Timestamp::from_micros(seed.cast_signed())),
     )];
     for entity in 0..entities {
-        let (key, view) = (EntityKey::integer(entity), ViewId::new(1));
+        let key = EntityKey::integer(entity);
+        let view = ViewId::new(1);
         let row = row(seed * 1000 + entity.cast_unsigned());
         let history = Key::History(key.clone(), view, std::cmp::Reverse(row.version()));
         changes.push(Change::Put(Key::Latest(key, view), Record::Row(row.clone())));

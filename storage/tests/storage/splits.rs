@@ -68,7 +68,8 @@ fn stage(db: &StateDb, model: &mut MemoryState, changes: impl IntoIterator<Item 
 
 /// Fills the parent and begins its split.
 fn begin(db: &StateDb) -> MemoryState {
-    let (mut model, [begun, _]) = (MemoryState::default(), shard_records());
+    let mut model = MemoryState::default();
+    let [begun, _] = shard_records();
     let rows = (0..ENTITIES).map(|entity| put(latest(entity), 0));
     stage(db, &mut model, rows.chain([begun]))
         .commit(APPLIED)

@@ -129,7 +129,8 @@ fn snapshot_is_consistent_across_groups() {
 
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
-    let (one, two) = (db.group(GroupId::new(1)), db.group(GroupId::new(2)));
+    let one = db.group(GroupId::new(1));
+    let two = db.group(GroupId::new(2));
     apply(&one, puts(1, 2), "one");
     let snapshot = db.snapshot();
     apply(&one, puts(2, 3), "more");

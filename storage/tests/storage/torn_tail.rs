@@ -133,7 +133,8 @@ fn small_memtables() -> [StateDbConfig; 2] {
 /// Commits the batches after `done` until a full memtable begins a new log. Returns the last batch, which is in that log, and the log.
 fn commit_until_next_log(db: &StateDb, files: &Path, done: u64) -> (u64, PathBuf) {
     let newest = || write_ahead_logs(files).pop().unwrap();
-    let (before, mut number) = (newest(), done);
+    let before = newest();
+    let mut number = done;
     while newest() == before {
         number += 1;
         commit(db, number);
@@ -145,8 +146,10 @@ fn commit_until_next_log(db: &StateDb, files: &Path, done: u64) -> (u64, PathBuf
 fn recovery_stops_at_wal_with_missing_records() {
     for config in small_memtables() {
         for persisted in [0, 5] {
-            let (running, crashed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-            let (files, crashed_files) = (running.path().join("db"), crashed.path().join("db"));
+            let running = TempDir::new().unwrap();
+            let crashed = TempDir::new().unwrap();
+            let files = running.path().join("db");
+            let crashed_files = crashed.path().join("db");
             let db = StateDb::open(running.path(), config.clone()).unwrap();
             (1..=persisted).for_each(|number| commit(&db, number));
             for file in fs::read_dir(&files).unwrap() {
@@ -162,11 +165,13 @@ fn recovery_stops_at_wal_with_missing_records() {
 #[test]
 fn intact_wals_are_replayed_across_snapshot_installs() {
     for config in small_memtables() {
-        let (directory, mut done) = (TempDir::new().unwrap(), 0);
+        let directory = TempDir::new().unwrap();
+        let mut done = 0;
         for _start in 0..3 {
             let db = StateDb::open(directory.path(), config.clone()).unwrap();
             for _log in 0..3 {
-                let (other, exported) = (db.group(GroupId::new(2)), TempDir::new().unwrap());
+                let other = db.group(GroupId::new(2));
+                let exported = TempDir::new().unwrap();
                 apply(&other, changes(0), "other");
                 let manifest = other.export(exported.path()).unwrap();
                 other.install(&manifest, exported.path()).unwrap();

@@ -10,7 +10,8 @@ use crate::storage::sample::{apply, row};
 fn sampled_usage_approximates_full_scan() {
     let directory = tempfile::tempdir().unwrap();
     let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
-    let (group, [large, small]) = (db.group(GroupId::new(1)), [1, 2].map(ViewId::new));
+    let group = db.group(GroupId::new(1));
+    let [large, small] = [1, 2].map(ViewId::new);
     let latest = |number: u64, view| {
         let key = Key::Latest(EntityKey::integer(number.cast_signed()), view);
         Change::Put(key, Record::Row(row(number)))

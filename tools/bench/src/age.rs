@@ -43,7 +43,9 @@ pub(super) async fn measure(binary: Option<PathBuf>) -> Result<Vec<(String, f64)
     let binary = binary.map_or_else(std::env::current_exe, Ok)?;
     let directory = tempfile::tempdir()?;
     let mut node = AgingNode::create(&binary, &directory.path().join("aged")).await?;
-    let (mut results, mut requests, mut day) = (Vec::new(), 0, 0);
+    let mut results = Vec::new();
+    let mut requests = 0;
+    let mut day = 0;
     for age in AGES {
         let before = requests + simulate_days(&mut node, day, age).await?;
         let measured = compare(&mut node, &binary, directory.path(), age).await;
@@ -104,11 +106,10 @@ impl AgeComparison {
     fn results(&self, age: u32, expired: usize) -> Vec<(String, f64)> {
         let rate = |stats: &WriteStats| stats.per_second(MEASURED);
         let tail_latency = |stats: &WriteStats| stats.percentile(0.99);
-        let (writes, fresh_writes) = (median(&self.aged, rate), median(&self.fresh, rate));
-        let (p99, fresh_p99) = (
-            median(&self.aged, tail_latency),
-            median(&self.fresh, tail_latency),
-        );
+        let writes = median(&self.aged, rate);
+        let fresh_writes = median(&self.fresh, rate);
+        let p99 = median(&self.aged, tail_latency);
+        let fresh_p99 = median(&self.fresh, tail_latency);
         #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let expired = expired as f64;
         let results = [

@@ -80,7 +80,8 @@ async fn measure_kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f
 
 /// Drains each node in turn while clients write through all of them.
 async fn measure_drains(cluster: &DemoCluster) -> Result<Vec<(&'static str, f64)>> {
-    let (mut latencies, mut errors) = (Vec::new(), 0);
+    let mut latencies = Vec::new();
+    let mut errors = 0;
     let nodes = DemoCluster::status(&cluster.fleet).await?.nodes;
     for node in nodes {
         let load = Load::start(&cluster.endpoints(), group_count(cluster).await?)?;

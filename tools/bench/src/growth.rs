@@ -28,7 +28,8 @@ pub(super) async fn measure() -> Result<Measurements> {
 }
 
 async fn measure_writes() -> Result<Measurements> {
-    let (mut one, mut many) = (0.0, 0.0);
+    let mut one = 0.0;
+    let mut many = 0.0;
     for _ in 0..ROUNDS {
         one += consensus::puts_per_second(1, CLIENTS).await? / f64::from(ROUNDS);
         many += consensus::puts_per_second(MANY_GROUPS, CLIENTS).await? / f64::from(ROUNDS);

@@ -168,7 +168,8 @@ impl LatencyProbe {
         let key = entity_of_group(PROBED_GROUP, GROUPS).ok_or_else(|| anyhow!("no key maps to the group"))?;
         let stop = Arc::new(AtomicBool::new(false));
         let reader = {
-            let (fleet, key) = (fleet.clone(), key.clone());
+            let fleet = fleet.clone();
+            let key = key.clone();
             spawn_timed(Arc::clone(&stop), move || read(fleet.clone(), key.clone()))
         };
         let writer = {

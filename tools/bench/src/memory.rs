@@ -78,10 +78,12 @@ async fn write_for(endpoints: &[String], groups: u64, duration: Duration) -> Res
     let mut writers = JoinSet::new();
     for number in 0..WRITERS {
         let client = connect(&endpoints[number % endpoints.len()]).await?;
-        let (keys, value) = (Arc::clone(&keys), Arc::clone(&value));
+        let keys = Arc::clone(&keys);
+        let value = Arc::clone(&value);
         writers.spawn(async move {
             let mut features = client.features();
-            let (mut accepted, mut offset) = (0_u32, number * ROWS);
+            let mut accepted = 0_u32;
+            let mut offset = number * ROWS;
             while Instant::now() < deadline {
                 let request = rows(&keys[offset..offset + ROWS], &value);
                 offset = (offset + WRITERS * ROWS) % (keys.len() - ROWS);

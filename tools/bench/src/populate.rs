@@ -43,8 +43,11 @@ impl FillSpec {
         let bar = ProgressBar::new(self.pushes as u64);
         let mut writers = JoinSet::new();
         for _ in 0..self.writers {
-            let (fleet, keys, noise) = (fleet.clone(), Arc::clone(&keys), Arc::clone(&noise));
-            let (next_push, bar) = (Arc::clone(&next_push), bar.clone());
+            let fleet = fleet.clone();
+            let keys = Arc::clone(&keys);
+            let noise = Arc::clone(&noise);
+            let next_push = Arc::clone(&next_push);
+            let bar = bar.clone();
             writers.spawn(async move {
                 loop {
                     let push = next_push.fetch_add(1, Ordering::Relaxed);

@@ -123,10 +123,8 @@ async fn run_client(
 
 /// Returns the latency of request `number` in milliseconds, or `None` if it fails.
 async fn time_request(fixture: &FlightsFixture, number: usize) -> Result<Option<f64>> {
-    let (message, started) = (
-        request(fixture, number * ROWS, ROWS, Vectors::Repeating),
-        Instant::now(),
-    );
+    let message = request(fixture, number * ROWS, ROWS, Vectors::Repeating);
+    let started = Instant::now();
     let result = fixture.connection()?.serving().predict(message).await;
     Ok(result.ok().map(|_| started.elapsed().as_secs_f64() * 1e3))
 }

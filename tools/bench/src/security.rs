@@ -106,7 +106,8 @@ where
     let until = from + MEASURED;
     let clients = (0..count).map(|index| {
         let client = cluster.0[index % cluster.0.len()].clone();
-        let (request, counter) = (request.clone(), Arc::clone(counter));
+        let request = request.clone();
+        let counter = Arc::clone(counter);
         tokio::spawn(async move {
             let mut latencies = Vec::new();
             loop {

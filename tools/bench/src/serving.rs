@@ -136,7 +136,8 @@ async fn compare_predictions(scenarios: &[Scenario]) -> Result<()> {
             continue;
         };
         for number in 0..COMPARED_ROWS {
-            let (one, other) = (one.query(number).await?, other.query(number).await?);
+            let one = one.query(number).await?;
+            let other = other.query(number).await?;
             ensure!(
                 (one - other).abs() <= TOLERANCE * one.abs(),
                 "row {number}: {ours} predicts {one}, {theirs} {other}"

@@ -75,7 +75,8 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 fn compare() -> Result<Vec<(String, f64)>> {
     let directory = tempfile::tempdir()?;
     let trainers = Trainers::find(directory.path());
-    let (mut runs, mut others) = (Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut others = Vec::new();
     for (set, recipe) in &DATASETS {
         let labels = match recipe {
             None => trainers.write_dataset(flights::rows(directory.path())?)?,

@@ -51,12 +51,14 @@ pub(crate) async fn measure(options: &BenchOptions) -> Result<Vec<(String, f64)>
     );
     let binary = shared.resolve_binary(options.binary.clone())?;
     let bin_dir = find_bin_dir("use-cases").context("the benchmark needs its Python environment")?;
-    let (scripts, temporary) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let scripts = tempfile::tempdir()?;
+    let temporary = tempfile::tempdir()?;
     for (name, script) in SCRIPTS {
         std::fs::write(scripts.path().join(name), script)?;
     }
     let root = shared.work_dir.as_deref().unwrap_or(temporary.path());
-    let (mut results, mut failed): (Vec<(String, f64)>, Vec<&str>) = (Vec::new(), Vec::new());
+    let mut results: Vec<(String, f64)> = Vec::new();
+    let mut failed: Vec<&str> = Vec::new();
     for (_, phase) in PHASES.into_iter().filter(|(phase, _)| shared.includes(*phase)) {
         if !results.is_empty() {
             report("use-cases", results.clone(), options)?;

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn other_threads_use_kernel_randomness() {
-        let (mut one, mut other) = ([0; 16], [0; 16]);
+        let mut one = [0; 16];
+        let mut other = [0; 16];
         assert!(fill(&mut one) && fill(&mut other));
         assert_ne!(one, other);
     }

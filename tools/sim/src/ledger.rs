@@ -192,7 +192,8 @@ impl Ledger {
                     .rows
                     .iter()
                     .filter(|(fact, _)| fact.key == key && fact.at >= tail && fact.at < at);
-                let (mut count, mut sum) = (0, 0);
+                let mut count = 0;
+                let mut sum = 0;
                 for (fact, times) in inside {
                     let times = i64::try_from(*times).unwrap_or(i64::MAX);
                     count += times;
@@ -252,7 +253,8 @@ pub(crate) fn pushed_facts(command: &Command, target: ViewId) -> Option<Vec<Fact
 
 /// Loads a group's entire state into memory.
 pub(crate) fn load_state(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
-    let (min_entity, min_view) = (EntityKey(Vec::new()), ViewId::new(0));
+    let min_entity = EntityKey(Vec::new());
+    let min_view = ViewId::new(0);
     let tables = [
         Key::Clock,
         Key::Latest(min_entity.clone(), min_view),

@@ -213,7 +213,8 @@ struct RunTotals {
 /// Runs seeds on all cores; false if one failed.
 fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
     let next = AtomicU64::new(first);
-    let (end, started) = (first + seeds, Instant::now());
+    let end = first + seeds;
+    let started = Instant::now();
     let totals = Mutex::new(RunTotals::default());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -236,7 +237,8 @@ fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
         }
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (hours, took) = (totals.seconds / 3_600.0, started.elapsed().as_secs_f64());
+    let hours = totals.seconds / 3_600.0;
+    let took = started.elapsed().as_secs_f64();
     println!(
         "{} seeds, {} failed; {hours:.2} simulated hours in {took:.1} s: {:.4} hours per second",
         totals.ran,

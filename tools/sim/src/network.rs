@@ -357,7 +357,9 @@ impl fmt::Debug for SimCarrier {
 
 impl Carrier for SimCarrier {
     fn carry(&self, to: &Peer, call: http::Request<Body>) -> BoxFuture<'static, Reply> {
-        let (network, from, to) = (self.network.clone(), self.from, to.node);
+        let network = self.network.clone();
+        let from = self.from;
+        let to = to.node;
         async move {
             let (parts, body) = call.into_parts();
             let (reply_tx, reply_rx) = oneshot::channel();

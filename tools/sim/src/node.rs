@@ -237,7 +237,8 @@ impl Node {
             &mut self.rng,
         )?;
         drop(running);
-        let (log, copied) = (before.join("raft"), after.join("raft"));
+        let log = before.join("raft");
+        let copied = after.join("raft");
         let late = disk::append_in_flight(&log, &copied, &mut self.rng)?;
         disk::remove(&before)?;
         let trace = &self.env.trace;

@@ -189,7 +189,8 @@ impl Schedule {
 
 /// The splits that turn one group into [`GROUPS_MAX`]. Some crash one or all nodes while they start the child.
 fn random_splits(seed: u64, nodes: u64, fault_phase_ms: u64) -> Vec<(SimTime, Fault)> {
-    let (mut rng, mut faults) = (SimRng::new(seed, "splits"), Vec::new());
+    let mut rng = SimRng::new(seed, "splits");
+    let mut faults = Vec::new();
     for _ in 1..GROUPS_MAX {
         let at = SimTime::from_ms(rng.gen_range(WARMUP_MS, fault_phase_ms - 1));
         faults.push((at, Fault::Divide));

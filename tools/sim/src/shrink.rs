@@ -5,7 +5,8 @@ pub fn shrink(count: usize, mut fails: impl FnMut(&[usize]) -> bool) -> Vec<usiz
     let mut retained: Vec<usize> = (0..count).collect();
     let mut chunk_len = count.div_ceil(2);
     while chunk_len > 0 {
-        let (mut from, mut shrunk) = (0, false);
+        let mut from = 0;
+        let mut shrunk = false;
         while from < retained.len() {
             let to = (from + chunk_len).min(retained.len());
             let candidate = [&retained[..from], &retained[to..]].concat();

@@ -156,7 +156,8 @@ impl TraceState {
 fn describe(body: &Body) -> String {
     match body {
         Body::Append(request) => {
-            let (vote, previous) = (request.vote.as_ref(), request.previous.as_ref());
+            let vote = request.vote.as_ref();
+            let previous = request.previous.as_ref();
             let term = vote.map_or(0, |vote| vote.term);
             let previous = previous.map_or_else(|| "-".to_owned(), |id| format!("{}.{}", id.term, id.index));
             let count = request.entries.len();

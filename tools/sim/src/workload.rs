@@ -327,7 +327,9 @@ impl Workload {
             return op;
         };
         self.attempts += 1;
-        let (attempt, completions, host) = (self.attempts, Arc::clone(&self.completions), host.clone());
+        let attempt = self.attempts;
+        let completions = Arc::clone(&self.completions);
+        let host = host.clone();
         op.attempt = attempt;
         op.node = node.id;
         op.incarnation = node.incarnation();
@@ -347,7 +349,9 @@ impl Workload {
                 });
             }
             Task::Read(model, consistency) => {
-                let (model, consistency, statedb) = (model.clone(), *consistency, node.statedb());
+                let model = model.clone();
+                let consistency = *consistency;
+                let statedb = node.statedb();
                 runtime.spawn(async move {
                     let deadline = Instant::now() + ATTEMPT_TIMEOUT;
                     let read = host.read(GROUP, consistency, deadline).await;
@@ -364,7 +368,8 @@ impl Workload {
                 });
             }
             Task::Recount(consistency) => {
-                let (consistency, statedb) = (*consistency, node.statedb());
+                let consistency = *consistency;
+                let statedb = node.statedb();
                 runtime.spawn(async move {
                     let deadline = Instant::now() + ATTEMPT_TIMEOUT;
                     let read = host.read(GROUP, consistency, deadline).await;

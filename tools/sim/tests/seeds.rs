@@ -33,7 +33,8 @@ fn trace(stdout: &str) -> &str {
 fn same_seed_produces_the_same_trace() {
     for seed in 1..=3 {
         let run = arguments(&format!("run --seed {seed}"));
-        let (one, other) = (run_sim(&run), run_sim(&run));
+        let one = run_sim(&run);
+        let other = run_sim(&run);
         assert_eq!(trace(&one), trace(&other), "seed {seed}");
         let groups = if seed == 3 { ", 16 groups" } else { ", 1 groups" };
         assert!(one.contains(groups), "{one}");
@@ -45,7 +46,8 @@ fn first_seeds_pass() {
     let stdout = run_sim(&arguments(&format!("many --seeds {SEEDS_MIN}")));
     let all = format!("{SEEDS_MIN} seeds, 0 failed");
     assert!(stdout.starts_with(&all), "{stdout}");
-    let (next, more) = (SEEDS_MIN + 1, SEEDS_MAX - SEEDS_MIN);
+    let next = SEEDS_MIN + 1;
+    let more = SEEDS_MAX - SEEDS_MIN;
     run_sim(&arguments(&format!(
         "many --first {next} --seeds {more} --seconds {TIME_BUDGET_SECONDS}"
     )));

@@ -8,7 +8,8 @@ fn cost(costs: &[Cost], operation: &str) -> Cost {
 
 #[test]
 fn only_catalog_changes_cost_more_in_a_larger_cluster() {
-    let (small, large) = (measure(3).unwrap(), measure(12).unwrap());
+    let small = measure(3).unwrap();
+    let large = measure(12).unwrap();
     let growth = |operation| cost(&large, operation).bytes / cost(&small, operation).bytes;
     // The 256-byte entry goes to the leader and to two followers.
     assert!(cost(&small, "write").bytes > 3.0 * 256.0, "{small:?}");

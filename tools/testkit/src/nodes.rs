@@ -146,7 +146,8 @@ impl Node {
 
     /// Like `init`, with a custom replication factor.
     pub fn init_with(&self, groups: u64, factor: u32) {
-        let (groups, factor) = (groups.to_string(), factor.to_string());
+        let groups = groups.to_string();
+        let factor = factor.to_string();
         let mut init = self.command("init");
         succeed(init.args(["--groups", &groups, "--replication-factor", &factor]));
     }

@@ -154,7 +154,8 @@ impl Terminal {
     #[track_caller]
     pub fn exits_with(&self, code: i32, arguments: &(impl Arguments + ?Sized)) -> (String, String) {
         let output = self.run(arguments);
-        let (line, printed) = (arguments.words().join(" "), combined_output(&output));
+        let line = arguments.words().join(" ");
+        let printed = combined_output(&output);
         assert_eq!(output.status.code(), Some(code), "covey {line}: {printed}");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         (text(output.stdout), text(output.stderr))

@@ -70,7 +70,8 @@ fn first_segments(text: &str) -> Vec<&str> {
     if !text.starts_with('{') {
         return vec![name_at(0)];
     }
-    let (mut depth, mut names) = (0, Vec::new());
+    let mut depth = 0;
+    let mut names = Vec::new();
     for (position, character) in text.char_indices() {
         depth += i32::from(character == '{') - i32::from(character == '}');
         if depth == 0 {

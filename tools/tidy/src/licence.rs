@@ -10,7 +10,8 @@ const ALLOWLIST_FILE: &str = "deny.toml";
 pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
     let allowed = allowlist(&tree.file(ALLOWLIST_FILE).expect("deny.toml is committed").text);
     let violations = metadata.packages.iter().filter_map(|package| {
-        let (name, version) = (&package.name, &package.version);
+        let name = &package.name;
+        let version = &package.version;
         let license = package.license.as_deref().unwrap_or("none");
         let advice = format!("the license of {name} {version} is not allowed: {license}");
         (!is_allowed(license, &allowed)).then(|| Violation::new(ALLOWLIST_FILE, 1, "licence", advice))

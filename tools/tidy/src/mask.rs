@@ -43,7 +43,8 @@ pub(crate) fn mask(source: &str) -> Masked {
         code: String::with_capacity(source.len()),
         comments: Vec::new(),
     };
-    let (mut at, mut line) = (0, 1);
+    let mut at = 0;
+    let mut line = 1;
     let mut previous = ' ';
     while at < source.len() {
         let (kind, length) = token(&source[at..], previous);
@@ -90,7 +91,8 @@ fn token(rest: &str, previous: char) -> (Kind, usize) {
 /// The length of a block comment; block comments can be nested.
 fn block_comment_length(rest: &str) -> usize {
     let bytes = rest.as_bytes();
-    let (mut at, mut depth) = (2, 1);
+    let mut at = 2;
+    let mut depth = 1;
     while at < bytes.len() && depth > 0 {
         match &bytes[at..] {
             [b'/', b'*', ..] => (at, depth) = (at + 2, depth + 1),

@@ -32,7 +32,8 @@ pub(crate) fn check(file: &SourceFile) -> Vec<Violation> {
 /// Whether the line has the whole word without `(#number)` after it.
 fn is_bare_marker(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
-        let (before, after) = (&line[..at], &line[at + word.len()..]);
+        let before = &line[..at];
+        let after = &line[at + word.len()..];
         let names_issue = after
             .strip_prefix("(#")
             .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
@@ -43,7 +44,8 @@ fn is_bare_marker(line: &str, word: &str) -> bool {
 /// Whether the line has an absolute path that begins with `path`, rather than a longer path or an address that contains it.
 fn is_machine_path(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(at, _)| {
-        let (before, after) = (&line[..at], &line[at + path.len()..]);
+        let before = &line[..at];
+        let after = &line[at + path.len()..];
         let inside_longer = before.ends_with(|c: char| is_word_character(c) || ".-~}*".contains(c));
         !inside_longer && after.starts_with(|c: char| is_word_character(c) || c == '.')
     })

@@ -106,13 +106,11 @@ fn batch(definition: &v1::BatchDefinition) -> BatchPrediction {
         to,
         ..
     } = definition.clone();
-    let (batch, dataset) = (
-        batch.unwrap_or_default(),
-        VersionedName {
-            name: dataset,
-            version: dataset_version,
-        },
-    );
+    let batch = batch.unwrap_or_default();
+    let dataset = VersionedName {
+        name: dataset,
+        version: dataset_version,
+    };
     BatchPrediction {
         id: Some(id),
         deployment: batch.deployment,

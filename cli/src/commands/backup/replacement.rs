@@ -21,7 +21,8 @@ pub(in crate::commands) struct Replacement {
 impl Replacement {
     /// Validates the directory and key before anything is erased.
     pub(in crate::commands) fn new(directory: PathBuf, key: &KeyFile) -> Result<Self, CliError> {
-        let (keys, backups) = (key.read()?, Backup::all(&directory)?);
+        let keys = key.read()?;
+        let backups = Backup::all(&directory)?;
         if keys.current_id().is_none() && backups.iter().any(|backup| backup.manifest.key.is_some()) {
             return Err(CliError::usage(
                 format!(

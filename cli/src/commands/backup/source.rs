@@ -49,7 +49,8 @@ pub(super) async fn create(
 }
 
 async fn warn_about_clear_text(client: &Client, root: &Path) {
-    let (copy, remedy) = ("the backup", "pass --backup-key-file to encrypt it");
+    let copy = "the backup";
+    let remedy = "pass --backup-key-file to encrypt it";
     if clear_text::warn_if_encrypted(client, copy, remedy).await {
         return;
     }

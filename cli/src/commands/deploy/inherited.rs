@@ -107,7 +107,8 @@ pub(super) fn kept(given: &v1::DeploymentSpec, merged: &v1::DeploymentSpec) -> V
 
 /// The ensemble settings of `existing` that `merged` lacks.
 pub(super) fn removed(existing: &v1::DeploymentSpec, merged: &v1::DeploymentSpec) -> Vec<&'static str> {
-    let (mut removed, remaining) = (ensemble_settings(existing), ensemble_settings(merged));
+    let mut removed = ensemble_settings(existing);
+    let remaining = ensemble_settings(merged);
     removed.retain(|name| !remaining.contains(name));
     removed
 }

@@ -11,7 +11,8 @@ use covey_state::time_span::format_time_span;
 pub(super) fn parse(text: &str) -> Result<v1::Scaling, CliError> {
     let invalid = |reason: String| CliError::usage(reason, "use the form 0..20:queue_ms=5");
     let parts = text.split_once(':').and_then(|(limits, target)| {
-        let ((min, max), (name, number)) = (limits.split_once("..")?, target.split_once('=')?);
+        let (min, max) = limits.split_once("..")?;
+        let (name, number) = target.split_once('=')?;
         let number: f64 = number.parse().ok()?;
         Some((min.parse().ok()?, max.parse().ok()?, name, number))
     });

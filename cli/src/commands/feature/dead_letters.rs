@@ -48,11 +48,13 @@ impl DeadLetters {
     }
 
     async fn list(self, client: &Client, output: Output) -> Result<Listing, CliError> {
-        let (view, limit) = (self.view, self.limit);
+        let view = self.view;
+        let limit = self.limit;
         let request = v1::ListDeadLettersRequest { view, limit };
         let reply = client.features().list_dead_letters(request).await?.into_inner();
         if reply.stored > reply.letters.len() as u64 {
-            let (listed, stored) = (reply.letters.len(), reply.stored);
+            let listed = reply.letters.len();
+            let stored = reply.stored;
             print_notice(&format!("showing the newest {listed} of {stored} dead letters"));
         }
         if reply.evicted > 0 {

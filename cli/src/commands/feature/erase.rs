@@ -153,7 +153,9 @@ fn print(reply: &v1::EraseEntitiesReply, mode: Mode, output: Output) {
 }
 
 fn describe_rewrite(rewrite: &v1::RewrittenDataset, mode: Mode) -> String {
-    let (name, from, rows) = (&rewrite.dataset, rewrite.from_version, rewrite.removed_rows);
+    let name = &rewrite.dataset;
+    let from = rewrite.from_version;
+    let rows = rewrite.removed_rows;
     let new = match mode {
         Mode::Erased => format!("`{name}@{}` continues", rewrite.version),
         Mode::DryRun => "a new version would continue".to_owned(),

@@ -176,10 +176,14 @@ impl Push {
         let batcher = may_rearrange.then(|| SpillingBatcher::new(reader.keys.clone()));
         let upload_id = uuid::Uuid::new_v4().as_u64_pair().1;
         let mut events = pages::start(reader, counter, batcher);
-        let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut in_flight = FuturesUnordered::new();
+        let mut notices = BTreeSet::new();
         // The slots of each in-flight request, and the page that waits for them.
-        let (mut lanes, mut waiting) = (Vec::<Option<SlotClass>>::new(), None::<Page>);
-        let (mut support, mut is_read, mut number) = (None, false, 0_u64);
+        let mut lanes = Vec::<Option<SlotClass>>::new();
+        let mut waiting = None::<Page>;
+        let mut support = None;
+        let mut is_read = false;
+        let mut number = 0_u64;
         loop {
             let is_ready = |page: &mut Page| {
                 lanes.len() < IN_FLIGHT_MAX && !lanes.iter().any(|earlier| page.follows(*earlier))
@@ -294,7 +298,8 @@ impl Push {
 
     /// Reads all rows without pushing any. Fails if a row cannot be read.
     async fn check(&self, reader: Reader, output: Output) -> Result<(), CliError> {
-        let (mut tally, mut batches) = (Tally::new(reader.files.skipped(), self.strict), reader.start());
+        let mut tally = Tally::new(reader.files.skipped(), self.strict);
+        let mut batches = reader.start();
         while let Some(read) = batches.recv().await {
             let Some(FileBatch { file, filtered, .. }) = tally.record_read(read?) else {
                 continue;

@@ -44,7 +44,8 @@ impl Transfer {
             .connect_to_context(&self.to)
             .await
             .map_err(in_destination)?;
-        let (model, cluster) = (&original.model, cluster_name(from).await?);
+        let model = &original.model;
+        let cluster = cluster_name(from).await?;
         let mut spec = qualify_lineage(original.spec.unwrap_or_default(), &cluster);
         let is_withheld =
             |it: &mut v1::Verification| spec.artifacts.iter().all(|file| file.sha256 != it.rows_sha256);
@@ -160,7 +161,8 @@ async fn copy_files(
         let uploaded = artifact::upload(to, &path).await;
         let uploaded = uploaded.map_err(|error| error.during(&format!("uploading `{}`", file.name)))?;
         if uploaded.sha256 != file.sha256 {
-            let (name, found) = (&file.name, &uploaded.sha256);
+            let name = &file.name;
+            let found = &uploaded.sha256;
             let message = format!("`{name}` arrived with SHA-256 {found} instead of {}", file.sha256);
             return Err(CliError::unavailable(
                 message,

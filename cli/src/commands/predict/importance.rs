@@ -38,7 +38,8 @@ impl Importance {
     /// The mean absolute contributions, largest first.
     pub(super) fn listing(&self, output: Output) -> Listing {
         let mut listing = Listing::new(&["input", "margin", "mean amount"]);
-        let (width, rows) = (self.inputs.len().max(1), self.rows.max(1) as f64);
+        let width = self.inputs.len().max(1);
+        let rows = self.rows.max(1) as f64;
         let margins = self.margins.iter().zip(self.sums.chunks(width));
         let lines = margins.flat_map(|(margin, sums)| {
             let inputs = self.inputs.iter().zip(sums);

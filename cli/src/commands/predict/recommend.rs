@@ -139,7 +139,9 @@ fn print(reply: v1::RecommendReply, output: Output) -> Result<(), CliError> {
     }
     listing.print(output);
     let staleness = staleness(&reply.read_point.unwrap_or_default());
-    let (model, version, node) = (reply.model, reply.version, reply.node);
+    let model = reply.model;
+    let version = reply.version;
+    let node = reply.node;
     print_notice(&format!(
         "{model} version {version}, served by {node}, staleness {staleness}"
     ));

@@ -120,10 +120,8 @@ impl Database {
     /// Creates a table. SQLite would resolve the unqualified name to it, so a placeholder view over a missing table shadows that
     /// name.
     pub(super) fn create(&self, table: &TableName, columns: &[String]) -> Result<(), CliError> {
-        let (name, placeholder) = (
-            quoted(&table.name),
-            quoted(&format!("{PLACEHOLDER_PREFIX}{}", table.name)),
-        );
+        let name = quoted(&table.name);
+        let placeholder = quoted(&format!("{PLACEHOLDER_PREFIX}{}", table.name));
         let shadow = match table.kind {
             SqlTableKind::Newest => format!("drop view if exists main.{name}"),
             SqlTableKind::History | SqlTableKind::DeadLetters | SqlTableKind::Datasets => {
@@ -177,7 +175,8 @@ impl Database {
     pub(super) fn run_query(mut self, query: &str, limit: usize) -> Result<(Listing, bool), CliError> {
         let mut statement = self.prepare(query).map_err(query_error)?;
         let names = distinct(statement.column_names());
-        let (width, mut listing) = (names.len(), Listing::with_headers(names));
+        let width = names.len();
+        let mut listing = Listing::with_headers(names);
         let mut rows = statement.query([]).map_err(query_error)?;
         while let Some(row) = rows.next().map_err(query_error)? {
             if listing.len() == limit {

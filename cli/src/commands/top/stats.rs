@@ -123,7 +123,8 @@ fn nodes(before: &Sample, now: &Sample, seconds: f64) -> Listing {
                 .find(|activity| activity.node == node.id)
                 .cloned()
         };
-        let (earlier, activity) = (found(before), found(now));
+        let earlier = found(before);
+        let activity = found(now);
         let to_vec =
             |sample: Option<&v1::NodeActivity>| sample.map(std::slice::from_ref).unwrap_or_default().to_vec();
         let traffic = Traffic::between(
@@ -288,10 +289,8 @@ mod tests {
     #[test]
     fn request_rate_excludes_operator_calls() {
         let started = Instant::now();
-        let (before, now) = (
-            sample(started, 10.0, 100),
-            sample(started + Duration::from_secs(2), 12.0, 150),
-        );
+        let before = sample(started, 10.0, 100);
+        let now = sample(started + Duration::from_secs(2), 12.0, 150);
         let stats = IntervalStats::between(&before, &now);
         assert!((stats.requests - 25.0).abs() < 1e-9);
         assert_eq!(stats.nodes.json()[0]["cpu_percent"], 50.0);

@@ -83,7 +83,8 @@ impl Traffic {
         let all: u64 = self.buckets.values().sum();
         let mut rank = quantile * all as f64;
         for (upper_bound, requests) in self.buckets.iter().filter(|(_, requests)| **requests > 0) {
-            let (upper_bound, requests) = (*upper_bound as f64 / 1e6, *requests as f64);
+            let upper_bound = *upper_bound as f64 / 1e6;
+            let requests = *requests as f64;
             if rank <= requests {
                 return Some(upper_bound / 2.0 * (1.0 + rank / requests));
             }

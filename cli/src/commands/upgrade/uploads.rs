@@ -23,7 +23,8 @@ pub struct Uploads {
 impl Uploads {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
         let mut cluster = client.cluster();
-        let (mut pages, mut warnings) = (Vec::new(), BTreeSet::new());
+        let mut pages = Vec::new();
+        let mut warnings = BTreeSet::new();
         let mut request = v1::ListHeldUploadsRequest::default();
         loop {
             let page = cluster.list_held_uploads(request.clone()).await?.into_inner();

@@ -63,7 +63,8 @@ impl TryFrom<EntityDefinition> for v1::Entity {
         }
         for key in &entity.join_keys {
             if !key.data_type.can_be_key() {
-                let (name, found) = (&key.name, key.data_type);
+                let name = &key.name;
+                let found = key.data_type;
                 return Err(format!(
                     "join key `{name}` has type {found}; only int64 and string can be joined on"
                 ));

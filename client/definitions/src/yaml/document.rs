@@ -54,7 +54,8 @@ pub(super) fn documents(text: &str) -> Vec<Document> {
             finish(&mut body, first_line);
             first_line = number + 1;
             if line[3..].trim_start().starts_with('{') {
-                (body, first_line) = (format!("   {}\n", &line[3..]), number);
+                body = format!("   {}\n", &line[3..]);
+                first_line = number;
             }
         } else {
             body.push_str(line);

@@ -101,7 +101,8 @@ impl BatchDefinition {
         if self.table.is_none() && (self.connection.is_some() || self.replace) {
             return Err("the fields `connection` and `replace` need `table`".to_owned());
         }
-        let (connection, replace) = (self.connection.unwrap_or_default(), self.replace);
+        let connection = self.connection.unwrap_or_default();
+        let replace = self.replace;
         let (dataset, dataset_version) = self
             .dataset
             .as_deref()

@@ -58,10 +58,8 @@ impl TryFrom<SpineDefinition> for spine::Kind {
     type Error = String;
 
     fn try_from(spine: SpineDefinition) -> Result<Self, String> {
-        let (from, until) = (
-            spine.from.map(|at| at.0.micros()),
-            spine.until.map(|at| at.0.micros()),
-        );
+        let from = spine.from.map(|at| at.0.micros());
+        let until = spine.until.map(|at| at.0.micros());
         let missing = |field: &str| format!("missing field `{field}` of the spine");
         if spine.recompute && spine.deployment.is_none() {
             return Err("only a deployment spine has the field `recompute`".to_owned());

@@ -24,7 +24,8 @@ pub enum ParameterValue {
 pub fn split_parameters(
     parameters: impl IntoIterator<Item = (String, ParameterValue)>,
 ) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
-    let (mut numbers, mut strings) = (BTreeMap::new(), BTreeMap::new());
+    let mut numbers = BTreeMap::new();
+    let mut strings = BTreeMap::new();
     for (name, setting) in parameters {
         match setting {
             ParameterValue::Number(number) => drop(numbers.insert(name, number)),

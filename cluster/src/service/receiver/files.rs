@@ -115,7 +115,9 @@ impl Files {
                 chunk.offset, chunk.file
             ));
         }
-        let (file, data, offset) = (Arc::clone(&open.file), chunk.data.clone(), open.received);
+        let file = Arc::clone(&open.file);
+        let data = chunk.data.clone();
+        let offset = open.received;
         open.unsynced += data.len() as u64;
         let should_sync = open.unsynced >= SYNC_BYTES;
         on_disk("write", &open.path, move || {
@@ -139,7 +141,8 @@ impl Files {
             )
         })?;
         let path = self.directory.join(name);
-        let (created, encryption) = (path.clone(), self.encryption.clone());
+        let created = path.clone();
+        let encryption = self.encryption.clone();
         let file = on_disk("create", &path, move || encryption.create(&created)).await?;
         Ok(IncomingFile {
             expected,

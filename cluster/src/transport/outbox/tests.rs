@@ -107,7 +107,8 @@ async fn push_data_waits_for_capacity() {
 
 #[tokio::test(start_paused = true)]
 async fn progress_resets_timeout_on_large_lane() {
-    let (timeout, nearly) = (Duration::from_secs(30), Duration::from_secs(29));
+    let timeout = Duration::from_secs(30);
+    let nearly = Duration::from_secs(29);
     let (outbox, mut inbox) = outbox(&HostConfig::default(), Lane::Large, held(false).subscribe());
     let response = outbox.push(Priority::Data, entries(10)).unwrap();
     let _call = inbox.next().await.unwrap();

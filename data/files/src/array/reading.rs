@@ -449,7 +449,8 @@ fn list_parts(array: &dyn Array) -> (ArrayRef, Vec<Range<usize>>) {
             )
         }
     };
-    let (first, end) = (offsets[0], offsets[offsets.len() - 1]);
+    let first = offsets[0];
+    let end = offsets[offsets.len() - 1];
     let ranges = offsets.windows(2).map(|ends| ends[0] - first..ends[1] - first);
     (items.slice(first, end - first), ranges.collect())
 }

@@ -87,7 +87,8 @@ pub(crate) fn is_readable_as(field: &Field, target: DataType) -> bool {
 
 /// Rejects a column of which no value can be read as `target`, or that has no type if `target` is `None`.
 pub fn check_type(field: &Field, target: Option<DataType>) -> Result<(), String> {
-    let (name, found) = (field.name(), || type_name(field));
+    let name = field.name();
+    let found = || type_name(field);
     match target {
         Some(target) if is_readable_as(field, target) => Ok(()),
         Some(target) => Err(format!(

@@ -136,7 +136,8 @@ impl ColumnCost {
             && chunk
                 .encodings()
                 .any(|encoding| encoding == Encoding::DELTA_BYTE_ARRAY);
-        let (mut list_bytes, mut value_bytes) = (0_u64, 0_u64);
+        let mut list_bytes = 0_u64;
+        let mut value_bytes = 0_u64;
         pages::scan(file, chunk, |page| {
             let bytes = page.decompressed_bytes;
             if page.is_dictionary {

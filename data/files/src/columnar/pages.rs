@@ -61,7 +61,8 @@ struct Thrift(io::Take<BufReader<FileCursor>>);
 
 impl Thrift {
     fn page_header(&mut self) -> io::Result<PageSize> {
-        let (mut page, mut id) = (PageSize::default(), 0);
+        let mut page = PageSize::default();
+        let mut id = 0;
         while let Some(kind) = self.next_field(&mut id)? {
             match (id, kind) {
                 (1, I32) => page.is_dictionary = self.count()? == DICTIONARY_PAGE,
@@ -76,7 +77,8 @@ impl Thrift {
     }
 
     fn value_count(&mut self) -> io::Result<u64> {
-        let (mut values, mut id) = (0, 0);
+        let mut values = 0;
+        let mut id = 0;
         while let Some(kind) = self.next_field(&mut id)? {
             match (id, kind) {
                 (1, I32) => values = self.count()?,

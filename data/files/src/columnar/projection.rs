@@ -43,7 +43,8 @@ impl StoredColumn {
         &self,
         records: &RecordBatch,
     ) -> Result<(ArrayRef, Option<NullBuffer>), FileReadError> {
-        let (mut array, mut nulls): (Option<&ArrayRef>, Option<NullBuffer>) = (None, None);
+        let mut array: Option<&ArrayRef> = None;
+        let mut nulls: Option<NullBuffer> = None;
         for name in &self.path {
             let child = match array {
                 None => records.column_by_name(name),
@@ -225,7 +226,8 @@ fn children<'a>(
         .get_fields()
         .iter()
         .map(|child| (child.as_ref(), leaf_count(child)));
-    let (mut children, mut start) = (Vec::new(), first_leaf);
+    let mut children = Vec::new();
+    let mut start = first_leaf;
     for ((child, count), field) in counted.filter(|(_, count)| *count > 0).zip(fields.iter()) {
         let stored = StoredColumn {
             path: path.iter().chain([field.name()]).cloned().collect(),

@@ -13,7 +13,8 @@ use crate::table_layout::TableField;
 
 /// The range of the footer. Reads only the last eight bytes.
 pub fn footer_range(file: &File) -> Option<Range<u64>> {
-    let (size, mut trailer) = (file.metadata().ok()?.len(), [0_u8; 8]);
+    let size = file.metadata().ok()?.len();
+    let mut trailer = [0_u8; 8];
     let end = size.checked_sub(8)?;
     file.read_exact_at(&mut trailer, end).ok()?;
     let length = u32::from_le_bytes(trailer.strip_suffix(b"PAR1")?.try_into().ok()?);

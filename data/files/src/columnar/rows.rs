@@ -157,7 +157,8 @@ impl ParquetRowReader {
         batch: &mut Batch,
         parser: &mut CellParser,
     ) -> Result<(), FileReadError> {
-        let (first_row, records) = (batch.rows(), rows.records.slice(range.start, range.len()));
+        let first_row = batch.rows();
+        let records = rows.records.slice(range.start, range.len());
         let locations = rows.positions[range]
             .iter()
             .map(|&row| RowLocation { row, line: row + 1 });
@@ -170,7 +171,8 @@ impl ParquetRowReader {
             values.reserve(cells.len());
             for (row, cell) in (first_row..).zip(cells) {
                 values.push(cell.unwrap_or_else(|error| {
-                    let (column, reason) = (selected.name.clone(), error.reason);
+                    let column = selected.name.clone();
+                    let reason = error.reason;
                     batch.bad_cells.push(BadCell { row, column, reason });
                     error.placeholder
                 }));
@@ -226,7 +228,8 @@ impl SelectedColumn {
         let Some(stored) = self.column.stored.as_ref().filter(|_| is_plain) else {
             return Ok(false);
         };
-        let (array, parser) = (stored.extract(records)?.0, parser.column(&self.name));
+        let array = stored.extract(records)?.0;
+        let parser = parser.column(&self.name);
         Ok(reading::append_unconverted(&array, self.target, &parser, values))
     }
 

@@ -116,10 +116,8 @@ impl Survey {
         let DateShape::Shows(order, separator) = timestamp::shape(text) else {
             return;
         };
-        let (known, shown) = (
-            self.dates.get(column).copied().unwrap_or_default(),
-            Dates::Shown(order, separator),
-        );
+        let known = self.dates.get(column).copied().unwrap_or_default();
+        let shown = Dates::Shown(order, separator);
         let updated = if known == Dates::Unknown || known == shown {
             shown
         } else {

@@ -10,10 +10,8 @@ use crate::text_stream::TextStream;
 /// Scans a whole file for its escape.
 pub(super) fn detect(stream: TextStream, delimiter: u8) -> io::Result<Escape> {
     let mut stream = BufReader::new(stream);
-    let (mut quote, mut backslash) = (
-        Scanner::new(delimiter, Escape::Quote),
-        Scanner::new(delimiter, Escape::Backslash),
-    );
+    let mut quote = Scanner::new(delimiter, Escape::Quote);
+    let mut backslash = Scanner::new(delimiter, Escape::Backslash);
     loop {
         let bytes = stream.fill_buf()?;
         if bytes.is_empty() {

@@ -49,7 +49,8 @@ impl CompactColumn {
         if self.types.iter().any(|other| *other != tag && *other != NULL) {
             return None;
         }
-        let (data_type, low) = (DataType::from_tag(tag)?, |word: u64| word as i32);
+        let data_type = DataType::from_tag(tag)?;
+        let low = |word: u64| word as i32;
         Some(match data_type {
             DataType::Bool => {
                 let flags = BooleanBuffer::collect_bool(rows, |row| self.words[row] != 0);

@@ -42,7 +42,8 @@ impl RowHeader {
 pub(super) fn encode(batch: &Batch, slots: &[u16]) -> Vec<u8> {
     let mut out = Vec::with_capacity(batch.rows() * (2 * HEADER_BYTES + 9 * batch.columns.len()));
     for (row, (location, slot)) in batch.locations.iter().zip(slots).enumerate() {
-        let (start, mut content_bytes) = (out.len(), 0);
+        let start = out.len();
+        let mut content_bytes = 0;
         out.extend_from_slice(&[0; HEADER_BYTES]);
         write_word(NULL, location.row, &mut out);
         write_word(NULL, location.line.wrapping_sub(location.row), &mut out);
@@ -119,7 +120,9 @@ fn write_word(tag: u8, word: u64, out: &mut Vec<u8>) {
 #[inline(always)]
 fn read_word(input: &mut &[u8]) -> (u8, u64) {
     let bytes = *input;
-    let (tag, length, rest) = (bytes[0] >> 4, usize::from(bytes[0] & 0xf), &bytes[1..]);
+    let tag = bytes[0] >> 4;
+    let length = usize::from(bytes[0] & 0xf);
+    let rest = &bytes[1..];
     let word = match rest.first_chunk() {
         Some(word) => u64::from_le_bytes(*word),
         None => rest.iter().rfold(0, |word, byte| (word << 8) | u64::from(*byte)),

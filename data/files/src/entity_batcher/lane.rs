@@ -61,7 +61,8 @@ impl<T: Clone + PartialEq> Lane<T> {
 
     /// The rows of a batch, to be divided.
     pub(super) fn from_batch(mut batch: Batch, tag: T, slots: &[u16]) -> Self {
-        let (rows, encoded) = (batch.rows(), encoding::encode(&batch, slots));
+        let rows = batch.rows();
+        let encoded = encoding::encode(&batch, slots);
         batch.columns.fill_with(Vec::new);
         batch.locations = Vec::new();
         Self {
@@ -131,7 +132,8 @@ impl<T: Clone + PartialEq> Lane<T> {
     /// Assigns each row to one of `count` shares by its slot.
     pub(super) fn divide(mut self, count: usize, share_of: impl Fn(u16) -> usize) -> (Source<T>, Vec<Share>) {
         let mut shares = vec![Share::default(); count];
-        let (mut offsets, mut offset) = (Vec::with_capacity(self.rows + 1), 0);
+        let mut offsets = Vec::with_capacity(self.rows + 1);
+        let mut offset = 0;
         for row in 0..self.rows {
             let header = RowHeader::read(&self.encoded[offset..]);
             let share = &mut shares[share_of(header.slot)];

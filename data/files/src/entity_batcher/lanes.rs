@@ -47,7 +47,9 @@ impl<T: Clone + PartialEq> Lanes<T> {
 
     /// Appends rows of the class to their lanes, and returns the lanes that are full.
     pub(super) fn add(&mut self, rows: Lane<T>) -> Vec<(SlotClass, Lane<T>)> {
-        let (class, count, mut full) = (self.class, self.lanes.len(), Vec::new());
+        let class = self.class;
+        let count = self.lanes.len();
+        let mut full = Vec::new();
         let (mut source, shares) = rows.divide(count, |slot| (usize::from(slot) >> class.bits) & (count - 1));
         self.lanes[0].take_malformed(&mut source);
         for (index, (lane, share)) in self.lanes.iter_mut().zip(shares).enumerate() {
@@ -64,7 +66,8 @@ impl<T: Clone + PartialEq> Lanes<T> {
 
     /// The lanes that are not empty.
     pub(super) fn finish(self) -> impl Iterator<Item = (SlotClass, Lane<T>)> {
-        let (class, count) = (self.class, self.lanes.len());
+        let class = self.class;
+        let count = self.lanes.len();
         let lanes = self.lanes.into_iter().enumerate();
         lanes
             .filter(|(_, lane)| !lane.is_empty())

@@ -133,7 +133,10 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
         for indexes in indexes.chunks(round) {
             self.release_round(indexes, parts, sink, is_whole_input)?;
         }
-        (self.requests, self.details_bytes, self.file, self.file_bytes) = (0.0, 0, None, 0);
+        self.requests = 0.0;
+        self.details_bytes = 0;
+        self.file = None;
+        self.file_bytes = 0;
         Ok(())
     }
 
@@ -145,7 +148,8 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
         sink: &mut impl RowSink<T>,
         is_whole_input: bool,
     ) -> io::Result<()> {
-        let (mut round, mut started) = (Vec::new(), BTreeSet::new());
+        let mut round = Vec::new();
+        let mut started = BTreeSet::new();
         for &index in indexes {
             let lanes = Lanes::<T>::new(SlotClass::ALL.part(index, LANES_MAX), parts, &self.batcher.names);
             round.push((lanes, std::mem::take(&mut self.stored[index]).into_iter()));
@@ -283,10 +287,8 @@ mod tests {
 
     #[test]
     fn the_requests_of_large_entities_alternate() {
-        let (mut batcher, mut sink) = (
-            SpillingBatcher::new(vec!["card".to_owned()]),
-            Collected::default(),
-        );
+        let mut batcher = SpillingBatcher::new(vec!["card".to_owned()]);
+        let mut sink = Collected::default();
         for first in (0..140_000).step_by(10_000) {
             batcher
                 .add(batch("a", first..first + 10_000, 2), &mut sink)

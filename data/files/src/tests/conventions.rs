@@ -117,7 +117,8 @@ fn other_cells_of_the_column_settle_an_ambiguous_date() {
 
 #[test]
 fn options_settle_ambiguous_cells_and_reject_contradicting_ones() {
-    let (dot, comma) = ([("decimal_separator", "dot")], [("decimal_separator", "comma")]);
+    let dot = [("decimal_separator", "dot")];
+    let comma = [("decimal_separator", "comma")];
     check("int64", &dot, &[("1.000", "1"), ("1,000", "1000")]);
     check("float64", &comma, &[("45.000", "45000"), ("12.5", "-")]);
     check(

@@ -14,7 +14,8 @@ fn renames_read_nested_fields_and_extra_values_from_bytes_and_from_values() {
         "amount:float64:after.pay.sum",
         "n:int64",
     ];
-    let (key, headers) = (json!({"id": 7}), json!({"a.b": "t"}));
+    let key = json!({"id": 7});
+    let headers = json!({"a.b": "t"});
     let extra = [("$key", &key), ("$headers", &headers)];
     let objects = [
         json!({"N": 1, "amount": "ignored", "after": {"pay": {"sum": 2.5, "other": [{}]}}}),

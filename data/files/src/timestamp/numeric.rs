@@ -85,7 +85,8 @@ impl<'a> Number<'a> {
             TimestampUnit::Nanoseconds => 1,
             TimestampUnit::Compact => return None,
         };
-        let (mut scaled, mut divisor): (i128, i128) = (self.digits.parse().ok()?, 1_000);
+        let mut scaled: i128 = self.digits.parse().ok()?;
+        let mut divisor: i128 = 1_000;
         for digit in self.fraction.trim_end_matches('0').bytes().take(FRACTION_DIGITS) {
             scaled = scaled.checked_mul(10)?.checked_add((digit - b'0').into())?;
             divisor *= 10;
@@ -113,7 +114,8 @@ impl<'a> Number<'a> {
     /// The position in [`SUGGESTED`] of the unit in which it is a usual time. The first and last days of the calendar stand for an
     /// open end in many tables, and have the digit count of another unit.
     fn suggested(self) -> Option<usize> {
-        let (length, day) = (self.magnitude().len(), i128::from(MICROS_PER_DAY));
+        let length = self.magnitude().len();
+        let day = i128::from(MICROS_PER_DAY);
         let is_open_end = |micros: i128| {
             (MICROS_MIN - day..=MICROS_MIN + day).contains(&micros)
                 || (MICROS_END - 2 * day..=MICROS_END).contains(&micros)
@@ -261,7 +263,8 @@ mod tests {
     #[test]
     fn a_column_has_the_unit_that_most_of_its_numbers_suggest() {
         use TimestampUnit::{Compact, Milliseconds, Seconds};
-        let (seconds, milliseconds) = ("1709281800", "1709281800000");
+        let seconds = "1709281800";
+        let milliseconds = "1709281800000";
         for (numbers, expected) in [
             (
                 vec!["2246400000", "473385600000", "-473385600000"],

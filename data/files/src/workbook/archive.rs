@@ -147,7 +147,9 @@ fn entries(mut directory: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
     while directory.starts_with(ENTRY_SIGNATURE) {
         let length = |at: usize| usize::try_from(number(directory, at, 2)?).ok();
-        let (name_end, extra, comment) = (ENTRY_BYTES + length(28)?, length(30)?, length(32)?);
+        let name_end = ENTRY_BYTES + length(28)?;
+        let extra = length(30)?;
+        let comment = length(32)?;
         let mut wide = zip64_fields(directory.get(name_end..name_end + extra)?).unwrap_or_default();
         // The ZIP64 record has only the fields that need it, in the order below.
         let mut field = |at: usize| match number(directory, at, 4)? {
@@ -181,7 +183,8 @@ fn directory(file: &File) -> Option<Vec<u8>> {
             .rposition(|bytes| bytes == signature)
     };
     let end = find(END_SIGNATURE)?;
-    let (mut length, mut offset) = (number(&tail, end + 12, 4)?, number(&tail, end + 16, 4)?);
+    let mut length = number(&tail, end + 12, 4)?;
+    let mut offset = number(&tail, end + 16, 4)?;
     if length == IN_ZIP64 || offset == IN_ZIP64 {
         let end = find(END64_SIGNATURE)?;
         (length, offset) = (number(&tail, end + 40, 8)?, number(&tail, end + 48, 8)?);

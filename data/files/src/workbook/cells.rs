@@ -101,7 +101,8 @@ impl CellReader {
                 ("row", true) => {
                     let [number] = self.xml.attributes(["r"])?;
                     let row = number.map_or(Ok(self.next_row), |number| parse_row(&number))?;
-                    (self.next_cell, self.next_row) = (Position { row, column: 0 }, row.saturating_add(1));
+                    self.next_cell = Position { row, column: 0 };
+                    self.next_row = row.saturating_add(1);
                 }
                 ("sheetData", false) => self.rows = Some(self.xml.scope()),
                 ("mergeCell", false) => {
@@ -120,7 +121,9 @@ impl CellReader {
         let style = style.and_then(|style| style.trim().parse().ok());
         let mut kind = CellType::parse(kind.as_deref())?;
         self.next_cell.column = position.column.saturating_add(1);
-        let (scope, mut formula, mut has_value) = (self.xml.scope(), None, false);
+        let scope = self.xml.scope();
+        let mut formula = None;
+        let mut has_value = false;
         self.text.clear();
         while self.xml.next_in(scope)? {
             match self.xml.name() {
@@ -129,7 +132,8 @@ impl CellReader {
                     self.xml.read_text(&mut self.text)?;
                 }
                 "is" => {
-                    (kind, has_value) = (CellType::Inline, true);
+                    kind = CellType::Inline;
+                    has_value = true;
                     self.text.clear();
                     read_string(&mut self.xml, &mut self.text)?;
                 }
@@ -229,7 +233,8 @@ fn parse_position(reference: &str) -> Result<Position, FileReadError> {
 /// Parses a range such as `A1:B2`. Columns beyond the limit hold no values, so they are left out.
 fn parse_range(range: &str) -> Result<Range, FileReadError> {
     let (first, last) = range.split_once(':').unwrap_or((range, range));
-    let (first, last) = (parse_position(first)?, parse_position(last)?);
+    let first = parse_position(first)?;
+    let last = parse_position(last)?;
     Ok(Range {
         top: first.row.min(last.row),
         bottom: first.row.max(last.row),

@@ -85,7 +85,8 @@ impl Formulas {
     /// Ends the first pass. Returns whether a second one would read any zero differently.
     pub(super) fn settle(&mut self) -> bool {
         for column in &mut self.columns {
-            (column.trusts_zeros, column.array_end) = (column.has_zero && column.has_result, 0);
+            column.trusts_zeros = column.has_zero && column.has_result;
+            column.array_end = 0;
         }
         self.columns.iter().any(|column| column.trusts_zeros)
     }

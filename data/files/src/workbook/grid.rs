@@ -92,7 +92,8 @@ impl Grid {
         if cell.is_empty() {
             return Ok(());
         }
-        let (index, number) = (usize::from(column), u64::from(self.row) + 1);
+        let index = usize::from(column);
+        let number = u64::from(self.row) + 1;
         if column >= COLUMNS_MAX {
             let message = format!("row {number} has more than {COLUMNS_MAX} columns");
             return Err(FileReadError::new(message, "save the workbook again"));

@@ -92,7 +92,8 @@ pub(super) fn show(code: &str, value: f64) -> Shown {
 /// Fills the places from the right. The first one takes all remaining digits.
 fn fill_integer(tokens: &[Token], integer: &str) -> Option<String> {
     let first = tokens.iter().position(|token| matches!(token, Token::Digit(_)))?;
-    let (mut digits, mut reversed) = (integer.trim_start_matches('0').chars().rev(), Vec::new());
+    let mut digits = integer.trim_start_matches('0').chars().rev();
+    let mut reversed = Vec::new();
     for (position, token) in tokens.iter().enumerate().rev() {
         match *token {
             Token::Digit(place) => reversed.extend(digits.next().or((place == '0').then_some('0'))),
@@ -108,7 +109,8 @@ fn fill_integer(tokens: &[Token], integer: &str) -> Option<String> {
 
 /// Fills the places from the left; `None` if the number would be rounded.
 fn fill_fraction(tokens: &[Token], fraction: &str) -> Option<String> {
-    let (mut digits, mut text) = (fraction.chars(), String::new());
+    let mut digits = fraction.chars();
+    let mut text = String::new();
     for token in tokens {
         match *token {
             Token::Digit(place) => text.extend(digits.next().or((place == '0').then_some('0'))),
@@ -177,7 +179,9 @@ impl Section {
 
 /// Splits a code into at least one section.
 fn sections(code: &str) -> Vec<Section> {
-    let (mut sections, mut section, mut characters) = (Vec::new(), Section::default(), code.chars());
+    let mut sections = Vec::new();
+    let mut section = Section::default();
+    let mut characters = code.chars();
     while let Some(character) = characters.next() {
         let rest = characters.as_str();
         let continues_with = |word: &str| {

@@ -41,7 +41,8 @@ impl Package {
             results: StoredResults::Calculated,
             sheets: Vec::new(),
         };
-        let (mut xml, mut bytes) = (Xml::require(archive, &path)?, 0);
+        let mut xml = Xml::require(archive, &path)?;
+        let mut bytes = 0;
         while xml.next_in(Scope::DOCUMENT)? {
             match xml.name() {
                 "workbookPr" if is_true(xml.attributes(["date1904"])?[0].as_deref()) => {
@@ -107,7 +108,9 @@ impl Package {
 
 /// The IDs and targets of the relationships whose type ends with `kind`.
 fn links(archive: &Archive, part: &str, kind: &str) -> Result<Vec<(String, String)>, FileReadError> {
-    let (mut xml, mut links, mut bytes) = (Xml::require(archive, part)?, Vec::new(), 0);
+    let mut xml = Xml::require(archive, part)?;
+    let mut links = Vec::new();
+    let mut bytes = 0;
     while xml.next_in(Scope::DOCUMENT)? {
         if let [Some(found), Some(id), Some(target)] = xml.attributes(["Type", "Id", "Target"])?
             && found.ends_with(kind)

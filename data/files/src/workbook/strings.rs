@@ -25,7 +25,8 @@ impl SharedStrings {
         };
         // Growing it would need the memory twice.
         let mut text = String::with_capacity(usize::try_from(xml.remaining_bytes()).map_err(corrupt)?);
-        let (mut ends, mut string) = (Vec::new(), String::new());
+        let mut ends = Vec::new();
+        let mut string = String::new();
         while xml.next_in(Scope::DOCUMENT)? {
             if xml.name() == "si" {
                 string.clear();
@@ -47,7 +48,8 @@ impl SharedStrings {
 
 /// Appends the string in the current element, which may consist of runs with different fonts.
 pub(super) fn read_string(xml: &mut Xml, string: &mut String) -> Result<(), FileReadError> {
-    let (scope, mut run) = (xml.scope(), String::new());
+    let scope = xml.scope();
+    let mut run = String::new();
     while xml.next_in(scope)? {
         match xml.name() {
             // A pronunciation guide.
@@ -70,7 +72,8 @@ pub(super) fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains("_x") {
         return Cow::Borrowed(text);
     }
-    let (mut unescaped, mut rest) = (String::new(), text);
+    let mut unescaped = String::new();
+    let mut rest = text;
     loop {
         let units = std::iter::from_fn(|| {
             let (digits, after) = rest.strip_prefix("_x")?.split_at_checked(4)?;

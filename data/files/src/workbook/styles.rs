@@ -103,8 +103,11 @@ fn format_date(serial: f64, dates: DateSystem) -> String {
     }
     let seconds = serial.fract() * SECONDS_PER_DAY;
     let millis = seconds as i64 * 1_000 + (seconds.fract() * 1_000.0).round() as i64;
-    let (days, millis) = (serial as i64 + millis / MILLIS_PER_DAY, millis % MILLIS_PER_DAY);
-    let (hour, minute, second) = (millis / 3_600_000, millis / 60_000 % 60, millis / 1_000 % 60);
+    let days = serial as i64 + millis / MILLIS_PER_DAY;
+    let millis = millis % MILLIS_PER_DAY;
+    let hour = millis / 3_600_000;
+    let minute = millis / 60_000 % 60;
+    let second = millis / 1_000 % 60;
     let time = match millis % 1_000 {
         0 => format!("{hour:02}:{minute:02}:{second:02}"),
         fraction => format!("{hour:02}:{minute:02}:{second:02}.{fraction:03}"),

@@ -127,7 +127,8 @@ impl Xml {
                 (Event::Start(tag) | Event::Empty(tag), _) => {
                     self.tag.clear();
                     self.tag.push_str(&tag);
-                    (self.name_length, self.is_empty) = (tag.name().as_ref().len(), is_empty);
+                    self.name_length = tag.name().as_ref().len();
+                    self.is_empty = is_empty;
                     self.depth += 1;
                     return if self.depth <= DEPTH_MAX && self.name_length <= NAME_BYTES_MAX {
                         Ok(true)

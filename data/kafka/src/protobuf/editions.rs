@@ -64,7 +64,8 @@ pub(super) fn as_proto3(text: &str) -> Option<String> {
     let ["edition", "=", _, rest @ ..] = tokens.as_slice() else {
         return None;
     };
-    let (mut rewritten, mut rest) = (vec!["syntax = 'proto3'"], rest);
+    let mut rewritten = vec!["syntax = 'proto3'"];
+    let mut rest = rest;
     while let [token, following @ ..] = rest {
         let is_first = matches!(rewritten.last(), Some(&(";" | "{" | "}")));
         let is_option = matches!(rewritten.last(), Some(&("[" | ",")));
@@ -217,7 +218,8 @@ fn lower_message(message: &mut DescriptorProto, features: &MessageFeatures, inhe
 /// Splits a source into words, strings and punctuation, without its comments.
 fn tokens(text: &str) -> Vec<&str> {
     let is_word = |character: char| character.is_alphanumeric() || "_.+-".contains(character);
-    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let after = |end: &str| rest[2..].find(end).map_or(rest.len(), |at| 2 + at + end.len());
         let (length, is_comment) = match first {

@@ -52,7 +52,8 @@ fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error> {
 
 /// Removes everything that does not affect decoding. Registries do not check that options are defined, but the compiler does.
 fn remove_annotations(file: &mut FileDescriptorProto) {
-    (file.options, file.source_code_info) = (None, None);
+    file.options = None;
+    file.source_code_info = None;
     file.service.clear();
     file.extension.clear();
     file.message_type.iter_mut().for_each(remove_from_message);

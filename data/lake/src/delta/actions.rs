@@ -33,7 +33,8 @@ pub(super) struct CommitActions {
 impl CommitActions {
     /// Adds a batch of [`commit_schema`], and returns the number of its file actions.
     pub(super) fn extend(&mut self, batch: RecordBatch) -> KernelResult<usize> {
-        let (rows, before) = (StructArray::from(batch), self.added.len() + self.removed.len());
+        let rows = StructArray::from(batch);
+        let before = self.added.len() + self.removed.len();
         for row in 0..rows.len() {
             if let Some(info) = nested(&rows, "commitInfo", row) {
                 self.operation = string(info, "operation", row).map(str::to_owned);

@@ -43,11 +43,11 @@ struct DeletionVector {
 impl Layout {
     pub(super) fn new(store: Arc<Store>, snapshot: &Snapshot) -> Self {
         let configuration = snapshot.table_configuration();
-        let (mode, partitioned) = (
-            configuration.column_mapping_mode(),
-            configuration.logical_partition_columns(),
-        );
-        let (schema, mut columns, mut partitions) = (snapshot.schema(), Vec::new(), Vec::new());
+        let mode = configuration.column_mapping_mode();
+        let partitioned = configuration.logical_partition_columns();
+        let schema = snapshot.schema();
+        let mut columns = Vec::new();
+        let mut partitions = Vec::new();
         for field in schema.fields() {
             let mut column = table_field(field, mode);
             if partitioned
@@ -55,7 +55,8 @@ impl Layout {
                 .any(|name| name.eq_ignore_ascii_case(field.name()))
             {
                 // The log's value applies even if the file has the column.
-                (column.id, column.physical_names) = (None, Vec::new());
+                column.id = None;
+                column.physical_names = Vec::new();
                 partitions.push((field.physical_name(mode).to_owned(), field.name().clone()));
             }
             columns.push(column);
@@ -120,7 +121,8 @@ impl Layout {
             added: Vec::new(),
             removed: Vec::new(),
         };
-        let (mut rewrite, mut change) = (commit(CommitKind::Rewrite), commit(CommitKind::Append));
+        let mut rewrite = commit(CommitKind::Rewrite);
+        let mut change = commit(CommitKind::Append);
         for action in actions.added {
             let target = if action.changes_data { &mut change } else { &mut rewrite };
             target.added.push(self.data_file(action)?);

@@ -59,10 +59,8 @@ impl ObjectStore for ObjectAdapter {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, directory) = (
-            Arc::clone(&self.0),
-            prefix.map(Path::to_string).unwrap_or_default(),
-        );
+        let store = Arc::clone(&self.0);
+        let directory = prefix.map(Path::to_string).unwrap_or_default();
         let offset = offset.to_string();
         let listed = async move {
             let after = offset.strip_prefix(directory.as_str()).unwrap_or_default();
@@ -107,7 +105,9 @@ impl ObjectStore for ObjectAdapter {
 fn parts(store: Arc<Store>, path: String, range: Range<u64>) -> BoxStream<'static, Result<Bytes>> {
     let Range { start, end } = range;
     let read = move |part: u64| {
-        let (store, path, first) = (Arc::clone(&store), path.clone(), start + part * PART_BYTES);
+        let store = Arc::clone(&store);
+        let path = path.clone();
+        let first = start + part * PART_BYTES;
         async move {
             let bytes = store.range(&path, first..end.min(first + PART_BYTES)).await;
             bytes.map_err(store_error)

@@ -42,7 +42,8 @@ fn action(kind: &str, path: &str, changes_data: bool) -> Json {
 #[tokio::test]
 async fn commits_are_classified_by_their_effect_on_rows() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, table) = (directory.path(), open(directory.path()));
+    let path = directory.path();
+    let table = open(directory.path());
     create(path, "first", "deletionVectors");
     let base = table.latest().await.unwrap().unwrap().version().clone();
     commit(path, 1, &[action("add", "a%20b", true)]);
@@ -94,7 +95,8 @@ async fn commits_are_classified_by_their_effect_on_rows() {
 #[tokio::test]
 async fn unchanged_table_is_recognized_without_reading_its_log() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, table) = (directory.path(), open(directory.path()));
+    let path = directory.path();
+    let table = open(directory.path());
     create(path, "first", "deletionVectors");
     let first = table.latest().await.unwrap().unwrap().version().clone();
     create(path, "recreated", "deletionVectors");

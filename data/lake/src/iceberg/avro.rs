@@ -24,7 +24,8 @@ const HEADER_BYTES_MAX: u64 = 16 << 20;
 type Input = Chain<Cursor<Vec<u8>>, BufReader<File>>;
 
 pub(super) fn open(file: File) -> Result<Reader<'static, Input>, Defect> {
-    let (mut file, mut magic) = (BufReader::new(file), [0; 4]);
+    let mut file = BufReader::new(file);
+    let mut magic = [0; 4];
     if file.read_exact(&mut magic).is_err() || &magic != MAGIC {
         return Err(Defect::corrupt("it is not an Avro file"));
     }

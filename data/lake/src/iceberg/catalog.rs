@@ -176,7 +176,8 @@ impl Catalog {
             if !(is_rejected && may_renew) {
                 return Ok((response, body));
             }
-            (self.token, may_renew) = (None, false);
+            self.token = None;
+            may_renew = false;
         }
     }
 

@@ -100,7 +100,8 @@ impl FileDeletes {
     }
 
     async fn in_position_file(&self, path: &str) -> Result<RoaringTreemap, FileReadError> {
-        let (file, data) = (self.store().file(path).await?, self.data.clone());
+        let file = self.store().file(path).await?;
+        let data = self.data.clone();
         let positions = blocking(move || read_positions(file, &data)).await;
         positions.map_err(|defect| defect.in_file(self.store(), path))
     }

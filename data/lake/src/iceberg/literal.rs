@@ -125,10 +125,8 @@ fn scale(kind: &str) -> usize {
 fn decimal_text(unscaled: i128, scale: usize) -> String {
     let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
-    let (sign, point) = (
-        if unscaled < 0 { "-" } else { "" },
-        if scale > 0 { "." } else { "" },
-    );
+    let sign = if unscaled < 0 { "-" } else { "" };
+    let point = if scale > 0 { "." } else { "" };
     format!("{sign}{whole}{point}{fraction}")
 }
 

@@ -104,7 +104,8 @@ impl Manifest {
         let reader = avro::open(file)?;
         let in_header = reader.user_metadata().get("partition-spec-id");
         let in_header = in_header.and_then(|text| String::from_utf8_lossy(text).parse::<i64>().ok());
-        let (spec_id, mut entries) = (self.spec_id.or(in_header).unwrap_or(0), Vec::new());
+        let spec_id = self.spec_id.or(in_header).unwrap_or(0);
+        let mut entries = Vec::new();
         for value in reader {
             let mut record = Record::new(value.map_err(Defect::corrupt)?);
             match required(record.integer("status"), "status")? {

@@ -208,7 +208,8 @@ impl Metadata {
         if metadata.properties.encryption_key.is_some() {
             return Err(Defect::encrypted());
         }
-        let (schema, snapshot) = (metadata.current_schema_id, metadata.main_snapshot_id());
+        let schema = metadata.current_schema_id;
+        let snapshot = metadata.main_snapshot_id();
         if metadata.schema(schema).is_none() {
             return Err(Defect::Corrupt(format!("its current schema {schema} is missing")));
         }

@@ -60,7 +60,8 @@ struct Run {
 impl TableState {
     /// The head of the `main` branch, with the current schema.
     pub(super) fn latest(self) -> Result<Box<dyn Snapshot>, FileReadError> {
-        let (number, schema_id) = (self.metadata.main_snapshot_id(), self.metadata.current_schema_id);
+        let number = self.metadata.main_snapshot_id();
+        let schema_id = self.metadata.current_schema_id;
         let version = TableVersion {
             table: self.metadata.table_id().to_owned(),
             number,
@@ -139,7 +140,8 @@ impl TableState {
 
     async fn delete_index(&self, manifests: &[Manifest]) -> Result<DeleteIndex, FileReadError> {
         let invalid = |defect: Defect| defect.in_file(&self.paths.store, "");
-        let (mut index, mut count) = (DeleteIndex::default(), 0);
+        let mut index = DeleteIndex::default();
+        let mut count = 0;
         for chunk in manifests.chunks(CONCURRENT_MANIFESTS) {
             for entry in self.entries(chunk).await? {
                 count += 1;
@@ -246,10 +248,12 @@ impl IcebergSnapshot {
         }
         let invalid = |defect: Defect| defect.in_file(&self.table().paths.store, "");
         let index = Arc::new(self.table().delete_index(&deletes).await?);
-        let (mut files, mut by_spec) = (Vec::new(), BTreeMap::new());
+        let mut files = Vec::new();
+        let mut by_spec = BTreeMap::new();
         for chunk in data.chunks(CONCURRENT_MANIFESTS) {
             let entries = self.table().entries(chunk).await?;
-            let (projection, index) = (Arc::clone(&self.projection), Arc::clone(&index));
+            let projection = Arc::clone(&self.projection);
+            let index = Arc::clone(&index);
             // Matching each data file with each delete file may take a while.
             let converted = blocking(move || {
                 let files = projection.data_files(entries, &index, &mut by_spec)?;
@@ -270,7 +274,8 @@ impl IcebergSnapshot {
         after: &BTreeSet<Manifest>,
     ) -> Result<Commit, FileReadError> {
         let (old, new) = to_compare(before, after);
-        let (old, new) = (self.list(old).await?, self.list(new).await?);
+        let old = self.list(old).await?;
+        let new = self.list(new).await?;
         let name = if run.is_rollback {
             format!("rollback to snapshot {}", run.last)
         } else {
@@ -305,7 +310,8 @@ impl Snapshot for IcebergSnapshot {
         let Some(runs) = runs.filter(|_| table.contains(base)) else {
             return Ok(None);
         };
-        let (mut commits, mut files) = (Vec::new(), 0);
+        let mut commits = Vec::new();
+        let mut files = 0;
         let mut before = table.manifests(base.number).await?;
         for run in runs {
             let after = table.manifests(run.last).await?;
@@ -330,7 +336,8 @@ fn fields(metadata: &Metadata, schema_id: i32) -> &[Field] {
 
 /// The steps from `base` to `head`, oldest first; `None` if there are too many snapshots.
 fn runs(metadata: &Metadata, base: i64, head: i64) -> Option<Vec<Run>> {
-    let (mut runs, mut id) = (Vec::<Run>::new(), head);
+    let mut runs = Vec::<Run>::new();
+    let mut id = head;
     for _ in 0..=COMMITS_MAX {
         if id == base {
             runs.reverse();

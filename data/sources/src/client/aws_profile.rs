@@ -104,7 +104,8 @@ fn read(environment: &Environment, variable: &str, name: &str) -> Result<BTreeMa
 }
 
 fn parse(text: &str) -> BTreeMap<String, Section> {
-    let (mut sections, mut current) = (BTreeMap::<String, Section>::new(), String::new());
+    let mut sections = BTreeMap::<String, Section>::new();
+    let mut current = String::new();
     // The latest setting without a value, and its indentation.
     let mut parent: Option<(String, usize)> = None;
     for line in text
@@ -125,7 +126,8 @@ fn parse(text: &str) -> BTreeMap<String, Section> {
             sections.entry(current.clone()).or_default();
             parent = None;
         } else if let Some((key, value)) = line.split_once('=') {
-            let (mut key, value) = (key.trim().to_ascii_lowercase(), value.trim());
+            let mut key = key.trim().to_ascii_lowercase();
+            let value = value.trim();
             match &parent {
                 Some((outer, depth)) if indent > *depth => key = format!("{outer}.{key}"),
                 _ => parent = value.is_empty().then(|| (key.clone(), indent)),

@@ -93,7 +93,8 @@ impl CaptureState {
 
     /// Forgets all gaps, once their dead letters are replayed or discarded.
     pub fn close_gaps(&mut self) {
-        (self.gaps, self.floor) = (BTreeMap::new(), None);
+        self.gaps = BTreeMap::new();
+        self.floor = None;
     }
 
     /// Forgets the gaps of the changes that are read again from this clock.
@@ -190,10 +191,13 @@ mod tests {
 
     #[test]
     fn forgotten_gap_outdates_every_older_row() {
-        let (mut state, time) = (CaptureState::default(), Timestamp::from_micros);
+        let mut state = CaptureState::default();
+        let time = Timestamp::from_micros;
         for number in 0..=GAPS_MAX as i64 {
             assert!(!state.is_outdated(u64::MAX, time(0), 0..999));
-            let (key, at, is_stored) = (number.unsigned_abs(), time(100 + number), false);
+            let key = number.unsigned_abs();
+            let at = time(100 + number);
+            let is_stored = false;
             state.add_gap(Gap {
                 key,
                 offset: number,

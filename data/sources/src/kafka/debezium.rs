@@ -68,7 +68,8 @@ pub(super) fn parse(event: Json, key: &Row) -> Result<ChangeEvent, String> {
         Some(Json::Object(row)) => Some(row),
         Some(_) | None => None,
     };
-    let (before, after) = (row("before"), row("after"));
+    let before = row("before");
+    let after = row("after");
     let missing = || "the change event has no object in `after`".to_owned();
     let (change, evidence) = match event.get("op").and_then(Json::as_str) {
         Some("c" | "r") => (Change::Insert(after.ok_or_else(missing)?), Evidence::None),
@@ -139,7 +140,9 @@ fn change_time(event: &Json) -> Option<Timestamp> {
 /// Determines whether an update's `before` has real values. A partial one is rare, because it takes a change of the replica
 /// identity's columns; it has zeros where `after` has values, and few other values in common with it.
 fn compare(before: &Row, after: &Row, key: &Row) -> Evidence {
-    let (mut kept, mut filled, mut real) = (0, 0, 0);
+    let mut kept = 0;
+    let mut filled = 0;
+    let mut real = 0;
     for (name, old) in before.iter().filter(|(name, _)| !key.contains_key(*name)) {
         match (is_zero(old), after.get(name).unwrap_or(&Json::Null)) {
             (true, new) => filled += usize::from(!is_zero(new)),

@@ -87,7 +87,8 @@ impl Draft {
         let mut rejected = Vec::new();
         for index in 0..messages.len() {
             if let Err(reason) = builder.add(index) {
-                let (location, raw) = (builder.begin(index, RowKind::Plain, None), String::new());
+                let location = builder.begin(index, RowKind::Plain, None);
+                let raw = String::new();
                 rejected.push(BadRow {
                     location,
                     reason,
@@ -169,7 +170,8 @@ impl RowBuilder<'_> {
 
     /// Registers the next row. Its time defaults to the message's.
     fn begin(&mut self, message: usize, kind: RowKind, at: Option<Timestamp>) -> RowLocation {
-        let (row, at) = (self.entries.len() as u64, at.or(self.messages[message].at));
+        let row = self.entries.len() as u64;
+        let at = at.or(self.messages[message].at);
         self.entries.push(Entry {
             message,
             kind,

@@ -83,14 +83,12 @@ impl Download<'_> {
             return Ok(None);
         };
         self.fetch_from(footer.start).await?;
-        let (
-            file,
-            NeededColumns {
-                selection,
-                fields,
-                keys,
-            },
-        ) = (Arc::clone(&self.file), columns);
+        let file = Arc::clone(&self.file);
+        let NeededColumns {
+            selection,
+            fields,
+            keys,
+        } = columns;
         blocking(move || Ok(column_ranges(&file, &selection, fields.as_deref(), &keys))).await
     }
 

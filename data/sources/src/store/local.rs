@@ -14,17 +14,16 @@ use super::{Contents, DELTA_LOG, Entry, FILES_MAX, join_path};
 
 /// Lists a directory recursively, with `prefix` before each path. Does not follow directory symlinks, which may form cycles.
 pub(super) fn walk(root: &Path, prefix: &str) -> io::Result<Contents> {
-    let (mut contents, mut directories) = (Contents::default(), vec![String::new()]);
+    let mut contents = Contents::default();
+    let mut directories = vec![String::new()];
     while let Some(directory) = directories.pop() {
         for listed in read_directory(&root.join(&directory))? {
             if contents.entries.len() + contents.unreadable.len() > FILES_MAX {
                 return Ok(contents);
             }
             let listed = listed?;
-            let (name, is_directory) = (
-                name_of(&listed),
-                listed.file_type().is_ok_and(|kind| kind.is_dir()),
-            );
+            let name = name_of(&listed);
+            let is_directory = listed.file_type().is_ok_and(|kind| kind.is_dir());
             if name == DELTA_LOG && !names(&listed.path(), 1)?.is_empty() {
                 contents.delta_table = Some(join_path(prefix, &directory));
             }

@@ -18,7 +18,8 @@ const PAGE_KEYS_MAX: usize = 1_000;
 
 /// Lists the objects under a key recursively, with `prefix` before each path.
 pub(super) async fn walk(client: &Client, directory: &str, prefix: &str) -> io::Result<Contents> {
-    let (mut pages, mut contents) = (Pages::new(client, directory), Contents::default());
+    let mut pages = Pages::new(client, directory);
+    let mut contents = Contents::default();
     while contents.entries.len() + contents.unreadable.len() <= FILES_MAX {
         match pages.next().await? {
             None => break,
@@ -52,7 +53,8 @@ pub(super) async fn children(
     after: &str,
     count: usize,
 ) -> io::Result<Vec<Entry>> {
-    let (mut pages, mut entries) = (Pages::new(client, directory), Vec::new());
+    let mut pages = Pages::new(client, directory);
+    let mut entries = Vec::new();
     pages.options.delimiter = Some("/".into());
     pages.options.offset = (!after.is_empty()).then(|| format!("{}{after}", pages.prefix));
     pages.keys = count.min(PAGE_KEYS_MAX);
@@ -165,7 +167,8 @@ impl<'a> Pages<'a> {
                     "the listing does not advance beyond `{key}`"
                 )));
             }
-            (self.options.offset, self.options.page_token) = (Some(after), None);
+            self.options.offset = Some(after);
+            self.options.page_token = None;
             let path = key.strip_prefix(self.prefix.as_str()).unwrap_or(&key);
             return Ok(Some(Page::InvalidKey(path.to_owned())));
         }

@@ -85,7 +85,8 @@ fn parse_one(message: &[u8]) -> Option<KernelMessage> {
             let queue = u16::from_be(u16_at(body, 2)?);
             let mut attributes = body.get(FAMILY..)?;
             loop {
-                let (length, kind) = (usize::from(u16_at(attributes, 0)?), u16_at(attributes, 2)?);
+                let length = usize::from(u16_at(attributes, 0)?);
+                let kind = u16_at(attributes, 2)?;
                 if kind == PACKET_HEADER {
                     let id = u32::from_be(u32_at(attributes, ATTRIBUTE)?);
                     return Some(KernelMessage::Packet { queue, id });

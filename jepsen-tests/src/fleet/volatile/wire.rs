@@ -75,7 +75,9 @@ pub(super) enum FuseOp<'a> {
 
 /// Parses a request; `None` if the bytes are not a valid one.
 pub(super) fn parse(bytes: &[u8]) -> Option<Request<'_>> {
-    let (opcode, unique, node) = (u32_at(bytes, 4)?, u64_at(bytes, 8)?, u64_at(bytes, 16)?);
+    let opcode = u32_at(bytes, 4)?;
+    let unique = u64_at(bytes, 8)?;
+    let node = u64_at(bytes, 16)?;
     let body = bytes.get(HEADER..)?;
     let operation = match opcode {
         1 => FuseOp::Lookup(name(body)?),

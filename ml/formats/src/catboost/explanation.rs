@@ -22,7 +22,8 @@ impl Scorer {
         if !self.output_indices.iter().copied().eq(0..model.outputs.len()) {
             return Err(unexplained("it has classes that training never saw"));
         }
-        let (forest, inputs) = (self.forest.forest(), model.inputs.len());
+        let forest = self.forest.forest();
+        let inputs = model.inputs.len();
         let (groups, column_groups) = group_columns(inputs, self.categories.sources());
         if groups.iter().any(Vec::is_empty) {
             return Err(unexplained("it has a CTR without a categorical feature"));
@@ -58,7 +59,8 @@ impl Scorer {
 /// Returns the distinct groups of inputs, and the group of each forest column. `derived` has the inputs of each derived column.
 fn group_columns(inputs: usize, derived: Vec<Vec<u32>>) -> (Vec<Vec<u32>>, Vec<u32>) {
     let mut indices: BTreeMap<Vec<u32>, u32> = BTreeMap::new();
-    let (mut groups, mut column_groups) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut column_groups = Vec::new();
     for group in (0..inputs as u32).map(|input| vec![input]).chain(derived) {
         let index = indices.entry(group).or_insert_with_key(|group| {
             groups.push(group.clone());

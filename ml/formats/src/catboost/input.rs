@@ -39,7 +39,8 @@ impl Inputs {
                 Some(_) => Err(corrupt(format!("input {index}"), "two features share this input")),
             }
         };
-        let (mut floats, mut categories) = (BTreeMap::new(), BTreeMap::new());
+        let mut floats = BTreeMap::new();
+        let mut categories = BTreeMap::new();
         for feature in features.float_features.iter().flatten() {
             let input = feature.flat_feature_index;
             floats.insert(feature.feature_index, (input, missing_is_above(feature)));

@@ -84,7 +84,8 @@ impl Symmetric {
     pub(super) fn into_tree(self, conditions: &[SplitCondition], outputs: usize) -> Result<Tree, String> {
         let splits = self.splits.as_deref().unwrap_or_default();
         if self.outputs() != Some(outputs) {
-            let (leaves, depth) = (self.leaf_values.len(), splits.len());
+            let leaves = self.leaf_values.len();
+            let depth = splits.len();
             return Err(format!(
                 "{leaves} leaf values do not fit {depth} levels and {outputs} outputs"
             ));
@@ -257,7 +258,10 @@ impl<'de> Visitor<'de> for NodeReader<'_> {
         let index = tree.nodes.len();
         // Reserve the slot, because the children come first in the file.
         tree.nodes.push(AsymmetricNode::Leaf { first: 0 });
-        let (mut split, mut left, mut right, mut first) = (None, None, None, None);
+        let mut split = None;
+        let mut left = None;
+        let mut right = None;
+        let mut first = None;
         while let Some(field) = map.next_key()? {
             match field {
                 NodeField::Split => split = Some(map.next_value()?),

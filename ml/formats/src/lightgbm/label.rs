@@ -56,7 +56,8 @@ impl Labels {
     }
 
     fn from_values(labels: Vec<Label>) -> Result<Labels> {
-        let (mut strings, mut numbers) = (Vec::new(), Vec::new());
+        let mut strings = Vec::new();
+        let mut numbers = Vec::new();
         for label in labels {
             match label {
                 Label::Text(text) => strings.push(text),

@@ -276,7 +276,8 @@ fn linear_leaves(
 ) -> Result<()> {
     let constants: Vec<f64> = fields.numbers("leaf_const", values.len())?;
     let lengths: Vec<usize> = fields.numbers("num_features", values.len())?;
-    let (mut features, mut weights) = (fields.text("leaf_features")?, fields.text("leaf_coeff")?);
+    let mut features = fields.text("leaf_features")?;
+    let mut weights = fields.text("leaf_coeff")?;
     for (leaf, (constant, length)) in constants.into_iter().zip(lengths).enumerate() {
         let first = leaf as u32;
         if length > columns {

@@ -114,7 +114,8 @@ struct TreeArrays {
 impl TreeArrays {
     fn from_tree(forest: &GrownForest, tree: &GrownTree, base_score: f64) -> TreeArrays {
         let mut arrays = TreeArrays::default();
-        let (mut splits, mut leaves) = (0, 0);
+        let mut splits = 0;
+        let mut leaves = 0;
         let indices = tree.nodes.iter().map(|node| match node {
             GrownNode::Split { .. } => {
                 splits += 1;

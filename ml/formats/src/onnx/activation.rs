@@ -41,7 +41,8 @@ pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<O
         ),
         "Softsign" => float_only(|x| 1.0 / (1.0 + x.abs()) * x),
         "HardSigmoid" => {
-            let (slope, offset) = (alpha(0.2)?, node.float("beta")?.unwrap_or(0.5));
+            let slope = alpha(0.2)?;
+            let offset = node.float("beta")?.unwrap_or(0.5);
             float_only(move |x| (x * slope + offset).clamp(0.0, 1.0))
         }
         "HardSwish" => float_only(|x| x * (x * (1.0 / 6.0) + 0.5).clamp(0.0, 1.0)),

@@ -78,7 +78,8 @@ fn parse<T: std::str::FromStr + Default>(texts: &[Arc<str>], meter: &Meter) -> O
 
 /// `Clip`, whose limits were attributes before version 11 and are inputs since. NaN is preserved.
 fn clip(node: &Node<'_>) -> OperatorResult<Compute> {
-    let (least, greatest) = (node.float("min")?, node.float("max")?);
+    let least = node.float("min")?;
+    let greatest = node.float("max")?;
     single_output(move |inputs, meter| {
         let input = inputs.get(0)?;
         meter.reserve(&input.shape)?;
@@ -87,7 +88,8 @@ fn clip(node: &Node<'_>) -> OperatorResult<Compute> {
             Some(limit) => wrong(format!("a limit of shape {:?}", limit.shape)),
             None => Ok(attribute.map(|limit| Values::Float(vec![limit]))),
         };
-        let (least, greatest) = (limit(1, least)?, limit(2, greatest)?);
+        let least = limit(1, least)?;
+        let greatest = limit(2, greatest)?;
         macro_rules! clip {
             ($kind:ident, $list:ident) => {{
                 let single = |limit: Option<Values>| match limit {
@@ -95,7 +97,8 @@ fn clip(node: &Node<'_>) -> OperatorResult<Compute> {
                     Some(Values::$kind(limit)) => Ok(Some(limit[0])),
                     Some(other) => wrong(format!("a limit of type {}", other.kind())),
                 };
-                let (least, greatest) = (single(least)?, single(greatest)?);
+                let least = single(least)?;
+                let greatest = single(greatest)?;
                 let clip = |value: &_| {
                     let value = *value;
                     let value = least.filter(|least| value < *least).unwrap_or(value);

@@ -156,7 +156,8 @@ fn arithmetic(
 
 /// ONNX Runtime squares and cubes by multiplication and leaves the rest to the C library.
 fn power(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
-    let (base, exponent) = (inputs.get(0)?, inputs.get(1)?);
+    let base = inputs.get(0)?;
+    let exponent = inputs.get(1)?;
     let pair = Pair::new(base, exponent, meter)?;
     let is_scalar = exponent.values.len() == 1;
     let exponents: Vec<f64> = match &exponent.values {
@@ -182,7 +183,8 @@ fn power(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
 /// Compares numbers, booleans or strings.
 fn compare(predicate: fn(Comparable<'_>, Comparable<'_>) -> bool) -> OperatorResult<Compute> {
     single_output(move |inputs, meter| {
-        let (left, right) = (inputs.get(0)?, inputs.get(1)?);
+        let left = inputs.get(0)?;
+        let right = inputs.get(1)?;
         let pair = Pair::new(left, right, meter)?;
         let values = match (&left.values, &right.values) {
             (Values::Float(left), Values::Float(right)) => pair.map(left, right, |left, right| {
@@ -229,7 +231,8 @@ fn as_bools(tensor: &Tensor) -> OperatorResult<&[bool]> {
 
 fn logic(combine: fn(bool, bool) -> bool) -> OperatorResult<Compute> {
     single_output(move |inputs, meter| {
-        let (left, right) = (inputs.get(0)?, inputs.get(1)?);
+        let left = inputs.get(0)?;
+        let right = inputs.get(1)?;
         let pair = Pair::new(left, right, meter)?;
         let values = pair.map(as_bools(left)?, as_bools(right)?, |left, right| {
             combine(*left, *right)
@@ -258,12 +261,16 @@ fn is_nan(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
 
 /// `Where`: elements of the second input where the first is true, else of the third.
 fn choose(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
-    let (condition, yes, no) = (inputs.get(0)?, inputs.get(1)?, inputs.get(2)?);
+    let condition = inputs.get(0)?;
+    let yes = inputs.get(1)?;
+    let no = inputs.get(2)?;
     let shape = broadcast(&broadcast(&condition.shape, &yes.shape)?, &no.shape)?;
     let size = meter.reserve(&shape)?;
     let truths = as_bools(condition)?;
     let spread = |tensor: &Tensor| BroadcastIndex::new(&tensor.shape, &shape);
-    let (at, yes_at, no_at) = (spread(condition), spread(yes), spread(no));
+    let at = spread(condition);
+    let yes_at = spread(yes);
+    let no_at = spread(no);
     macro_rules! pick {
         ($yes:ident, $no:ident) => {{
             let element = |position| match truths[at.at(position)] {

@@ -73,7 +73,8 @@ fn bits(value: f32) -> u32 {
 
 /// One-hot encodes each element. Numbers are truncated to integers first.
 fn one_hot(node: &Node<'_>) -> OperatorResult<Compute> {
-    let (ints, strings) = (node.ints("cats_int64s")?, node.strings("cats_strings")?);
+    let ints = node.ints("cats_int64s")?;
+    let strings = node.strings("cats_strings")?;
     let count = ints.len().max(strings.len());
     let categories = if ints.is_empty() {
         Values::Text(strings.into_iter().map(Into::into).collect())

@@ -234,12 +234,15 @@ mod tests {
             f32::from_bits(state & 0x8FFF_FFFF | 0x3700_0000)
         };
         for _ in 0..100_000 {
-            let (left, right, addend) = (next(), next(), next());
+            let left = next();
+            let right = next();
+            let addend = next();
             let expected = left.mul_add(right, addend);
             assert_eq!(fused(left, right, addend).to_bits(), expected.to_bits());
         }
         // The exact sum is a little more than a tie.
-        let (left, right) = (1.0 + f32::EPSILON, 1.0 + f32::EPSILON);
+        let left = 1.0 + f32::EPSILON;
+        let right = 1.0 + f32::EPSILON;
         let addend = f32::from_bits(0x3380_0000);
         assert_eq!(fused(left, right, addend), left.mul_add(right, addend));
     }

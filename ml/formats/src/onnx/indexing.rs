@@ -24,7 +24,8 @@ fn resolve_index(index: i64, length: usize) -> OperatorResult<usize> {
 }
 
 fn gather(inputs: &Inputs<'_>, meter: &Meter, axis: i64) -> OperatorResult<Tensor> {
-    let (data, indices) = (inputs.get(0)?, inputs.get(1)?);
+    let data = inputs.get(0)?;
+    let indices = inputs.get(1)?;
     let axis = data.axis(axis)?;
     let length = data.shape[axis];
     let shape = [&data.shape[..axis], &indices.shape, &data.shape[axis + 1..]].concat();
@@ -48,7 +49,8 @@ fn gather(inputs: &Inputs<'_>, meter: &Meter, axis: i64) -> OperatorResult<Tenso
 
 /// Selects columns, or elements of a single row, by index.
 fn extract_features(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
-    let (data, columns) = (inputs.get(0)?, inputs.get(1)?);
+    let data = inputs.get(0)?;
+    let columns = inputs.get(1)?;
     let Some((width, before)) = data.shape.split_last() else {
         return wrong("its input has no columns");
     };
@@ -68,7 +70,8 @@ fn extract_features(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor
 }
 
 fn gather_elements(inputs: &Inputs<'_>, meter: &Meter, axis: i64) -> OperatorResult<Tensor> {
-    let (data, indices) = (inputs.get(0)?, inputs.get(1)?);
+    let data = inputs.get(0)?;
+    let indices = inputs.get(1)?;
     let axis = data.axis(axis)?;
     let others_match = data.shape.len() == indices.shape.len()
         && (0..data.shape.len()).all(|other| other == axis || data.shape[other] >= indices.shape[other]);
@@ -78,7 +81,9 @@ fn gather_elements(inputs: &Inputs<'_>, meter: &Meter, axis: i64) -> OperatorRes
     let size = meter.reserve(&indices.shape)?;
     let mut offsets = Vec::with_capacity(size);
     for (position, index) in indices.as_ints()?.iter().enumerate() {
-        let (mut offset, mut stride, mut rest) = (0, 1, position);
+        let mut offset = 0;
+        let mut stride = 1;
+        let mut rest = position;
         for other in (0..data.shape.len()).rev() {
             let coordinate = rest % indices.shape[other];
             rest /= indices.shape[other];
@@ -109,7 +114,10 @@ fn slice(node: &Node<'_>) -> OperatorResult<Compute> {
             Some(list) => list.as_ints(),
             None => Ok(&attributes[position - 1][..]),
         };
-        let (starts, ends, axes, steps) = (list(1)?, list(2)?, list(3)?, list(4)?);
+        let starts = list(1)?;
+        let ends = list(2)?;
+        let axes = list(3)?;
+        let steps = list(4)?;
         if ends.len() != starts.len() || (!axes.is_empty() && axes.len() != starts.len()) {
             return wrong("its starts, ends and axes differ in number");
         }
@@ -145,16 +153,15 @@ fn range(start: i64, end: i64, step: i64, length: usize) -> OperatorResult<Vec<u
     match step {
         0 => wrong("a step of 0"),
         1.. => {
-            let (start, end) = (offset(start).clamp(0, length), offset(end).clamp(0, length));
+            let start = offset(start).clamp(0, length);
+            let end = offset(end).clamp(0, length);
             Ok((start as usize..end.max(start) as usize)
                 .step_by(stride)
                 .collect())
         }
         _ => {
-            let (start, end) = (
-                offset(start).clamp(-1, length - 1),
-                offset(end).clamp(-1, length - 1),
-            );
+            let start = offset(start).clamp(-1, length - 1);
+            let end = offset(end).clamp(-1, length - 1);
             let offsets = (end + 1..start + 1).rev().step_by(stride);
             Ok(offsets.map(|offset| offset as usize).collect())
         }

@@ -102,7 +102,8 @@ impl<'a> Model<'a> {
 }
 
 fn operator_set(bytes: &[u8]) -> std::result::Result<(&str, i64), Malformed> {
-    let (mut domain, mut version) = ("", 0);
+    let mut domain = "";
+    let mut version = 0;
     for field in Fields::new(bytes) {
         match field? {
             (1, Value::Bytes(bytes)) => domain = text(bytes)?,
@@ -328,7 +329,8 @@ impl<'a> ValueInfo<'a> {
 pub(super) fn tensor(bytes: &[u8]) -> Result<Tensor> {
     let location = format!("tensor {:?}", last_text(bytes, 8).unwrap_or_default());
     let to_error = malformed(&location);
-    let (mut element, mut raw) = (0, None);
+    let mut element = 0;
+    let mut raw = None;
     for field in Fields::new(bytes) {
         match field.map_err(&to_error)? {
             (2, Value::Varint(value)) => element = value as i64,

@@ -282,7 +282,8 @@ impl<'a> Builder<'a, '_> {
     ) -> OperatorResult<()> {
         let mut inputs = self.slots(&node.inputs)?;
         let outputs = self.slots(&node.outputs)?;
-        let (slots, constants) = (&self.slots, &self.plan.constants);
+        let slots = &self.slots;
+        let constants = &self.plan.constants;
         let fused = self
             .fusions
             .fuse(node, |name| constants[*slots.get(name)?].as_ref())?;

@@ -95,7 +95,8 @@ fn require_nonzero(inner: usize) -> OperatorResult<usize> {
 
 /// The block size of the inner dimension that ONNX Runtime chooses for a matrix that is not packed.
 fn block_size(inner: usize, columns: usize) -> usize {
-    let (mut block, mut width) = (128, 128);
+    let mut block = 128;
+    let mut width = 128;
     if columns < inner {
         while width > 16 && width / 2 >= columns {
             block *= 2;
@@ -110,7 +111,8 @@ fn matmul(context: &OperatorContext<'_>) -> OperatorResult<Compute> {
     let fixed = context.constant(1).map(|right| matrix(right, false, true));
     let fixed = fixed.transpose()?.flatten();
     single_output(move |inputs, meter| {
-        let (left, right) = (inputs.get(0)?, inputs.get(1)?);
+        let left = inputs.get(0)?;
+        let right = inputs.get(1)?;
         let (inner, columns, end) = match right.shape[..] {
             [inner] => (inner, 1, vec![]),
             [inner, columns] => (inner, columns, vec![columns]),
@@ -186,8 +188,11 @@ fn fused_batch_norm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorR
         Some(Values::Float(list)) => Ok(list),
         _ => unsupported("BatchNormalization of a product with non-float weights"),
     };
-    let (weights, scales, offsets, means, variances) =
-        (column(1)?, column(2)?, column(3)?, column(4)?, column(5)?);
+    let weights = column(1)?;
+    let scales = column(2)?;
+    let offsets = column(3)?;
+    let means = column(4)?;
+    let variances = column(5)?;
     let columns = scales.len();
     let same = [offsets, means, variances]
         .iter()
@@ -238,12 +243,11 @@ fn gemm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Comput
         .map(|right| matrix(right, transposed, true))
         .transpose()?
         .flatten();
-    let (alpha, beta) = (
-        node.float("alpha")?.unwrap_or(1.0),
-        node.float("beta")?.unwrap_or(1.0),
-    );
+    let alpha = node.float("alpha")?.unwrap_or(1.0);
+    let beta = node.float("beta")?.unwrap_or(1.0);
     single_output(move |inputs, meter| {
-        let (left, right) = (inputs.get(0)?, inputs.get(1)?);
+        let left = inputs.get(0)?;
+        let right = inputs.get(1)?;
         if let (Values::Double(_), Values::Double(_)) = (&left.values, &right.values) {
             return double_gemm(inputs, meter, transposed, (alpha, beta));
         }
@@ -282,7 +286,8 @@ fn double_gemm(
     transposed: bool,
     factors: (f32, f32),
 ) -> OperatorResult<Tensor> {
-    let (left, right) = (inputs.get(0)?, inputs.get(1)?);
+    let left = inputs.get(0)?;
+    let right = inputs.get(1)?;
     let (Values::Double(rows), Values::Double(weights)) = (&left.values, &right.values) else {
         return wrong("it multiplies double by another type");
     };
@@ -295,7 +300,8 @@ fn double_gemm(
     }
     let shape = vec![*count, columns];
     meter.work(meter.reserve(&shape)?.saturating_mul(require_nonzero(inner)?))?;
-    let (alpha, beta) = (f64::from(factors.0), f64::from(factors.1));
+    let alpha = f64::from(factors.0);
+    let beta = f64::from(factors.1);
     let transposed_weights: Vec<f64>;
     let weights = if transposed {
         let row = |row: usize| (0..columns).map(move |column| weights[column * inner + row]);

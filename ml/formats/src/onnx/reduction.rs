@@ -206,7 +206,10 @@ fn batch_normalize(node: &Node<'_>) -> OperatorResult<Compute> {
             } if list.len() == width => Ok(list),
             other => wrong(format!("{:?} numbers for {width} columns", other.shape)),
         };
-        let (scales, offsets, means, variances) = (column(1)?, column(2)?, column(3)?, column(4)?);
+        let scales = column(1)?;
+        let offsets = column(2)?;
+        let means = column(3)?;
+        let variances = column(4)?;
         let Values::Float(list) = &input.values else {
             return unsupported(format!("BatchNormalization of {}", input.values.kind()));
         };

@@ -19,7 +19,8 @@ pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<O
 
 /// `(x - offset) * scale`, in the precision of the input.
 fn scaler(node: &Node<'_>) -> OperatorResult<Compute> {
-    let (offsets, scales) = (node.floats("offset")?, node.floats("scale")?);
+    let offsets = node.floats("offset")?;
+    let scales = node.floats("scale")?;
     if offsets.len() != scales.len() || scales.is_empty() {
         return wrong(format!("{} offsets and {} scales", offsets.len(), scales.len()));
     }
@@ -53,10 +54,8 @@ fn scaler(node: &Node<'_>) -> OperatorResult<Compute> {
 
 /// Replaces one value, usually NaN, with the column's imputed value.
 fn imputer(node: &Node<'_>) -> OperatorResult<Compute> {
-    let (floats, ints) = (
-        node.floats("imputed_value_floats")?,
-        node.ints("imputed_value_int64s")?,
-    );
+    let floats = node.floats("imputed_value_floats")?;
+    let ints = node.ints("imputed_value_int64s")?;
     let replaced_float = node.float("replaced_value_float")?.unwrap_or(0.0);
     let replaced_int = node.int("replaced_value_int64")?.unwrap_or(0);
     single_output(move |inputs, meter| {

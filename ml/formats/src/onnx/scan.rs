@@ -53,7 +53,8 @@ pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorRe
         }
         let mut operands: Vec<Tensor> = first.iter().map(|state| (*state).clone()).collect();
         let mut collected = Vec::new();
-        let (remaining, mut retained) = (meter.remaining(), 0);
+        let remaining = meter.remaining();
+        let mut retained = 0;
         for step in 0..length {
             meter.work(STEP_WORK)?;
             operands.truncate(states);

@@ -65,10 +65,8 @@ fn arg_extremum(node: &Node<'_>, beats: fn(f64, f64) -> bool) -> OperatorResult<
 
 /// `TopK` over the last dimension, returning values and indices. Ties go to the first.
 fn top_k(node: &Node<'_>) -> OperatorResult<Compute> {
-    let (axis, largest) = (
-        node.int("axis")?.unwrap_or(-1),
-        node.int("largest")?.unwrap_or(1) != 0,
-    );
+    let axis = node.int("axis")?.unwrap_or(-1);
+    let largest = node.int("largest")?.unwrap_or(1) != 0;
     let attribute_k = node.int("k")?;
     Ok(Box::new(move |inputs, meter| {
         let input = inputs.get(0)?;
@@ -95,7 +93,8 @@ fn top_k(node: &Node<'_>) -> OperatorResult<Compute> {
         for start in (0..numbers.len()).step_by(length) {
             let mut order: Vec<usize> = (0..length).collect();
             order.sort_by(|left, right| {
-                let (left, right) = (numbers[start + left], numbers[start + right]);
+                let left = numbers[start + left];
+                let right = numbers[start + right];
                 let ascending = left.partial_cmp(&right).unwrap_or(Ordering::Equal);
                 if largest { ascending.reverse() } else { ascending }
             });
@@ -108,7 +107,8 @@ fn top_k(node: &Node<'_>) -> OperatorResult<Compute> {
 }
 
 fn running_sum(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
-    let (input, axis) = (inputs.get(0)?, inputs.get(1)?);
+    let input = inputs.get(0)?;
+    let axis = inputs.get(1)?;
     let axis = input.axis(axis.as_ints()?.first().copied().unwrap_or(0))?;
     meter.reserve(&input.shape)?;
     let (_, after) = outer_and_inner(&input.shape, axis);

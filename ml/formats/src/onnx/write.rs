@@ -68,10 +68,8 @@ fn column(graph: &mut Graph, index: usize, name: &str, bins: &ColumnBins) -> Str
         return name.to_owned();
     }
     graph.input(name, TEXT);
-    let (code, column) = (
-        format!("{INTERNAL_PREFIX}code {index}"),
-        format!("{INTERNAL_PREFIX}column {index}"),
-    );
+    let code = format!("{INTERNAL_PREFIX}code {index}");
+    let column = format!("{INTERNAL_PREFIX}column {index}");
     let known = bins.categories().filter(|(name, _)| !name.is_empty());
     let (codes, names): (Vec<f32>, Vec<&str>) = known.map(|(name, bin)| (f32::from(bin - 1), name)).unzip();
     // An encoder without entries is rejected.
@@ -87,10 +85,8 @@ fn column(graph: &mut Graph, index: usize, name: &str, bins: &ColumnBins) -> Str
 
 /// Adds the class probabilities and the most probable label: its name, or else its index.
 fn classes(graph: &mut Graph, forest: &GrownForest, names: &[String], reserved: &[&str]) {
-    let (label, probabilities) = (
-        unique_name("label", reserved),
-        unique_name("probabilities", reserved),
-    );
+    let label = unique_name("label", reserved);
+    let probabilities = unique_name("probabilities", reserved);
     let classes = i64::from(forest.objective.classes());
     if forest.scores.len() > 1 && forest.averaged > 0 {
         // Each class has trees of its own, so that their means add up to nearly 1.
@@ -216,7 +212,8 @@ impl EnsembleArrays {
                     condition: question,
                     children,
                 } => {
-                    let (left, right) = (i64::from(*children), i64::from(*children) + 1);
+                    let left = i64::from(*children);
+                    let right = i64::from(*children) + 1;
                     let column = i64::from(question.column);
                     let bins = &columns[question.column as usize];
                     if let (Left::UpTo { bin, missing }, ColumnBins::Numbers(cuts)) = (question.left, bins) {
@@ -247,15 +244,14 @@ impl EnsembleArrays {
             0 => [margins[0], shares[0], 0.0],
             index if index == last => [margins[last - 1], shares[last - 1], 0.0],
             index => {
-                let (run, rise) = (
-                    margins[index] - margins[index - 1],
-                    shares[index] - shares[index - 1],
-                );
+                let run = margins[index] - margins[index - 1];
+                let rise = shares[index] - shares[index - 1];
                 [margins[index - 1], shares[index - 1], rise / run]
             }
         };
         // Each entry is a node and its remaining range of segments.
-        let (mut pending, mut next) = (vec![(0, 0..last + 1)], 1);
+        let mut pending = vec![(0, 0..last + 1)];
+        let mut next = 1;
         while let Some((node, range)) = pending.pop() {
             if range.len() == 1 {
                 self.push(0, node, ("LEAF", 0, 0.0, false), 0, 0);

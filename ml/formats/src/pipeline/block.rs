@@ -51,7 +51,8 @@ impl<'a> Block<'a> {
         rows: Range<usize>,
     ) -> Result<Self> {
         let count = rows.len();
-        let (mut cells, mut rejected) = (vec![0.0; width * count], vec![false; count]);
+        let mut cells = vec![0.0; width * count];
+        let mut rejected = vec![false; count];
         for (column, cells) in frame.columns().iter().zip(cells.chunks_exact_mut(count)) {
             if let ColumnValues::Float(values) = &column.values {
                 cells.copy_from_slice(&values[rows.clone()]);

@@ -228,7 +228,8 @@ fn check_limit(what: &'static str, actual: usize, limit: usize) -> crate::Result
     if actual <= limit {
         return Ok(());
     }
-    let (actual, limit) = (actual as u64, limit as u64);
+    let actual = actual as u64;
+    let limit = limit as u64;
     Err(ImportError::Limit { what, actual, limit })
 }
 

@@ -55,7 +55,8 @@ impl Estimator {
             return Err("the embedded file is not an XGBoost, LightGBM or CatBoost model".to_owned());
         };
         let model = model.map_err(|error| error.to_string())?;
-        let (inputs, outputs) = (model.inputs.len(), model.outputs.len());
+        let inputs = model.inputs.len();
+        let outputs = model.outputs.len();
         if inputs != step.columns.len() {
             return Err(format!(
                 "`columns` has {} entries, but the model reads {inputs}",

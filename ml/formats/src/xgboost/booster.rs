@@ -56,7 +56,9 @@ pub(super) fn read(
 
 /// The scale factor of each tree's leaves.
 fn weights(model: &Model) -> Result<Vec<f32>> {
-    let (trees, outputs, weights) = (model.trees.len(), model.tree_info.len(), model.weight_drop.len());
+    let trees = model.trees.len();
+    let outputs = model.tree_info.len();
+    let weights = model.weight_drop.len();
     if trees == 0 {
         return Err(unsupported("no trees"));
     }

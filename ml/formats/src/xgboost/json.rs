@@ -50,7 +50,8 @@ impl<'a> Json<'a> {
     fn expect(&mut self, expected: u8) -> Result<(), DocumentError> {
         let byte = self.peek()?;
         if byte != expected {
-            let (expected, byte) = (char::from(expected), char::from(byte));
+            let expected = char::from(expected);
+            let byte = char::from(byte);
             return Err(DocumentError::new(format!(
                 "expected {expected:?}, found {byte:?}"
             )));
@@ -194,7 +195,8 @@ mod tests {
     #[test]
     fn document_is_tokenized() {
         let text = |text: &'static str| Token::Text(text.into());
-        let (number, end) = (Token::Number, Token::End);
+        let number = Token::Number;
+        let end = Token::End;
         assert_eq!(
             tokens(" {\"a\" : [1, -2.5E-1,Infinity ], \"b\\n\":{} }").unwrap(),
             [

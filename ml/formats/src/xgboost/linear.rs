@@ -27,7 +27,8 @@ impl Linear {
     /// [`crate::ImportError::Corrupt`] if a weight is missing or not finite.
     pub(super) fn read(model: Model, columns: usize, base: &[f64], transform: Transform) -> Result<Linear> {
         let mut weights = model.weights;
-        let (outputs, count) = (base.len(), weights.len());
+        let outputs = base.len();
+        let count = weights.len();
         if count != (columns + 1) * outputs || !weights.iter().all(|weight| weight.is_finite()) {
             let reason = format!("{count} weights do not fit {columns} columns and {outputs} outputs");
             return Err(corrupt("gradient_booster", reason));

@@ -34,7 +34,8 @@ impl Objective {
         let single = outputs == 1;
         let probability = if single { OutputSemantics::Probability } else { OutputSemantics::Numbers };
         let logit = if version < [3, 2, 0] { logit } else { bounded_logit };
-        let (identity, log): (Margin, Margin) = (|score| score, f32::ln);
+        let identity: Margin = |score| score;
+        let log: Margin = f32::ln;
         let link = Transform::Single;
         let (transform, meaning, margin) = match name {
             "reg:squarederror"

@@ -140,7 +140,8 @@ fn leaf(file: &file::Tree, index: usize, width: usize) -> Option<&[f32]> {
 
 /// The indices of both children. XGBoost assumes that the right child follows the left, whatever the file says.
 fn children(file: &file::Tree, index: usize) -> Result<[usize; 2], String> {
-    let (left, right) = (file.left_children[index], file.right_children[index]);
+    let left = file.left_children[index];
+    let right = file.right_children[index];
     let nodes = file.left_children.len();
     match usize::try_from(left) {
         Ok(first) if first + 1 < nodes && i64::from(right) == i64::from(left) + 1 => Ok([first, first + 1]),

@@ -191,7 +191,8 @@ mod tests {
     fn document_is_tokenized() {
         let bytes = b"{i\x01a[$d#i\x02\x3f\x00\x00\x00\xbf\x00\x00\x00i\x01b[#i\x02TSi\x01xi\x01c[Z]}";
         let text = |text: &'static str| Token::Text(text.into());
-        let (number, end) = (Token::Number, Token::End);
+        let number = Token::Number;
+        let end = Token::End;
         assert_eq!(
             tokens(bytes).unwrap(),
             [

@@ -140,7 +140,8 @@ fn ubjson_object(rest: &mut &[u8]) -> Part {
 
 /// An edge-case number or string. Numbers in a typed array have no marker and keep their width.
 pub(crate) fn mutate_ubjson(random: &mut Random, old: &[u8]) -> Vec<u8> {
-    let (number, float) = (*random.choose(&NUMBERS), *random.choose(&FLOATS));
+    let number = *random.choose(&NUMBERS);
+    let float = *random.choose(&FLOATS);
     match (old.len(), random.below(8)) {
         (4, 0..4) => float.to_be_bytes().to_vec(),
         (length @ (1 | 2 | 4 | 8), 0..7) => number.to_be_bytes()[8 - length..].to_vec(),

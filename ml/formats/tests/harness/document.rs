@@ -118,7 +118,8 @@ impl Part {
                     let index = random.below(parts.len() + 1);
                     return parts.insert(index, other.pick(random).clone());
                 }
-                let (index, second) = (random.below(parts.len()), random.below(parts.len()));
+                let index = random.below(parts.len());
+                let second = random.below(parts.len());
                 match random.below(10) {
                     0 => drop(parts.remove(index)),
                     1..4 => parts.swap(index, second),

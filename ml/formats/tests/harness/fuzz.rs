@@ -115,13 +115,17 @@ impl Corpus {
 
 /// Fuzzes until the time is up or, on a slow machine, until it gets past the first checks.
 pub(crate) fn fuzz(target: &Target) {
-    let (seed, time) = (setting(SEED), Duration::from_secs(setting(SECONDS)));
+    let seed = setting(SEED);
+    let time = Duration::from_secs(setting(SECONDS));
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let last = directory.join(format!("fuzz-{}-last", target.name));
     let mut random = Random(seed);
     let mut corpus = Corpus::new(target);
-    let (mut kinds, mut failures) = (HashSet::new(), BTreeMap::new());
-    let (start, mut files, mut scored) = (Instant::now(), 0, 0);
+    let mut kinds = HashSet::new();
+    let mut failures = BTreeMap::new();
+    let start = Instant::now();
+    let mut files = 0;
+    let mut scored = 0;
     let is_deep = |scored: u64, kinds: usize| scored > 0 && kinds > 10;
     while start.elapsed() < time || (files < FILES_MAX && !is_deep(scored, kinds.len())) {
         let (document, file) = mutate(&corpus, target.mutator, &mut random);
@@ -148,7 +152,8 @@ pub(crate) fn fuzz(target: &Target) {
             }
         }
     }
-    let (name, kinds) = (target.name, kinds.len());
+    let name = target.name;
+    let kinds = kinds.len();
     println!("{name}: seed {seed}, {files} files, {scored} of them scored rows, {kinds} kinds of outcome");
     assert!(failures.is_empty(), "{failures:#?}");
     assert!(is_deep(scored, kinds), "the fuzzer gets past the first checks");
@@ -181,7 +186,8 @@ fn scramble(random: &mut Random, file: &mut Vec<u8>) {
         if file.is_empty() {
             return;
         }
-        let (index, byte) = (random.below(file.len()), random.next() as u8);
+        let index = random.below(file.len());
+        let byte = random.next() as u8;
         let end = file.len().min(index + random.below(9));
         match random.below(5) {
             0 | 1 => file[index] = byte,
@@ -201,7 +207,8 @@ fn run_case(file: &[u8], random: &mut Random) -> Result<String, String> {
         Ok(model) => model,
         Err(rejection) => return Ok(rejection.to_string()),
     };
-    let (inputs, outputs) = (model.inputs.len(), model.outputs.len());
+    let inputs = model.inputs.len();
+    let outputs = model.outputs.len();
     if inputs > COLUMNS_MAX {
         return Ok("read with very many columns".to_owned());
     }

@@ -64,13 +64,15 @@ fn line(library: &str, version: &str, compared: &[Comparison]) -> String {
     let margins = margins.map(|margins| margins.ulps).max();
     let margins = margins.map_or_else(String::new, |margins| margins.to_string());
     let predictions = compared.iter().map(|compared| compared.predictions.ulps).max();
-    let (models, predictions) = (compared.len(), predictions.unwrap_or(0));
+    let models = compared.len();
+    let predictions = predictions.unwrap_or(0);
     format!("| {library} {version} | {models} | {rows} | {margins} | {predictions} |")
 }
 
 /// Asserts that every library has models, and that all their predictions are within tolerance.
 pub(crate) fn assert_parity(libraries: &[(Format, &str, Compare)]) {
-    let (mut table, mut mismatches) = (Vec::new(), Vec::new());
+    let mut table = Vec::new();
+    let mut mismatches = Vec::new();
     for &(format, library, compare) in libraries {
         for (version, directory) in fixture_directories(format) {
             let compared = compare(&directory);

@@ -70,10 +70,8 @@ pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
         let predictions = model.predict(&frame).unwrap();
         assert_eq!(predictions.width, model.outputs.len());
         let predictions = MaxDifference::between(&predictions.values, &numbers(&fixture.answers));
-        let (sums, raw) = (
-            model.into_margins().predict(&frame).unwrap(),
-            numbers(&fixture.raw),
-        );
+        let sums = model.into_margins().predict(&frame).unwrap();
+        let raw = numbers(&fixture.raw);
         Comparison {
             name,
             rows: frame.rows(),

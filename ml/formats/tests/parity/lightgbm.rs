@@ -78,10 +78,8 @@ fn compare_model(path: &Path) -> Option<Comparison> {
     let predictions = MaxDifference::between(&predictions.values, &numbers(&fixture.answers));
     // The raw scores of a random forest are sums.
     let sums = ImportedModel::read(text.replace("\naverage_output\n", "\n").as_bytes()).unwrap();
-    let (margins, raw) = (
-        sums.into_margins().predict(&frame).unwrap(),
-        numbers(&fixture.raw),
-    );
+    let margins = sums.into_margins().predict(&frame).unwrap();
+    let raw = numbers(&fixture.raw);
     Some(Comparison {
         name,
         rows: frame.rows(),

@@ -76,7 +76,8 @@ pub(crate) static RANDOM_FOREST: AlgorithmInfo = AlgorithmInfo {
             share > 0.0 && share <= 1.0,
             "must be a fraction above 0 and at most 1",
         )?;
-        let (trees, depth_max) = (given.count("trees")?, depth(given)?);
+        let trees = given.count("trees")?;
+        let depth_max = depth(given)?;
         let settings = TreeSettings {
             rounds: trees,
             depth_max,

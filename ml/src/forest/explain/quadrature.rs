@@ -59,11 +59,13 @@ pub(super) fn gauss_legendre(inputs: usize) -> Vec<Point> {
 
 /// Evaluates a Legendre polynomial and its derivative at a point in (-1, 1).
 fn legendre(degree: usize, at: f64) -> (f64, f64) {
-    let (mut previous, mut value) = (1.0, at);
+    let mut previous = 1.0;
+    let mut value = at;
     for degree in 2..=degree {
         let degree = degree as f64;
         let next = ((2.0 * degree - 1.0) * at * value - (degree - 1.0) * previous) / degree;
-        (previous, value) = (value, next);
+        previous = value;
+        value = next;
     }
     (value, degree as f64 * (at * value - previous) / (at * at - 1.0))
 }

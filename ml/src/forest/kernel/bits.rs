@@ -179,7 +179,8 @@ impl BitsetKernel {
             let count = conditions.partition_point(|condition| condition.cuts == index);
             let (current, others) = conditions.split_at(count);
             let (right, rest) = results.split_at_mut(count);
-            (conditions, results) = (others, rest);
+            conditions = others;
+            results = rest;
             let values = block.values(cuts.column);
             let mut bins = [0; ROWS];
             cuts.bins(values, &mut bins[..values.len()], self.simd);
@@ -279,7 +280,8 @@ fn find_leaves<const W: usize>(
         for one in (0..8).filter(|one| one & shift == 0) {
             let other = one | shift;
             let mask = u64::from_ne_bytes([mask; 8]);
-            let (current, others) = (bits[one], bits[other]);
+            let current = bits[one];
+            let others = bits[other];
             let swapped: Rows<W> = std::array::from_fn(|word| (current[word] >> shift ^ others[word]) & mask);
             bits[other] = std::array::from_fn(|word| others[word] ^ swapped[word]);
             bits[one] = std::array::from_fn(|word| current[word] ^ swapped[word] << shift);

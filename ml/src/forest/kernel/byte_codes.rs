@@ -82,7 +82,8 @@ impl ByteCodes {
             .clone()
             .filter(|(_, right)| !right)
             .map(|(last, _)| last);
-        let (above, below) = (above.max().unwrap_or(0), below.min().unwrap_or(u8::MAX));
+        let above = above.max().unwrap_or(0);
+        let below = below.min().unwrap_or(u8::MAX);
         let needed = if above <= below { vec![above] } else { vec![0, u8::MAX] };
         for byte in &needed {
             let bytes = (0..missing).map(|bin| bin.saturating_sub(low).min(RANGE) as u8);

@@ -43,10 +43,8 @@ impl Cuts {
     /// `cuts` must be strictly ascending and have at most [`CUTS_MAX`] entries.
     pub(super) fn new(column: usize, round: bool, zero_is_missing: bool, mut cuts: Vec<f64>) -> Cuts {
         let finite = || cuts.iter().copied().filter(|cut| cut.is_finite());
-        let (low, high) = (
-            finite().next().unwrap_or(0.0),
-            finite().next_back().unwrap_or(0.0),
-        );
+        let low = finite().next().unwrap_or(0.0);
+        let high = finite().next_back().unwrap_or(0.0);
         let buckets = (cuts.len() * 4).next_power_of_two().min(BUCKETS_MAX);
         let last = (buckets - 1) as f64;
         let scale = last / (high - low);

@@ -250,7 +250,8 @@ fn columns(conditions: &Conditions, shift: u32) -> (Vec<Column>, usize) {
         let mut all = conditions.all.iter().filter(|condition| condition.cuts == index);
         all.any(|condition| matches!(condition.right, Right::Among(_)))
     };
-    let (mut line, mut bin) = (0, 0);
+    let mut line = 0;
+    let mut bin = 0;
     let columns = conditions.cuts.iter().enumerate().map(|(index, cuts)| {
         let column = Column {
             line,

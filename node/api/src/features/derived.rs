@@ -27,7 +27,8 @@ pub(super) fn check(
         let Some(stream) = stream.filter(|it| is_declared || it.definition.stores_stream()) else {
             continue;
         };
-        let (name, stored) = (&stream.definition.name, catalog.views.get(&view.name));
+        let name = &stream.definition.name;
+        let stored = catalog.views.get(&view.name);
         let mut fields: Vec<&str> = Vec::new();
         for column in &view.columns {
             let taken = stored.and_then(|it| {
@@ -64,10 +65,8 @@ fn check_renames(
     stream: &FeatureView,
     pii_policy: &PiiPolicy,
 ) -> Result<(), Failure> {
-    let (name, stored) = (
-        &stream.name,
-        catalog.views.get(&stream.name).map(|it| &it.definition),
-    );
+    let name = &stream.name;
+    let stored = catalog.views.get(&stream.name).map(|it| &it.definition);
     let is_new = |column: &&Column| {
         stored.is_some_and(|it| {
             it.columns

@@ -117,7 +117,8 @@ impl Command {
     /// Rejects fields that would have no effect.
     fn check_fields(&self, source: Source) -> Result<(), Failure> {
         let is_read = !matches!(source, Source::Join | Source::Score);
-        let (is_view, is_score) = (source == Source::View, source == Source::Score);
+        let is_view = source == Source::View;
+        let is_score = source == Source::Score;
         let fields = [
             ("history", self.history.is_some(), is_view),
             ("created_time", self.created_time.is_some(), is_view),

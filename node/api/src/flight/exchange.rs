@@ -128,7 +128,8 @@ impl Exchange {
         if let Some(guard) = &self.guard {
             self.session.pii_policy = guard.own_pii_policy();
         }
-        let (session, step) = (&self.session, &self.step);
+        let session = &self.session;
+        let step = &self.step;
         let table = match &self.work {
             Work::Join(join) => join.respond(session, step, rows.into_valid("rows")?).await?,
             Work::Score(scoring) => scoring.respond(session, step, rows).await?,

@@ -92,7 +92,9 @@ pub(super) async fn plan(
         shared.time_column.clone_from(&file.owner.time_column);
     }
     let selection = Selection::new(&file, &shared)?;
-    let (mut ranges, mut current, mut size) = (Vec::new(), Vec::new(), (0, 0));
+    let mut ranges = Vec::new();
+    let mut current = Vec::new();
+    let mut size = (0, 0);
     for (number, group) in (0_u32..).zip(file.head.metadata().row_groups()) {
         if !selection.may_match(&shared, group) {
             continue;
@@ -144,7 +146,9 @@ pub(super) async fn read(session: Session, rows: &TicketRows) -> Result<Replies<
         return Err(ticket::replaced("file", &format!("{}{}", rows.dataset, rows.job)));
     }
     let selection = Arc::new(Selection::new(&file, rows)?);
-    let (mut groups, mut group_bytes, mut row_bytes) = (Vec::new(), 0, 1);
+    let mut groups = Vec::new();
+    let mut group_bytes = 0;
+    let mut row_bytes = 1;
     for number in snapshot.row_groups.iter().copied().collect::<BTreeSet<u32>>() {
         let group = file.head.metadata().row_groups().get(number as usize);
         let group =
@@ -166,9 +170,11 @@ pub(super) async fn read(session: Session, rows: &TicketRows) -> Result<Replies<
         .with_batch_size(usize::try_from(batch_rows).unwrap_or(1))
         .build()
         .map_err(unreadable)?;
-    let (ctx, schema) = (session.ctx, Arc::clone(&selection.schema));
+    let ctx = session.ctx;
+    let schema = Arc::clone(&selection.schema);
     let batches = stream::try_unfold((reader, file.memory), move |(mut reader, memory)| {
-        let (ctx, selection) = (ctx.clone(), Arc::clone(&selection));
+        let ctx = ctx.clone();
+        let selection = Arc::clone(&selection);
         async move {
             let next = move || (reader.next().map(|batch| selection.apply(&batch?)), reader);
             let (batch, reader) = ctx.compute.run(next).await;

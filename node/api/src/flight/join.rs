@@ -121,7 +121,8 @@ impl Join {
         let ctx = &session.ctx;
         let times = exchange::row_times(&rows, &self.time_column)?;
         let features = snapshot::read(ctx, step, &self.plan, &self.indexes, rows, Times::Each(times)).await?;
-        let (mut table, mut packing_bytes) = (Vec::new(), 0);
+        let mut table = Vec::new();
+        let mut packing_bytes = 0;
         for (position, mut values) in features.into_iter().enumerate() {
             let name = &self.plan.names[position];
             if is_request_feature(&self.plan, name) {

@@ -86,7 +86,8 @@ pub(super) fn join<'a>(messages: impl IntoIterator<Item = &'a FlightData>) -> By
 
 /// The messages of a stream that this node has written.
 fn split(stream: &Bytes) -> Result<Vec<FlightData>, Failure> {
-    let (mut rest, mut messages) = (&stream[..], Vec::new());
+    let mut rest = &stream[..];
+    let mut messages = Vec::new();
     loop {
         let before = rest;
         let found = next_message(&mut rest)

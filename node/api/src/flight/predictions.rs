@@ -75,7 +75,8 @@ fn log_range(
     rows: &TicketRows,
     snapshot: &TicketSnapshot,
 ) -> Result<PredictionLogRange, Failure> {
-    let (catalog, deployment) = (ctx.control.current(), &rows.predictions);
+    let catalog = ctx.control.current();
+    let deployment = &rows.predictions;
     let record = catalog.deployments.get(deployment);
     let record = record.ok_or_else(|| ctx.control.missing("deployment", deployment))?;
     // A later time would apply the default label to predictions that are not mature.
@@ -104,7 +105,8 @@ fn projection_error(error: arrow_schema::ArrowError) -> Failure {
 
 /// The days at which a new endpoint starts, because the previous one has `endpoint_rows` rows.
 fn cuts(days: &BTreeMap<Timestamp, u64>, endpoint_rows: u64) -> Vec<i64> {
-    let (mut cuts, mut rows) = (Vec::new(), 0);
+    let mut cuts = Vec::new();
+    let mut rows = 0;
     for (day, count) in days {
         if rows >= endpoint_rows {
             cuts.push(day.micros());

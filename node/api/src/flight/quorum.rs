@@ -22,7 +22,8 @@ pub(super) async fn pin_online(
         return pin_bulk(session, roots).await;
     }
     let Session { ctx, caller, .. } = session;
-    let (catalog, mut groups) = (ctx.control.current(), BTreeSet::<GroupId>::new());
+    let catalog = ctx.control.current();
+    let mut groups = BTreeSet::<GroupId>::new();
     for root in &roots {
         groups.extend(catalog.slots.family(*root));
     }

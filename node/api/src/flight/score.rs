@@ -145,7 +145,8 @@ impl Scoring {
 
     /// The types of the columns that it reads.
     pub(super) async fn input_types(&self, session: &Session) -> Result<ColumnTypes, Failure> {
-        let (ctx, version) = (&session.ctx, self.model.version());
+        let ctx = &session.ctx;
+        let version = self.model.version();
         match version.spec.pinned_service().filter(|_| !self.ticket.raw) {
             Some(service) => {
                 let plan = covey_features::plan::resolve(ctx, &session.caller, service).await?;
@@ -174,7 +175,8 @@ impl Scoring {
     ) -> Result<Vec<Vec<Value>>, Failure> {
         let untimed = untimed_rows(&rows, &self.ticket.time_column);
         let (rows, bad_cells) = rows.into_scorable();
-        let (ctx, ticket) = (&session.ctx, &self.ticket);
+        let ctx = &session.ctx;
+        let ticket = &self.ticket;
         let mut table = vec![Vec::new(); self.columns().len()];
         let bytes = memory::estimate_table(
             rows.len(),
@@ -199,7 +201,8 @@ impl Scoring {
         for first in (0..rows.len().max(1)).step_by(throttle::SLICE_ROWS) {
             let started = Instant::now();
             let slice: Vec<usize> = (first..rows.len()).take(throttle::SLICE_ROWS).collect();
-            let (inputs, at) = (rows.select(&slice), times[first..first + slice.len()].to_vec());
+            let inputs = rows.select(&slice);
+            let at = times[first..first + slice.len()].to_vec();
             let query =
                 PredictQuery::from_rows(&ticket.score, (inputs, ticket.raw), at, self.freshness.clone());
             let attempt = step.attempt();
@@ -247,7 +250,8 @@ impl Scoring {
     /// The values of [`Self::columns`]. Outputs that derive from PII which the caller may not read are null.
     fn to_columns(&self, session: &Session, mut prediction: Prediction, rows: usize) -> Vec<Vec<Value>> {
         let computed = prediction.take_columns();
-        let (width, scores) = (self.model.outputs().len(), &prediction.scores);
+        let width = self.model.outputs().len();
+        let scores = &prediction.scores;
         let numbers = |values: &[f64], first: usize, step: usize| -> Vec<Value> {
             let value = |number: &f64| if number.is_nan() { Value::Null } else { Value::Float64(*number) };
             values.iter().skip(first).step_by(step).map(value).collect()

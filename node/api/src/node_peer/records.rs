@@ -60,7 +60,8 @@ async fn read_group(
 ) -> Result<node_v1::ReadRecordsReply, Failure> {
     let group = GroupId::new(request.group);
     let consistency = consistency_of(group, request.consistency.as_ref());
-    let (query, numbered) = (parse_query(&request)?, request.numbered);
+    let query = parse_query(&request)?;
+    let numbered = request.numbered;
     let (view, point) = groups.view(group, consistency, caller.deadline).await?;
     let read = covey_runtime::blocking::spawn(move || find(&view, &query, numbered)).await;
     let (keys, records) =

@@ -71,7 +71,8 @@ pub(super) async fn check_removed_locations(
     let home: Vec<GroupId> = context.groups.home(&prefix).roots().collect();
     let mut found = Vec::new();
     for group in home {
-        let (from, fresh) = (Key::Source(prefix.clone()), Consistency::Linearizable);
+        let from = Key::Source(prefix.clone());
+        let fresh = Consistency::Linearizable;
         for (_, record) in context
             .groups
             .scan_all(caller, group, from, has_prefix, fresh)
@@ -159,7 +160,8 @@ async fn search(
     for &(word, first_key) in kinds {
         let mut scans = Vec::new();
         for &group in groups {
-            let (from, fresh) = (first_key(qualify(project, "")), Consistency::Linearizable);
+            let from = first_key(qualify(project, ""));
+            let fresh = Consistency::Linearizable;
             scans.push(
                 context
                     .groups

@@ -61,7 +61,8 @@ async fn disposable_experiments(
     caller: &Caller,
     project: &str,
 ) -> Result<Vec<u64>, Failure> {
-    let (prefix, mut ids) = (qualify(project, ""), Vec::new());
+    let prefix = qualify(project, "");
+    let mut ids = Vec::new();
     for experiment in covey_tracking::experiments(context, caller).await? {
         if experiment.deleted_at.is_some() || !experiment.name.starts_with(&prefix) {
             continue;

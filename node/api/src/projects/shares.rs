@@ -25,10 +25,8 @@ pub(super) async fn set(
     force: bool,
 ) -> Result<v1::Share, Failure> {
     let catalog = context.groups.sync_catalog(caller).await?;
-    let (view, projects) = (
-        share.view,
-        share.projects.into_iter().collect::<BTreeSet<String>>(),
-    );
+    let view = share.view;
+    let projects = share.projects.into_iter().collect::<BTreeSet<String>>();
     let before = catalog.access.rules.shares().find(|it| it.view == view);
     let removed: Vec<String> = before
         .map(|it| it.projects.difference(&projects).cloned().collect())

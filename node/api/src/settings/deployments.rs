@@ -15,7 +15,9 @@ use super::spelling::suggest;
 use super::{Audit, Checked, Ineffective, ineffective, optional, rules};
 
 pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &DeploymentRecord) -> Checked {
-    let (context, caller, spec) = (&audit.context, &audit.caller, &record.spec);
+    let context = &audit.context;
+    let caller = &audit.caller;
+    let spec = &record.spec;
     let mut found = check_declaration(spec);
     found.extend(rules::check_service(audit, catalog, spec));
     let limits = if audit.may_describe(ObjectKind::Model, &spec.model) {
@@ -69,7 +71,9 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &Deploy
 
 /// The version that a model of a deployment points to; `None` if it does not exist or the caller may not see it.
 pub(super) async fn target_version(audit: &Audit, member: &Member) -> Result<Option<ModelVersion>, Failure> {
-    let (context, caller, model) = (&audit.context, &audit.caller, member.model.as_str());
+    let context = &audit.context;
+    let caller = &audit.caller;
+    let model = member.model.as_str();
     if !audit.may_describe(ObjectKind::Model, model) {
         return Ok(None);
     }

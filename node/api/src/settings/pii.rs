@@ -43,7 +43,8 @@ pub(super) fn check_service(
     let mut found = Vec::new();
     for feature in service.request.iter().filter(|feature| !feature.pii) {
         if let Some(view) = views.iter().find(|view| is_marked(view, &feature.name)) {
-            let (name, view) = (&feature.name, local_name(&view.name));
+            let name = &feature.name;
+            let view = local_name(&view.name);
             found.push(ineffective(
                 "request",
                 format!("`{name}` is PII in view `{view}`, but prediction logs may keep the request feature unmasked"),

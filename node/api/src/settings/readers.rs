@@ -65,7 +65,8 @@ async fn check_declaration(audit: &Audit, catalog: &ControlState, spec: &Deploym
 
 async fn check_view(audit: &Audit, run: &DryRun, view: &str) -> Checked {
     let catalog = &run.after;
-    let (context, mut problems) = (&audit.context, BTreeSet::new());
+    let context = &audit.context;
+    let mut problems = BTreeSet::new();
     for (name, record) in &catalog.deployments {
         let deployment = if audit.may_describe(ObjectKind::Deployment, name) {
             format!("deployment `{name}`")

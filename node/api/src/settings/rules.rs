@@ -48,7 +48,8 @@ pub(super) fn check_model_revision(
     record: &DeploymentRecord,
     version: &ModelVersion,
 ) -> Vec<Ineffective> {
-    let (spec, own) = (&record.spec, version.spec.pinned_service());
+    let spec = &record.spec;
+    let own = version.spec.pinned_service();
     let service = match spec.default_service() {
         Some(_) => own.or(record.pinned_service()),
         None => record.pinned_service().or(own),

@@ -73,7 +73,8 @@ pub(super) async fn check_job(audit: &Audit, id: &str) -> Checked {
 
 /// Reports reference rows that a reused version did not get.
 pub(super) async fn check_reference(audit: &Audit, id: &VersionId, reference: &v1::Artifact) -> Checked {
-    let (context, caller) = (&audit.context, &audit.caller);
+    let context = &audit.context;
+    let caller = &audit.caller;
     let Some(version) = optional(registry::version(context, caller, &id.model, id.number).await)? else {
         return Ok(Vec::new());
     };

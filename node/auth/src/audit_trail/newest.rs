@@ -51,7 +51,8 @@ pub async fn newest(
             newest.truncate(limit as usize);
         }
     }
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     for (group, number, mut sealed) in newest {
         let is_omitted = bytes >= REPLY_CHANGES_BYTES && sealed.record.change.take().is_some();
         let mut record = audit_record(group, sealed.record, Some((number, sealed.seal)));

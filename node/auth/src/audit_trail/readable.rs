@@ -20,7 +20,8 @@ pub struct AuditAccess {
 impl AuditAccess {
     /// Checks that the caller may read at least one project's records.
     pub fn new(visibility: Visibility) -> Result<Self, Failure> {
-        let (rules, audit) = (visibility.rules(), Object::all(ObjectKind::Audit));
+        let rules = visibility.rules();
+        let audit = Object::all(ObjectKind::Audit);
         let limited = visibility
             .principal()
             .filter(|_| !visibility.allows(Action::Read, &audit));

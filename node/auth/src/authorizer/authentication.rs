@@ -42,7 +42,8 @@ impl Authorizer {
                 return Ok(Requester { source, ..requester });
             }
         };
-        let (control, secret) = (self.0.context.control.current(), secret.digest());
+        let control = self.0.context.control.current();
+        let secret = secret.digest();
         let token = self.token(&control, &secret)?;
         Ok(Requester {
             principal: Principal {

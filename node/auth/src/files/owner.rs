@@ -86,7 +86,8 @@ impl FileAccess {
     /// The files of a batch prediction are readable by callers that may read the job or could have submitted it. The output repeats
     /// the input rows, so the rules of their view or training set apply too, as do those of the PII that it holds.
     async fn decide_job(&self, job: &Job) -> Result<Decision, Failure> {
-        let (object, spec) = (Object::named(ObjectKind::Job, &job.id), &job.spec);
+        let object = Object::named(ObjectKind::Job, &job.id);
+        let spec = &job.spec;
         // The only file of a running build is its uploaded spine, which follows the rule of the training set.
         if let Some(build) = &spec.build {
             let dataset = Object::named(ObjectKind::Dataset, &spec.dataset);

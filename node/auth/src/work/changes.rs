@@ -227,7 +227,8 @@ impl<'a> ChangeAccess<'a> {
         let keys: Columns = added.into_iter().map(|(_, key)| key).collect();
         self.require_columns(pipeline, keys).await?;
         let before = self.trained_on(pipeline, spec).await?;
-        let (context, views) = (self.context, &declared.views);
+        let context = self.context;
+        let views = &declared.views;
         let after = columns::of_candidate(context, self.caller, pipeline, spec, service, views).await?;
         self.require_columns(pipeline, &after - &before).await
     }
@@ -252,7 +253,8 @@ impl<'a> ChangeAccess<'a> {
 
     /// Checks a declaration that gives a retraining pipeline other inputs or code.
     async fn choose_inputs(self, pipeline: &Pipeline) -> Result<(), Failure> {
-        let (context, control) = (self.context, self.context.control.current());
+        let context = self.context;
+        let control = self.context.control.current();
         let stored = control.pipelines.get(&pipeline.name);
         let has_new_code = inputs::has_new_code(stored, pipeline);
         let is_changed = has_new_code || stored.is_some_and(|it| inputs::widens(it, pipeline));

@@ -41,7 +41,8 @@ impl Clearance {
         if let Some(owner) = pipeline.owner() {
             return Ok(Self::Owner(owner.principal()));
         }
-        let (mut columns, control) = (Columns::new(), context.control.current());
+        let mut columns = Columns::new();
+        let control = context.control.current();
         if control.has_pii() {
             for version in records::template_versions(context, caller, pipeline).await? {
                 columns.extend(of_dataset(context, caller, &version).await?);
@@ -88,12 +89,11 @@ pub(super) fn permission(column: &PiiColumn) -> (Action, Object) {
 /// The columns that a job puts into a training set, or reads from one.
 pub(super) async fn of_job(context: &Context, caller: &Caller, job: &JobSpec) -> Result<Columns, Failure> {
     if let Some(build) = &job.build {
-        let (spec, revision) = (&build.spec, build.pinned.service_revision);
+        let spec = &build.spec;
+        let revision = build.pinned.service_revision;
         let provenance = lineage::of_dataset(context, caller, spec, revision).await?;
-        let (control, service) = (
-            context.control.current(),
-            ServiceRef::pinned(&spec.service, revision),
-        );
+        let control = context.control.current();
+        let service = ServiceRef::pinned(&spec.service, revision);
         // The build itself reports missing definitions.
         let plan = ServicePlan::from_catalog(&control, service).unwrap_or_default();
         let names = plan.names.iter().chain(&spec.label).chain(&spec.keep);

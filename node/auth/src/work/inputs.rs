@@ -14,7 +14,8 @@ use super::columns::{Clearance, Columns};
 
 /// The PII columns of an object's project and of the views shared with it, as far as `clearance` allows them.
 pub(super) fn reachable(control: &ControlState, object: &str, clearance: &Clearance) -> Columns {
-    let (mut columns, lineage) = (Columns::new(), control.lineage());
+    let mut columns = Columns::new();
+    let lineage = control.lineage();
     for (name, view) in &control.views {
         if control.check_shared(object, [name]).is_ok() {
             for column in &view.stored().columns {

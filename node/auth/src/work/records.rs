@@ -46,7 +46,8 @@ pub(super) async fn version(
     model: &str,
     target: &Target,
 ) -> Result<Option<VersionSpec>, Failure> {
-    let (groups, group) = (&context.groups, context.groups.group_of_name(model));
+    let groups = &context.groups;
+    let group = context.groups.group_of_name(model);
     let number = match target {
         Target::Version(number) => Some(*number),
         Target::Alias(alias) => {

@@ -39,7 +39,8 @@ impl RunAccess {
         template: Option<&'a DatasetSpec>,
     ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
-            let (context, caller) = (authorizer.context(), &Caller::internal(RUN_AUTHOR));
+            let context = authorizer.context();
+            let caller = &Caller::internal(RUN_AUTHOR);
             let control = if context.checks_owners() {
                 context.groups.sync_catalog(caller).await?
             } else {
@@ -58,7 +59,8 @@ impl RunAccess {
                 return Ok(access);
             }
             let permissions = run_permissions(context, caller, pipeline, template).await?;
-            let (buffer, request) = (authorizer.audit_buffer(), caller.request_part(0));
+            let buffer = authorizer.audit_buffer();
+            let request = caller.request_part(0);
             for permission in &permissions {
                 if let Err(failure) = check_run_permission(context, caller, pipeline, permission).await {
                     buffer.record_denial(&access.requester, permission.clone(), request);
@@ -85,7 +87,8 @@ impl RunAccess {
         pipeline: &Pipeline,
         spec: &DatasetSpec,
     ) -> Result<(), Failure> {
-        let (context, control) = (self.authorizer.context(), self.authorizer.control_state());
+        let context = self.authorizer.context();
+        let control = self.authorizer.control_state();
         if self.owner.is_some() || spec.name != pipeline.dataset || !control.has_pii() {
             return Ok(());
         }
@@ -119,7 +122,8 @@ impl RunAccess {
         pipeline: &Pipeline,
         spec: &DatasetSpec,
     ) -> Result<(), Failure> {
-        let (context, control) = (self.authorizer.context(), self.authorizer.control_state());
+        let context = self.authorizer.context();
+        let control = self.authorizer.control_state();
         for other in control.pipelines.values() {
             if other.name == pipeline.name || other.dataset != spec.name {
                 continue;
@@ -150,7 +154,8 @@ impl RunAccess {
         dataset: &'a DatasetManifest,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let (context, control) = (self.authorizer.context(), self.authorizer.control_state());
+            let context = self.authorizer.context();
+            let control = self.authorizer.control_state();
             let stored = control.pipelines.get(&started.name);
             let is_covered =
                 stored.is_some_and(|it| it.owner() == self.owner() && !inputs::widens(it, started));
@@ -255,7 +260,8 @@ async fn served_shared_reads(
 
 /// The stored pipeline, if only its owner can differ from a run's copy. An owner's permissions never apply to another definition.
 fn transferred<'a>(control: &'a ControlState, started: &Pipeline) -> Option<&'a Pipeline> {
-    let (stored, mut started) = (control.pipelines.get(&started.name)?, started.clone());
+    let stored = control.pipelines.get(&started.name)?;
+    let mut started = started.clone();
     *started.owner_mut() = stored.owner().cloned();
     (started == *stored).then_some(stored)
 }

@@ -45,7 +45,9 @@ struct Batches {
 /// Reads a range without its labels.
 pub async fn survey(ctx: &Context, caller: &Caller, range: PredictionLogRange) -> Result<Survey, Failure> {
     let _memory = reserve_page(ctx, caller).await?;
-    let (mut columns, mut days, mut reader) = (Columns::default(), BTreeMap::new(), Reader::new(range));
+    let mut columns = Columns::default();
+    let mut days = BTreeMap::new();
+    let mut reader = Reader::new(range);
     while let Some(rows) = reader.next(ctx, &caller.attempt()).await? {
         columns.merge(&rows.keys);
         columns.merge(&rows.features);
@@ -92,7 +94,8 @@ pub async fn read(
 
 impl Batches {
     async fn next_batch(&mut self) -> Result<Option<RecordBatch>, Failure> {
-        let (mut group, mut rows) = (RowGroup::new(&self.columns), 0);
+        let mut group = RowGroup::new(&self.columns);
+        let mut rows = 0;
         while !group.is_full() {
             let caller = self.caller.attempt();
             let Some(mut found) = self.reader.next_labelled(&self.ctx, &caller).await? else {

@@ -44,7 +44,8 @@ pub(super) fn column_type(view: &InstalledView, name: &str) -> Option<DataType> 
 
 /// Pushes the rows that have a prediction. Returns the numbers of written and of skipped rows.
 pub(super) async fn write(run: &Run<'_>, job: &Job) -> Result<(u64, u64), Failure> {
-    let (context, into) = (run.context, &run.predict.into);
+    let context = run.context;
+    let into = &run.predict.into;
     if job.erased_at.is_some() {
         return Err(Failure::invalid(
             "predict",
@@ -54,7 +55,8 @@ pub(super) async fn write(run: &Run<'_>, job: &Job) -> Result<(u64, u64), Failur
     let view = covey_features::schema::usable(context, &Caller::internal(&run.author()), into).await?;
     let file = RowFile::open(context, &job.id, &job.output).await?;
     let mappings = map_columns(&view, file.schema())?;
-    let (mut written, mut read) = (0, 0);
+    let mut written = 0;
+    let mut read = 0;
     while read < file.rows() {
         let range = read..file.rows().min(read + file.partition_rows());
         let budget = &context.memory.requests;
@@ -64,7 +66,9 @@ pub(super) async fn write(run: &Run<'_>, job: &Job) -> Result<(u64, u64), Failur
             file.memory_bytes(&range),
         )?;
         file.fetch(&range).await?;
-        let (shared, step, end) = (file.clone(), file.step_rows(), range.end);
+        let shared = file.clone();
+        let step = file.step_rows();
+        let end = range.end;
         let mut reader = context.compute.run(move || shared.read(range)).await?;
         while read < end {
             let next = move || {
@@ -76,7 +80,9 @@ pub(super) async fn write(run: &Run<'_>, job: &Job) -> Result<(u64, u64), Failur
             let batch = batch.map_err(|error| unreadable(&error))?;
             let batch =
                 batch.ok_or_else(|| Failure::internal("writing predictions", "the result lacks rows"))?;
-            let (first, mappings, created) = (read, mappings.clone(), created_time(run));
+            let first = read;
+            let mappings = mappings.clone();
+            let created = created_time(run);
             read += batch.num_rows() as u64;
             let rows = context
                 .compute

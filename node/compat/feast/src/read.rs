@@ -113,7 +113,8 @@ async fn read_latest(
             (entities, as_of, Freshness::Local),
         )
     };
-    let (definition, now) = (&view.view.definition, ctx.clock.now());
+    let definition = &view.view.definition;
+    let now = ctx.clock.now();
     let latest = read(vec![now.plus_micros(definition.future_tolerance_micros)]).await?;
     let has_windows = view
         .sources
@@ -159,7 +160,8 @@ fn selections(scope: &Scope, features: &[String]) -> Result<Vec<ViewSelection>, 
             .find(|selection| local_name(&selection.view) == local_name(&view));
         match existing {
             Some(existing) if existing.view != *view => {
-                let (other, view) = (scope.display(&existing.view), scope.display(&view));
+                let other = scope.display(&existing.view);
+                let view = scope.display(&view);
                 let reason = format!(
                     "views `{other}` and `{view}` would give the same feature names; read them separately"
                 );
@@ -201,9 +203,12 @@ async fn ad_hoc_plan(
 /// The same plan with the event time of each view after its features.
 fn with_event_times(plan: &ServicePlan) -> ServicePlan {
     let request_range = plan.stored_count()..plan.stored_count() + plan.request.len();
-    let (mut names, mut data_types, mut views) = (Vec::new(), Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut data_types = Vec::new();
+    let mut views = Vec::new();
     for view in &plan.views {
-        let (first, features) = (names.len(), view.first..view.first + view.sources.len());
+        let first = names.len();
+        let features = view.first..view.first + view.sources.len();
         names.extend_from_slice(&plan.names[features.clone()]);
         data_types.extend_from_slice(&plan.data_types[features]);
         // No feature has a name with spaces.
@@ -239,7 +244,8 @@ fn parse_entities(
     mut entities: BTreeMap<String, Vec<Json>>,
     plan: &ServicePlan,
 ) -> Result<TableRows, Failure> {
-    let (mut names, mut columns) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut columns = Vec::new();
     for (name, data_type) in plan.typed_inputs() {
         let Some(column) = entities.remove(name) else {
             continue;

@@ -131,7 +131,8 @@ fn build_response<'a>(
     hidden: &[bool],
     times: &'a [Vec<Cow<'static, str>>],
 ) -> Result<FeaturesResponse<'a>, Failure> {
-    let (plan, columns) = (&features.rows.plan, features.rows.features.columns());
+    let plan = &features.rows.plan;
+    let columns = features.rows.features.columns();
     let mut response = FeaturesResponse::default();
     let is_feature = |name: &String| plan.request.iter().any(|feature| feature.name == *name);
     for (name, column) in features.entities.names().iter().zip(features.entities.columns()) {

@@ -116,7 +116,8 @@ fn columns_of(view: &InstalledView, rows: &TableRows) -> Result<TableRows, Failu
 /// The rows with the names and types of the view.
 fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
     let types: BTreeMap<&str, DataType> = types(view).collect();
-    let (mut names, mut columns) = (Vec::with_capacity(df.len()), Vec::with_capacity(df.len()));
+    let mut names = Vec::with_capacity(df.len());
+    let mut columns = Vec::with_capacity(df.len());
     for (name, column) in df {
         // The view's own columns take precedence over aliases.
         let (name, data_type) = match types.get(name.as_str()) {

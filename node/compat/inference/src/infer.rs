@@ -148,7 +148,8 @@ impl InferenceApi {
             parameters,
             ..
         } = request;
-        let (version, columns) = (*version, std::mem::take(columns));
+        let version = *version;
+        let columns = std::mem::take(columns);
         let mut caller = caller.clone();
         if let Some(timeout) = options.timeout {
             caller = caller.with_deadline(Instant::now() + timeout);
@@ -222,7 +223,9 @@ impl InferenceApi {
         requests: Streaming<ModelInferRequest>,
     ) -> BoxStream<'static, Result<ModelStreamInferResponse, Status>> {
         let response = move |request: Result<ModelInferRequest, Status>| {
-            let (api, caller, pii_policy) = (self.clone(), caller.attempt(), Arc::clone(&pii_policy));
+            let api = self.clone();
+            let caller = caller.attempt();
+            let pii_policy = Arc::clone(&pii_policy);
             async move {
                 let request = request?;
                 let id = request.id.clone();

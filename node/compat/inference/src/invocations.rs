@@ -43,7 +43,8 @@ impl InferenceApi {
         body: Bytes,
         elements: usize,
     ) -> Result<Invoked, Status> {
-        let (context, replicas) = (&self.context, self.replicas().await?);
+        let context = &self.context;
+        let replicas = self.replicas().await?;
         caller.reserve(
             &context.memory.requests,
             READING,

@@ -108,7 +108,8 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelMetadataRequest>,
     ) -> Result<Response<ModelMetadataResponse>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let ModelMetadataRequest { name, version } = request.into_inner();
         let model = self.model(&caller, (&name, &version), &pii_policy).await?;
         Ok(Response::new((&model).into()))
@@ -118,7 +119,8 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelConfigRequest>,
     ) -> Result<Response<ModelConfigResponse>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
         let ModelConfigRequest { name, version } = request.into_inner();
         let model = self.model(&caller, (&name, &version), &pii_policy).await?;
         let mut config = ModelConfig::from(&model);
@@ -175,7 +177,8 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<RepositoryIndexRequest>,
     ) -> Result<Response<RepositoryIndexResponse>, Status> {
-        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
         let index = self
             .index(&caller, &visibility, request.into_inner().ready)
             .await?;

@@ -101,7 +101,8 @@ impl Source {
         if let Some(run) = source.strip_prefix("runs:/") {
             let run = run.trim_matches('/');
             let (id, path) = run.split_once('/').unwrap_or((run, ""));
-            let (id, path) = (id.to_owned(), path.to_owned());
+            let id = id.to_owned();
+            let path = path.to_owned();
             return Ok(Self::Cluster(ArtifactPath::Run { id, path }));
         }
         let path = match unescaped.strip_prefix(SCHEME) {
@@ -151,7 +152,8 @@ mod tests {
     use super::*;
 
     fn run(id: &str, path: &str) -> ArtifactPath {
-        let (id, path) = (id.to_owned(), path.to_owned());
+        let id = id.to_owned();
+        let path = path.to_owned();
         ArtifactPath::Run { id, path }
     }
 

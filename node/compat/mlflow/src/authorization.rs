@@ -128,7 +128,8 @@ impl MlflowRequest {
 
     /// Whether the request may learn that the ID of this experiment, or of one of its runs, exists.
     pub(super) fn reaches(&self, experiment: &Experiment) -> bool {
-        let (kind, name) = (ObjectKind::Experiment, &experiment.name);
+        let kind = ObjectKind::Experiment;
+        let name = &experiment.name;
         (self.scope().is_default() || self.owns(kind, name)) && self.visibility.describes(kind, name)
     }
 

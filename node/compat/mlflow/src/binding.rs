@@ -83,7 +83,8 @@ impl Binding {
             })?;
         }
         let names = |tag: &str| tags.get(tag).map(|text| parse_inputs(tag, text)).transpose();
-        let (inputs, masked_inputs) = (names(INPUTS)?, names(MASKED_INPUTS)?);
+        let inputs = names(INPUTS)?;
+        let masked_inputs = names(MASKED_INPUTS)?;
         let reference = match tags.get(REFERENCE) {
             Some(path) => Some(find_reference(request, &runs, path).await?),
             None => None,

@@ -83,7 +83,8 @@ fn respond(request: &MlflowRequest, experiment: Experiment) -> Reply {
 }
 
 pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
-    let (name, tags) = (request.fields.string("name")?, request.fields.tags()?);
+    let name = request.fields.string("name")?;
+    let tags = request.fields.tags()?;
     let files_at = request.fields.optional_string("artifact_location")?;
     let files_at = files_at.map(location::parse).transpose()?;
     let metadata = covey_tracking::ExperimentOptions {
@@ -194,10 +195,8 @@ pub(super) async fn restore(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
-    let (key, value) = (
-        request.fields.string("key")?,
-        request.fields.string_or_empty("value")?,
-    );
+    let key = request.fields.string("key")?;
+    let value = request.fields.string_or_empty("value")?;
     let tag = ExperimentChange::SetTag(key.to_owned(), Some(value.to_owned()));
     change(&request, tag).await
 }

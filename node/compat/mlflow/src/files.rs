@@ -55,7 +55,9 @@ pub(super) fn file_name(path: &str) -> &str {
 
 /// Uploads a file. Checks that the run exists before reading the body.
 pub(super) async fn upload(FileRequest(request): FileRequest, body: Body) -> MlflowResult {
-    let (context, caller, path) = (&request.context, &request.caller, request.fields.string("path")?);
+    let context = &request.context;
+    let caller = &request.caller;
+    let path = request.fields.string("path")?;
     let (id, path) = match request.artifact_path()? {
         ArtifactPath::Run { id, path } if !path.is_empty() => (id, path),
         ArtifactPath::Run { .. } => {
@@ -217,7 +219,8 @@ pub(super) async fn download_version_artifact(request: MlflowRequest) -> Result<
 
 /// Deletes a file or a directory's contents.
 pub(super) async fn delete(FileRequest(request): FileRequest) -> MlflowResult {
-    let (context, caller) = (&request.context, &request.caller);
+    let context = &request.context;
+    let caller = &request.caller;
     let ArtifactPath::Run { id, path } = request.artifact_path()? else {
         return Err(MlflowError::invalid(
             "The files of a registered version are immutable",
@@ -269,7 +272,8 @@ pub(super) async fn entries(
     request: &MlflowRequest,
     directory: ArtifactPath,
 ) -> Result<Vec<FileEntry>, MlflowError> {
-    let (context, caller) = (&request.context, &request.caller);
+    let context = &request.context;
+    let caller = &request.caller;
     Ok(match directory {
         ArtifactPath::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
         ArtifactPath::Version { model, number, path } => {

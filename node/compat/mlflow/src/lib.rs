@@ -163,7 +163,8 @@ fn registry() -> Router<NodeState> {
 
 /// Handles unsupported endpoints. Clients probe some of them to detect server capabilities.
 async fn unknown(request: Request) -> Response {
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     MlflowError::no_endpoint(format!(
         "Covey does not support {method} {path}; see docs/integrations/mlflow.md for supported endpoints"
     ))

@@ -120,10 +120,8 @@ pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn finalize(request: MlflowRequest) -> MlflowResult {
-    let (id, name) = (
-        request.fields.string("model_id")?,
-        request.fields.string("status")?,
-    );
+    let id = request.fields.string("model_id")?;
+    let name = request.fields.string("status")?;
     let status = status(name).ok_or_else(|| {
         let known = STATES.map(|(_, long, _)| long).join(", ");
         MlflowError::invalid(format!(

@@ -47,7 +47,9 @@ fn parse_point(fields: &Fields) -> Result<Point, MlflowError> {
 
 /// Logs a batch to a run, and also logs model metrics to their model. Each step is safe to retry.
 async fn log(request: &MlflowRequest, batch: Batch) -> MlflowResult {
-    let (context, caller, run) = (&request.context, &request.caller, request.fields.run_id()?);
+    let context = &request.context;
+    let caller = &request.caller;
+    let run = request.fields.run_id()?;
     let mut by_model: BTreeMap<String, Vec<Point>> = BTreeMap::new();
     for point in &batch.points {
         if let Some(model) = &point.other {
@@ -116,7 +118,8 @@ pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn delete_tag(request: MlflowRequest) -> MlflowResult {
-    let (run, key) = (request.fields.run_id()?, request.fields.string("key")?);
+    let run = request.fields.run_id()?;
+    let key = request.fields.string("key")?;
     let removed = covey_tracking::remove_tag(&request.context, &request.caller, run, key).await;
     removed.map_err(MlflowError::from)?;
     Ok(Reply::empty())
@@ -125,7 +128,8 @@ pub(super) async fn delete_tag(request: MlflowRequest) -> MlflowResult {
 pub(super) async fn log_batch(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
     let metrics = fields.objects("metrics")?;
-    let (params, tags) = (fields.pairs("params")?, fields.pairs("tags")?);
+    let params = fields.pairs("params")?;
+    let tags = fields.pairs("tags")?;
     for (kind, count, max) in [
         ("params", params.len(), PARAMS_MAX),
         ("tags", tags.len(), TAGS_MAX),
@@ -219,12 +223,11 @@ pub(super) async fn log_model(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn history(request: MlflowRequest) -> MlflowResult {
-    let (fields, found) = (&request.fields, load_run(&request).await?);
+    let fields = &request.fields;
+    let found = load_run(&request).await?;
     let limit = fields.count("max_results", PAGE_POINTS_MAX, PAGE_POINTS_MAX)?;
-    let (metric, token) = (
-        fields.string("metric_key")?,
-        fields.string_or_empty("page_token")?,
-    );
+    let metric = fields.string("metric_key")?;
+    let token = fields.string_or_empty("page_token")?;
     let from = (found.run.id.as_str(), metric);
     let page = covey_tracking::history(&request.context, &request.caller, from, (limit, token)).await?;
     let points = page.items.iter().map(|entry| point(&found.run, entry));

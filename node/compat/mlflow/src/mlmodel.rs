@@ -81,7 +81,8 @@ impl MlModel {
 
     /// A flavor's scalar setting. MLflow writes block-style YAML with an indentation of two spaces.
     fn setting(&self, flavor: &str, key: &str) -> Option<&str> {
-        let (header, prefix) = (format!("  {flavor}:"), format!("    {key}: "));
+        let header = format!("  {flavor}:");
+        let prefix = format!("    {key}: ");
         let lines = self.0.lines().skip_while(|line| *line != header).skip(1);
         let mut settings = lines.take_while(|line| line.is_empty() || line.starts_with("   "));
         settings.find_map(|line| line.strip_prefix(prefix.as_str()))

@@ -93,8 +93,11 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
     let name = fields.string("name")?;
     check_name("name", name)?;
-    let (context, caller, internal_name) = (&request.context, &request.caller, request.stored_model(name));
-    let (mut notes, mut remove) = (parse_notes(fields)?, Vec::new());
+    let context = &request.context;
+    let caller = &request.caller;
+    let internal_name = request.stored_model(name);
+    let mut notes = parse_notes(fields)?;
+    let mut remove = Vec::new();
     match find_reusable(&request, name).await? {
         Some(existing) => {
             // An interrupted rename may leave more notes than a deletion does.
@@ -258,10 +261,8 @@ pub(super) async fn latest_versions(request: MlflowRequest) -> MlflowResult {
 
 pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
-    let (key, value) = (
-        request.fields.string("key")?,
-        request.fields.string_or_empty("value")?,
-    );
+    let key = request.fields.string("key")?;
+    let value = request.fields.string_or_empty("value")?;
     let set = BTreeMap::from([(format!("{}{key}", note::TAG), value.to_owned())]);
     annotate(&request, &found.model.name, 0, set, Vec::new()).await?;
     Ok(Reply::empty())
@@ -278,7 +279,8 @@ pub(super) async fn set_alias(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let alias = request.fields.string("alias")?;
     check_alias(alias)?;
-    let (number, internal_name) = (super::versions::number(&request.fields)?, to_internal_name(alias));
+    let number = super::versions::number(&request.fields)?;
+    let internal_name = to_internal_name(alias);
     let version = found.version(number)?.version.number;
     if internal_name != alias {
         let set = BTreeMap::from([(format!("{}{internal_name}", note::ALIAS), alias.to_owned())]);

@@ -93,7 +93,8 @@ impl RegisteredModel {
 
     /// Loads a model's aliases, notes and versions, even if it is deleted.
     pub(super) async fn load(request: &MlflowRequest, model: Model) -> Result<Self, MlflowError> {
-        let (context, caller) = (&request.context, &request.caller);
+        let context = &request.context;
+        let caller = &request.caller;
         let aliases = registry::aliases(context, caller, &model.name).await?;
         let notes = covey_tracking::notes(context, caller, &model.name).await?;
         let versions = registry::versions(context, caller, &model.name).await?;

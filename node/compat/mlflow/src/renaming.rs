@@ -19,7 +19,8 @@ use super::request::MlflowRequest;
 use super::servable::check_copy;
 
 pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
-    let (context, caller) = (&request.context, &request.caller);
+    let context = &request.context;
+    let caller = &request.caller;
     let old = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let name = request.fields.string("new_name")?;
     check_name("new_name", name)?;
@@ -79,7 +80,9 @@ async fn create_hidden(
     name: &str,
     versions: &[ModelVersion],
 ) -> Result<RegisteredModel, MlflowError> {
-    let (context, caller, internal_name) = (&request.context, &request.caller, request.stored_model(name));
+    let context = &request.context;
+    let caller = &request.caller;
+    let internal_name = request.stored_model(name);
     if find_reusable(request, name).await?.is_some() {
         let earlier = registry::versions(context, caller, &internal_name).await?;
         let same = earlier
@@ -105,7 +108,9 @@ async fn create_hidden(
 
 /// Copies a version to the new model. Deleted versions are copied too, to preserve the numbering.
 async fn copy(request: &MlflowRequest, old: Version<'_>, new: &RegisteredModel) -> Result<(), MlflowError> {
-    let (context, caller, number) = (&request.context, &request.caller, old.version.number);
+    let context = &request.context;
+    let caller = &request.caller;
+    let number = old.version.number;
     if number >= new.model.next_version {
         let version = (new.model.name.as_str(), old.version.spec.clone());
         let created = registry::register(context, caller, caller.next_request_id(), version).await?;

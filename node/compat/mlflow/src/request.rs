@@ -86,7 +86,8 @@ impl FromRequest<NodeState> for MlflowRequest {
 
     async fn from_request(request: Request, state: &NodeState) -> Result<Self, MlflowError> {
         let (mut head, body) = request.into_parts();
-        let (context, caller) = (&state.0, caller_of(&head));
+        let context = &state.0;
+        let caller = caller_of(&head);
         let fields = match head.uri.query().filter(|_| head.method == Method::GET) {
             Some(query) => Fields::from_query(query)?,
             None => {

@@ -102,7 +102,8 @@ pub(super) struct MetricJson<'r> {
 
 /// Converts a metric point of this run or model.
 pub(super) fn point<'r>(owner: &'r Run, point: &'r Point) -> MetricJson<'r> {
-    let (own, other) = (Some(owner.id.as_str()), point.other.as_deref());
+    let own = Some(owner.id.as_str());
+    let other = point.other.as_deref();
     let (run_id, model_id) = match owner.kind {
         RunKind::Run => (own, other),
         RunKind::Model => (other, own),

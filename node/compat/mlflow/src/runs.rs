@@ -140,7 +140,8 @@ pub(super) async fn search_page(
     mut search: Search,
     from: (usize, &str),
 ) -> Result<(Vec<RunContent>, Option<String>), MlflowError> {
-    let (context, caller) = (&request.context, &request.caller);
+    let context = &request.context;
+    let caller = &request.caller;
     let mut default_id = None;
     if !request.is_unrestricted(Action::Read, ObjectKind::Experiment) {
         let requested: BTreeSet<u64> = std::mem::take(&mut search.experiments).into_iter().collect();

@@ -117,10 +117,8 @@ mod tests {
 
     fn names(filter: &str, order: &[&str], page: (usize, &str)) -> (String, Option<String>) {
         let order: Vec<String> = order.iter().map(|column| (*column).to_owned()).collect();
-        let (clauses, order) = (
-            parse_clauses(filter, &MODELS).unwrap(),
-            parse_columns(&order, &MODELS).unwrap(),
-        );
+        let clauses = parse_clauses(filter, &MODELS).unwrap();
+        let order = parse_columns(&order, &MODELS).unwrap();
         let (selected, next) = select(test_items(), &clauses, &order, page).unwrap();
         let names: Vec<&str> = selected.iter().map(|item| item.0).collect();
         (names.join(" "), next)

@@ -93,7 +93,8 @@ pub(super) async fn prepare_version(
             }
         },
     };
-    let (mut paths, mut errors) = (candidates(files.keys()), Vec::new());
+    let mut paths = candidates(files.keys());
+    let mut errors = Vec::new();
     paths.retain(|path| mlmodel.predicts_with(path));
     for path in paths {
         match import_file(request, binding, &mlmodel, &files[path]).await {
@@ -188,7 +189,8 @@ async fn read_mlmodel(
     let Some(file) = files.get(MLMODEL_FILE) else {
         return Ok(MlModel::default());
     };
-    let (context, memory) = (&request.context, file.bytes.saturating_mul(READ_FACTOR));
+    let context = &request.context;
+    let memory = file.bytes.saturating_mul(READ_FACTOR);
     request
         .caller
         .reserve(&context.memory.requests, READING, memory)?;
@@ -319,7 +321,8 @@ async fn input_names(
     mlmodel: Arc<MlModel>,
     file: &Artifact,
 ) -> Result<Vec<String>, Failure> {
-    let (context, caller) = (&request.context, &request.caller);
+    let context = &request.context;
+    let caller = &request.caller;
     check_cluster(context)?;
     // Release each candidate's memory after reading it.
     let reading = caller.attempt();

@@ -49,8 +49,10 @@ pub(super) async fn files(
     id: &str,
     root: &str,
 ) -> Result<BTreeMap<String, Artifact>, MlflowError> {
-    let (context, caller) = (&request.context, &request.caller);
-    let (mut directories, mut found) = (vec![root.to_owned()], BTreeMap::new());
+    let context = &request.context;
+    let caller = &request.caller;
+    let mut directories = vec![root.to_owned()];
+    let mut found = BTreeMap::new();
     while let Some(directory) = directories.pop() {
         for entry in covey_tracking::files(context, caller, id, &directory).await? {
             if entry.bytes.is_none() {
@@ -171,7 +173,9 @@ async fn prepare_external(request: &MlflowRequest, source: &str) -> Result<Prepa
 }
 
 pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
-    let (fields, context, caller) = (&request.fields, &request.context, &request.caller);
+    let fields = &request.fields;
+    let context = &request.context;
+    let caller = &request.caller;
     let name = fields.string("name")?;
     let source = &importer::source(&request, fields.string("source")?).await?;
     let mut notes = parse_notes(fields)?;
@@ -248,10 +252,8 @@ pub(super) async fn delete(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
-    let (key, value) = (
-        request.fields.string("key")?,
-        request.fields.string_or_empty("value")?,
-    );
+    let key = request.fields.string("key")?;
+    let value = request.fields.string_or_empty("value")?;
     let set = BTreeMap::from([(format!("{}{key}", note::TAG), value.to_owned())]);
     annotate_version(&request, set, Vec::new()).await?;
     Ok(Reply::empty())
@@ -332,10 +334,8 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let mut all: Vec<Version<'_>> = models.iter().flat_map(RegisteredModel::iter_versions).collect();
     // The default order is most recently updated first.
     all.sort_by_cached_key(|version| {
-        let (number, changed) = (
-            version.version.number,
-            version.parent.updated_millis(version.version.number),
-        );
+        let number = version.version.number;
+        let changed = version.parent.updated_millis(version.version.number);
         let changed = if order.is_empty() { changed } else { 0 };
         (
             Reverse(changed),

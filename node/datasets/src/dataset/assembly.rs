@@ -59,8 +59,10 @@ impl Run {
 
     /// Like [`Self::prepare`], for only the first `slices_max` slices of each part.
     async fn read(build: Build<'_>, parts: &[DatasetPart], slices_max: usize) -> Result<Self, Failure> {
-        let (memory, spool) = (BuildMemory::reserve(build, parts).await?, Spool::new(build));
-        let (ranges, mut reads) = (ExampleSource::scan(build, parts, &memory).await?, Vec::new());
+        let memory = BuildMemory::reserve(build, parts).await?;
+        let spool = Spool::new(build);
+        let ranges = ExampleSource::scan(build, parts, &memory).await?;
+        let mut reads = Vec::new();
         for (index, (part, ranges)) in parts.iter().zip(ranges).enumerate() {
             reads.push(read_slices(
                 build, index, part, ranges, &spool, &memory, slices_max,
@@ -101,8 +103,10 @@ impl Run {
             None => DatasetWriter::new(self.layout.schema())?,
         };
         // The rows of the next partition so far.
-        let (mut pending, mut pending_rows) = (Vec::<RecordBatch>::new(), 0);
-        let (mut written, mut rows) = (0, 0);
+        let mut pending = Vec::<RecordBatch>::new();
+        let mut pending_rows = 0;
+        let mut written = 0;
+        let mut rows = 0;
         for slice in slices {
             self.memory.charge(COPIES * slice.bytes())?;
             let mut rest = self.joined(build, slice).await?;
@@ -112,12 +116,14 @@ impl Run {
                 let taken = rest.slice(0, count);
                 self.memory.charge(arrays::bytes(taken.columns()))?;
                 pending.push(taken);
-                (rest, pending_rows) = (rest.slice(count, rest.num_rows() - count), pending_rows + count);
+                rest = rest.slice(count, rest.num_rows() - count);
+                pending_rows = pending_rows + count;
                 if pending_rows < size as usize {
                     break;
                 }
                 let charged: u64 = pending.iter().map(|batch| arrays::bytes(batch.columns())).sum();
-                let (layout, batches) = (Arc::clone(&self.layout), std::mem::take(&mut pending));
+                let layout = Arc::clone(&self.layout);
+                let batches = std::mem::take(&mut pending);
                 let write = move || -> Result<_, Failure> {
                     let joined = without_unused_bitmaps(&concat(batches)?)?;
                     let bytes = writer.write(&layout.batch(&joined)?)?;
@@ -127,7 +133,9 @@ impl Run {
                 writer = returned;
                 self.memory.release(charged);
                 destination.push(bytes).await?;
-                (pending_rows, written, rows) = (0, written + 1, rows + size);
+                pending_rows = 0;
+                written = written + 1;
+                rows = rows + size;
                 progress(rows);
             }
             self.memory.release(COPIES * slice.bytes());
@@ -142,11 +150,9 @@ impl Run {
 
     /// The examples of a slice, followed by their stored features.
     async fn joined(&self, build: Build<'_>, slice: &Slice) -> Result<RecordBatch, Failure> {
-        let (slice, plan, pinned_at) = (
-            slice.clone(),
-            Arc::clone(&build.inputs.plan),
-            build.inputs.pinned.pinned_at,
-        );
+        let slice = slice.clone();
+        let plan = Arc::clone(&build.inputs.plan);
+        let pinned_at = build.inputs.pinned.pinned_at;
         let (examples, features) = build
             .ctx
             .compute
@@ -189,7 +195,8 @@ pub(super) async fn row_bytes(build: Build<'_>, part: &DatasetPart) -> Result<u6
     let run = Run::read(build, std::slice::from_ref(part), 1).await?;
     let slice = run.slices.first().ok_or_else(examples_vanished)?;
     run.memory.charge(COPIES * slice.bytes())?;
-    let (joined, layout) = (run.joined(build, slice).await?, Arc::clone(&run.layout));
+    let joined = run.joined(build, slice).await?;
+    let layout = Arc::clone(&run.layout);
     let batch = build.ctx.compute.run(move || layout.batch(&joined)).await?;
     Ok(arrays::bytes(batch.columns()).div_ceil(batch.num_rows() as u64))
 }
@@ -217,9 +224,13 @@ async fn read_slices(
     slices_max: usize,
 ) -> Result<(ExampleSchema, Vec<Slice>), Failure> {
     let mut source = ExampleSource::open(build, part, ranges).await?;
-    let (rows, mut slices) = (slice_rows(build.ctx, part), Vec::new());
+    let rows = slice_rows(build.ctx, part);
+    let mut slices = Vec::new();
     while slices.len() < slices_max {
-        let (mut batches, mut merged, mut missing, mut bytes) = (Vec::new(), 0, rows, 0);
+        let mut batches = Vec::new();
+        let mut merged = 0;
+        let mut missing = rows;
+        let mut bytes = 0;
         while missing > 0 {
             let Some(batch) = source.next(build, missing, memory).await? else {
                 break;

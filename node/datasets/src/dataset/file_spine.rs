@@ -70,7 +70,8 @@ impl FileSpine {
             artifacts.open_multipart(std::slice::from_ref(artifact)).await?
         };
         let required = required_columns(&inputs.plan, timestamp, spec);
-        let (next_row, end) = (start.unwrap_or(0), end.unwrap_or(usize::MAX));
+        let next_row = start.unwrap_or(0);
+        let end = end.unwrap_or(usize::MAX);
         let mut columns = ctx
             .compute
             .run(move || Columns::open(file, &required, next_row..end))
@@ -96,7 +97,8 @@ impl FileSpine {
 
     /// Validates and counts the remaining examples.
     pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
-        let (mut census, spacing) = (Census::default(), build.mark_spacing(BATCH_ROWS_MAX as u64));
+        let mut census = Census::default();
+        let spacing = build.mark_spacing(BATCH_ROWS_MAX as u64);
         loop {
             let position = SpinePosition::File(self.next_row as u64);
             match self
@@ -120,8 +122,10 @@ impl FileSpine {
             columns.ok_or_else(|| Failure::internal("reading a spine", "an earlier read failed"))?;
         // The strings of the previous examples have been dropped.
         self.memory.shrink_to(self.pages);
-        let (memory, schema) = (Arc::clone(&self.memory), Arc::clone(&self.schema));
-        let (first, sampling) = (self.next_row, self.sampling);
+        let memory = Arc::clone(&self.memory);
+        let schema = Arc::clone(&self.schema);
+        let first = self.next_row;
+        let sampling = self.sampling;
         let read = move || -> Result<_, Failure> {
             let table = columns.next(rows.min(BATCH_ROWS_MAX), &memory)?;
             Ok((columns, table.len(), examples(&schema, &table, first, sampling)?))
@@ -142,7 +146,8 @@ fn examples(
 ) -> Result<RecordBatch, Failure> {
     let times = table.column(&schema.timestamp).unwrap_or_default();
     if let Some(row) = times.iter().position(Value::is_null) {
-        let (row, name) = (first + row + 1, &schema.timestamp);
+        let row = first + row + 1;
+        let name = &schema.timestamp;
         let reason = format!("row {row}, column `{name}` is empty; every example needs a timestamp");
         return Err(Failure::invalid("spine.file", reason));
     }

@@ -24,9 +24,11 @@ pub(super) fn gather(batch: &RecordBatch, rows: &UInt32Array) -> Result<RecordBa
 }
 
 fn gather_strings(strings: &StringArray, rows: &[u32]) -> Result<ArrayRef, ArrowError> {
-    let (source, bounds) = (strings.value_data(), strings.value_offsets());
-    let (mut starts, mut offsets, mut total) =
-        (vec![0_i32; rows.len()], vec![0_i32; rows.len() + 1], 0_usize);
+    let source = strings.value_data();
+    let bounds = strings.value_offsets();
+    let mut starts = vec![0_i32; rows.len()];
+    let mut offsets = vec![0_i32; rows.len() + 1];
+    let mut total = 0_usize;
     for ((row, start), end) in rows.iter().zip(&mut starts).zip(&mut offsets[1..]) {
         *start = bounds[*row as usize];
         total += (bounds[*row as usize + 1] - *start) as usize;
@@ -38,7 +40,8 @@ fn gather_strings(strings: &StringArray, rows: &[u32]) -> Result<ArrayRef, Arrow
     let mut bytes = vec![0_u8; total + SHORT_BYTES];
     for (start, target) in starts.into_iter().zip(offsets.windows(2)) {
         let length = (target[1] - target[0]) as usize;
-        let (from, to) = (&source[start as usize..], &mut bytes[target[0] as usize..]);
+        let from = &source[start as usize..];
+        let to = &mut bytes[target[0] as usize..];
         match (
             from.first_chunk::<SHORT_BYTES>(),
             to.first_chunk_mut::<SHORT_BYTES>(),

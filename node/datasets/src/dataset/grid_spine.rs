@@ -190,11 +190,13 @@ impl GridExamples {
 
     /// Rejects a grid that is too large, judging by a few of its origins.
     async fn check_size(&mut self, build: Build<'_>) -> Result<(), Failure> {
-        let (origins, horizons) = (self.query.origins.end, self.query.grid.horizons.len() as u64);
+        let origins = self.query.origins.end;
+        let horizons = self.query.grid.horizons.len() as u64;
         self.query.origins = origins - 1..origins;
         self.read_chunk(build.ctx, build.caller).await?;
         // The last origin knows the most entities.
-        let (entities, mut rows) = (self.chunk.series.len() as u64, 0);
+        let entities = self.chunk.series.len() as u64;
+        let mut rows = 0;
         if entities.saturating_mul(origins * horizons) > ROWS_MAX {
             for sample in 0..SAMPLED_ORIGINS {
                 let origin = origins * (2 * sample + 1) / (2 * SAMPLED_ORIGINS);
@@ -209,7 +211,8 @@ impl GridExamples {
                     .count() as u64;
             }
         }
-        (self.query.origins, self.chunk_origins) = (0..origins, 1);
+        self.query.origins = 0..origins;
+        self.chunk_origins = 1;
         let estimate = rows.saturating_mul(origins) / SAMPLED_ORIGINS;
         if estimate <= ROWS_MAX {
             return Ok(());
@@ -225,11 +228,14 @@ impl GridExamples {
     /// Counts all examples. Every origin is a mark.
     pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
         self.check_size(build).await?;
-        let (mut census, grid) = (Census::default(), self.query.grid.clone());
-        let (mut newest_event, mut last_target) = (Timestamp::MIN, Timestamp::MIN);
+        let mut census = Census::default();
+        let grid = self.query.grid.clone();
+        let mut newest_event = Timestamp::MIN;
+        let mut last_target = Timestamp::MIN;
         while !self.query.origins.is_empty() {
             self.read_chunk(build.ctx, build.caller).await?;
-            let (series, horizons) = (&self.chunk.series, grid.horizons.len());
+            let series = &self.chunk.series;
+            let horizons = grid.horizons.len();
             newest_event = series
                 .iter()
                 .map(|it| it.newest_event)
@@ -281,7 +287,8 @@ impl GridExamples {
 
     /// Replaces the chunk with the next one.
     async fn read_chunk(&mut self, ctx: &Context, caller: &Caller) -> Result<(), Failure> {
-        let (start, horizons) = (self.query.origins.start, self.query.grid.horizons.len());
+        let start = self.query.origins.start;
+        let horizons = self.query.grid.horizons.len();
         let origins = start..self.query.origins.end.min(start + self.chunk_origins);
         self.query.origins.start = origins.end;
         let query = Box::new(GridQuery {
@@ -313,21 +320,23 @@ impl GridExamples {
 
     /// The chunk's next examples, at most `rows`; `None` if it has no more.
     fn take(&mut self, rows: usize) -> Result<Option<RecordBatch>, Failure> {
-        let (grid, chunk) = (&self.query.grid, &mut self.chunk);
-        let (horizons, entities) = (grid.horizons.len(), chunk.series.len());
-        let (mut times, mut columns) = (Vec::new(), vec![Vec::<Value>::new(); self.schema.columns.len()]);
+        let grid = &self.query.grid;
+        let chunk = &mut self.chunk;
+        let horizons = grid.horizons.len();
+        let entities = chunk.series.len();
+        let mut times = Vec::new();
+        let mut columns = vec![Vec::<Value>::new(); self.schema.columns.len()];
         while times.len() < rows.min(BATCH_CELLS_MAX as usize)
             && let Some(cell) = chunk.unread.next()
         {
-            let (index, offset) = (cell / horizons / entities, cell % horizons);
+            let index = cell / horizons / entities;
+            let offset = cell % horizons;
             let series = &chunk.series[cell / horizons % entities];
             let Some(label) = series.cells[index * horizons + offset] else {
                 continue;
             };
-            let (origin, horizon) = (
-                grid.origin(chunk.origins.start + index as u64),
-                grid.horizons[offset],
-            );
+            let origin = grid.origin(chunk.origins.start + index as u64);
+            let horizon = grid.horizons[offset];
             let target_time = grid.target_time(origin, horizon);
             let date = self.has_date.then(|| date_number(target_time));
             let added = [Value::Int64(horizon.into()), Value::Timestamp(target_time)]

@@ -69,7 +69,8 @@ impl Build<'_> {
 
     /// The log index at which a group shows the pinned state, also if it was split off later.
     pub(super) fn log_index(self, group: GroupId) -> u64 {
-        let (catalog, indexes) = (self.ctx.control.current(), &self.inputs.pinned.log_indexes);
+        let catalog = self.ctx.control.current();
+        let indexes = &self.inputs.pinned.log_indexes;
         catalog.slots.position(indexes, group).unwrap_or(0)
     }
 
@@ -77,10 +78,8 @@ impl Build<'_> {
     pub(super) async fn query(self, group: GroupId, query: Query) -> Result<Reply, Failure> {
         // A revocation also stops a running build.
         self.ctx.control.current().check_plan_shared(&self.inputs.plan)?;
-        let (step, bounds) = (
-            with_step_deadline(self.caller),
-            Bounds::through(self.log_index(group)),
-        );
+        let step = with_step_deadline(self.caller);
+        let bounds = Bounds::through(self.log_index(group));
         Ok(group::run_query(self.ctx, &step, group, bounds, query).await?.0)
     }
 }

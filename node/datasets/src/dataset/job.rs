@@ -83,7 +83,8 @@ pub fn submit<'a>(
             id: id.clone(),
             spec: JobSpec::for_build(build),
         };
-        let (caller, group) = (&with_step_deadline(caller), ctx.groups.group_of_name(&id));
+        let caller = &with_step_deadline(caller);
+        let group = ctx.groups.group_of_name(&id);
         match ctx.groups.propose_unique(caller, group, command).await {
             // Another attempt of this request may have submitted the job in the meantime.
             Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => wake_coordinator(ctx, &id),
@@ -124,8 +125,10 @@ pub async fn wait(
 
 /// Reads a job whenever its group changes, until it has ended.
 async fn until_ended(ctx: &Context, id: &str, progress: &(impl Fn(u64, u64) + Sync)) -> Result<Job, Failure> {
-    let (group, started) = (ctx.groups.group_of_name(id), Instant::now());
-    let (mut read_at, mut reported) = (started, None);
+    let group = ctx.groups.group_of_name(id);
+    let started = Instant::now();
+    let mut read_at = started;
+    let mut reported = None;
     loop {
         let mut applied = ctx.groups.applied(group);
         if let Some(applied) = &mut applied {
@@ -173,7 +176,8 @@ fn finished_rows(job: &Job) -> Result<(u64, u64), Failure> {
 }
 
 async fn find(ctx: &Context, caller: &Caller, id: &str) -> Result<Option<Job>, Failure> {
-    let (group, key) = (ctx.groups.group_of_name(id), Key::Job(id.to_owned()));
+    let group = ctx.groups.group_of_name(id);
+    let key = Key::Job(id.to_owned());
     match ctx
         .groups
         .get(caller, group, key, Consistency::Linearizable)

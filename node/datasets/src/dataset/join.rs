@@ -95,7 +95,8 @@ impl Stage<'_> {
     /// The position of a view and one bucket for each slice, at least once for each view.
     async fn read(&self) -> Result<Vec<(usize, Vec<Bucket>)>, Failure> {
         let ranges = Arc::new(self.key_ranges().await?);
-        let (spool, count) = (Spool::new(self.build), self.slices.len());
+        let spool = Spool::new(self.build);
+        let count = self.slices.len();
         let mut producers = Vec::new();
         for step in 0..CONCURRENT_STEPS {
             let slices = count * step / CONCURRENT_STEPS..count * (step + 1) / CONCURRENT_STEPS;
@@ -103,7 +104,8 @@ impl Stage<'_> {
         }
         let mut shuffled = try_join_all(producers).await?;
         drop(spool);
-        let (spool, mut reads) = (Spool::new(self.build), Vec::new());
+        let spool = Spool::new(self.build);
+        let mut reads = Vec::new();
         for (index, view) in self.views.iter().enumerate() {
             let buckets = shuffle::merge(shuffled.iter_mut().map(|views| std::mem::take(&mut views[index])));
             for bucket in buckets {
@@ -131,7 +133,8 @@ impl Stage<'_> {
         let row_memory = COPIES * (keys.unwrap_or(0) as u64 + 1) * VALUE_BYTES + INDEX_BYTES;
         let range_rows = (self.range_memory() / row_memory * 2 / 3) as usize;
         let rows: usize = self.slices.iter().map(|slice| slice.examples.rows).sum();
-        let (spacing, mut before) = ((range_rows / SAMPLES_PER_RANGE).max(1), 0_usize);
+        let spacing = (range_rows / SAMPLES_PER_RANGE).max(1);
+        let mut before = 0_usize;
         let mut samples: Vec<Vec<Vec<KeyPart>>> = vec![Vec::new(); self.views.len()];
         let sampled_slices = if rows > range_rows { self.slices.len() } else { 0 };
         for index in 0..sampled_slices {
@@ -161,7 +164,8 @@ impl Stage<'_> {
         spool: &Spool,
     ) -> Result<Vec<Vec<Bucket>>, Failure> {
         let ctx = self.build.ctx;
-        let (buffer, mut shuffles) = (buffer_bytes(ctx) / self.views.len() as u64, Vec::new());
+        let buffer = buffer_bytes(ctx) / self.views.len() as u64;
+        let mut shuffles = Vec::new();
         for view in ranges.iter() {
             shuffles.push(Shuffle::new(ctx, spool, self.memory, view.count(), buffer));
         }
@@ -199,9 +203,13 @@ impl Stage<'_> {
         index: usize,
         work: impl FnOnce(Vec<ArrayRef>, Vec<Keys>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let (slice, inputs) = (self.slices[index].clone(), self.build.inputs);
-        let (plan, pinned_at) = (Arc::clone(&inputs.plan), inputs.pinned.pinned_at);
-        let (schema, views, bytes) = (self.schema.clone(), self.views.clone(), slice.bytes());
+        let slice = self.slices[index].clone();
+        let inputs = self.build.inputs;
+        let plan = Arc::clone(&inputs.plan);
+        let pinned_at = inputs.pinned.pinned_at;
+        let schema = self.schema.clone();
+        let views = self.views.clone();
+        let bytes = slice.bytes();
         let arrival = self
             .build
             .spec
@@ -239,7 +247,8 @@ impl Stage<'_> {
         keys: Bucket,
         spool: &Spool,
     ) -> Result<(usize, Vec<Bucket>), Failure> {
-        let (ctx, view) = (self.build.ctx, &self.build.inputs.plan.views[position]);
+        let ctx = self.build.ctx;
+        let view = &self.build.inputs.plan.views[position];
         let bytes: u64 = keys.iter().map(grouping_memory).sum();
         self.memory.charge(bytes)?;
         loop {
@@ -268,8 +277,10 @@ impl Stage<'_> {
         catalog: Arc<ControlState>,
         shuffle: &mut Shuffle<'_>,
     ) -> Result<(), Failure> {
-        let (ctx, plan) = (self.build.ctx, &self.build.inputs.plan);
-        let (owned, key_types) = (view.clone(), self.key_types(view)?);
+        let ctx = self.build.ctx;
+        let plan = &self.build.inputs.plan;
+        let owned = view.clone();
+        let key_types = self.key_types(view)?;
         let route = move || group(owned, keys, key_types, &catalog.slots);
         let (grouping, addresses, earliest) = ctx.compute.run(route).await?;
         let earliest = ReadTimes {
@@ -277,17 +288,13 @@ impl Stage<'_> {
             cutoff: self.build.inputs.pinned.cutoff,
         };
         retention::check(plan, &earliest, 0..1, ctx.clock.now())?;
-        let (grouping, data_types) = (
-            Arc::new(grouping),
-            &plan.data_types[view.first..view.first + view.sources.len()],
-        );
+        let grouping = Arc::new(grouping);
+        let data_types = &plan.data_types[view.first..view.first + view.sources.len()];
         let mut chunks = grouping.chunks(CHUNK_VALUES_MAX.div_ceil(data_types.len()));
         let concurrency = ctx.compute.slots().clamp(2, CONCURRENT_CHUNKS_MAX);
         while !chunks.is_empty() {
-            let (mut reads, wave) = (
-                Vec::new(),
-                chunks.split_off(chunks.len().saturating_sub(concurrency)),
-            );
+            let mut reads = Vec::new();
+            let wave = chunks.split_off(chunks.len().saturating_sub(concurrency));
             for chunk in wave {
                 reads.push(read_chunk(self.build, &grouping, data_types, chunk));
             }
@@ -309,7 +316,8 @@ impl Stage<'_> {
 
     /// The types of the columns from [`key_columns`].
     fn key_types(&self, view: &ViewPlan) -> Result<Vec<DataType>, Failure> {
-        let (plan, mut types) = (&self.build.inputs.plan, Vec::with_capacity(view.keys.len()));
+        let plan = &self.build.inputs.plan;
+        let mut types = Vec::with_capacity(view.keys.len());
         for key in &view.keys {
             let is_feature = self.slices[0].values.keys().any(|earlier| {
                 let earlier = &plan.views[*earlier];
@@ -328,7 +336,8 @@ fn grouping_memory(keys: &SpooledBatch) -> u64 {
 
 /// Splits a key range that is too large to group at once, as that of a hot key is, into consecutive batches.
 fn split(range: Bucket, memory_max: u64) -> Vec<Bucket> {
-    let (mut buckets, mut memory) = (Vec::<Bucket>::new(), 0);
+    let mut buckets = Vec::<Bucket>::new();
+    let mut memory = 0;
     for keys in range {
         let needed = grouping_memory(&keys);
         memory += needed;
@@ -351,7 +360,8 @@ fn group(
     slots: &SlotTable,
 ) -> Result<(Grouping, Vec<u64>, Timestamp), Failure> {
     let all = load_all(keys)?;
-    let (at, addresses) = (all.column(key_types.len()), all.column(all.num_columns() - 1));
+    let at = all.column(key_types.len());
+    let addresses = all.column(all.num_columns() - 1);
     let arrivals = (all.num_columns() > key_types.len() + 2).then(|| all.column(key_types.len() + 1));
     let keys: Keys = all.columns().iter().cloned().zip(key_types).collect();
     let (mut grouping, order) = Grouping::new(view, &keys, Arc::clone(at), slots)?;
@@ -401,7 +411,9 @@ async fn read_chunk(
     data_types: &[DataType],
     chunk: Chunk,
 ) -> Result<(Chunk, Option<RecordBatch>), Failure> {
-    let (grouping, rows, cutoff) = (Arc::clone(grouping), chunk.1.clone(), build.inputs.pinned.cutoff);
+    let grouping = Arc::clone(grouping);
+    let rows = chunk.1.clone();
+    let cutoff = build.inputs.pinned.cutoff;
     let read = build.ctx.compute.run(move || grouping.read(rows, cutoff)).await;
     let values = query(build, chunk.0, read, data_types).await?;
     Ok((chunk, values))

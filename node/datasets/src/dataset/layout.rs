@@ -193,7 +193,8 @@ impl Layout {
                 |position: &usize| arrays::values(&features[*position], self.plan.data_types[*position]);
             let inputs: Vec<Vec<Value>> = computed.positions.iter().map(input).collect::<Result<_, _>>()?;
             let inputs: Vec<&[Value]> = inputs.iter().map(Vec::as_slice).collect();
-            let (formula, times) = (&computed.formula, arrays::micros(joined.column(0)));
+            let formula = &computed.formula;
+            let times = arrays::micros(joined.column(0));
             let value = |(row, at): (usize, &i64)| formula.compute(&inputs, row, Timestamp::from_micros(*at));
             let values: Vec<Value> = times.iter().enumerate().map(value).collect();
             features.push(arrow_array(&formula.name, formula.data_type, &values)?);

@@ -47,7 +47,8 @@ pub(super) struct BuildMemory {
 impl BuildMemory {
     /// Waits for the memory of a run. This is the first step, because a request that waits for memory must not hold any.
     pub(super) async fn reserve(build: Build<'_>, parts: &[DatasetPart]) -> Result<Self, Failure> {
-        let (budget, step) = (&build.ctx.memory.requests, with_step_deadline(build.caller));
+        let budget = &build.ctx.memory.requests;
+        let step = with_step_deadline(build.caller);
         let assumed = (build.inputs.plan.names.len() + OTHER_COLUMNS) as u64 * VALUE_BYTES;
         let estimate = |part: &DatasetPart| {
             let row_memory = COPIES * part.row_bytes.unwrap_or(assumed) + INDEX_BYTES;

@@ -80,7 +80,8 @@ async fn by_cause(
 /// Reads chunks from the end of a Parquet file until its metadata is complete.
 async fn footer(ctx: &Context, file: &Artifact) -> Result<ParquetMetaData, Failure> {
     let failed = |error| Failure::internal("reading a dataset", error);
-    let (mut reader, mut tail) = (ParquetMetaDataReader::new(), bytes::Bytes::new());
+    let mut reader = ParquetMetaDataReader::new();
+    let mut tail = bytes::Bytes::new();
     for digest in file.chunks.iter().rev() {
         tail = [ctx.artifacts.chunk(*digest).await?, tail].concat().into();
         match reader.try_parse_sized(&tail, file.bytes) {

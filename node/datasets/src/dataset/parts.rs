@@ -104,7 +104,8 @@ fn probe(census: &Census) -> DatasetPart {
 
 /// Parts of about equal size. `part_rows` is the limit that the user requested, if any.
 fn split(census: &Census, row_bytes: u64, part_rows: Option<u64>) -> Vec<DatasetPart> {
-    let (total, whole) = (census.rows, whole(census, Some(row_bytes)));
+    let total = census.rows;
+    let whole = whole(census, Some(row_bytes));
     let bytes = total.saturating_mul(row_bytes);
     if total <= part_rows.unwrap_or(WHOLE_ROWS_MAX) && bytes <= WHOLE_BYTES_MAX {
         return vec![whole];

@@ -16,7 +16,8 @@ impl Prefix {
 
     /// The prefix of each row. That of a null is arbitrary.
     pub(super) fn of_each(strings: &StringArray) -> impl Iterator<Item = Self> {
-        let (bytes, bounds) = (strings.value_data(), strings.value_offsets().windows(2));
+        let bytes = strings.value_data();
+        let bounds = strings.value_offsets().windows(2);
         bounds.map(move |it| Self::new(&bytes[it[0] as usize..], (it[1] - it[0]) as usize))
     }
 

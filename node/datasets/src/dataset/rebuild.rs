@@ -37,7 +37,8 @@ pub async fn verify(
 
 /// Whether a rebuild has all rows of a version in order. It may have more, because an erasure can leave examples in the spine.
 async fn reproduces_rows(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<bool, Failure> {
-    let (caller, mut spec) = (&with_step_deadline(caller), dataset.spec.clone());
+    let caller = &with_step_deadline(caller);
+    let mut spec = dataset.spec.clone();
     if matches!(spec.spine, Spine::File { .. }) {
         // A file is sampled by row number, and the numbers have changed.
         spec.sampling = None;
@@ -73,7 +74,8 @@ pub async fn for_model(
     dataset: &DatasetManifest,
     model: &VersionSpec,
 ) -> Result<DatasetManifest, Failure> {
-    let (caller, catalog) = (&with_step_deadline(caller), ctx.control.current());
+    let caller = &with_step_deadline(caller);
+    let catalog = ctx.control.current();
     let Some(service) = model
         .pinned_service()
         .filter(|it| it.name == dataset.spec.service)
@@ -86,10 +88,8 @@ pub async fn for_model(
         return Ok(dataset.clone());
     }
     let mut inputs = recorded_inputs(ctx, caller, dataset, dataset.pinned_service()).await?;
-    (inputs.plan, inputs.pinned.service_revision) = (
-        Arc::new(ServicePlan::from_catalog(&catalog, service)?),
-        service.revision,
-    );
+    inputs.plan = Arc::new(ServicePlan::from_catalog(&catalog, service)?);
+    inputs.pinned.service_revision = service.revision;
     catalog.check_plan_shared(&inputs.plan)?;
     inputs.plan.check_available(&model.signature)?;
     let groups = inputs.plan.views.iter().flat_map(|read| read.view.span.roots());
@@ -174,11 +174,11 @@ async fn store(
     inputs: &BuildInputs,
     plan: &DatasetPlan,
 ) -> Result<(Output, BuildSummary), Failure> {
-    let (name, group) = (
-        format!("{}.parquet", spec.name),
-        ctx.groups.group_of_name(&spec.name),
-    );
-    let (mut files, mut columns, mut partitions) = (Vec::new(), Vec::new(), Vec::new());
+    let name = format!("{}.parquet", spec.name);
+    let group = ctx.groups.group_of_name(&spec.name);
+    let mut files = Vec::new();
+    let mut columns = Vec::new();
+    let mut partitions = Vec::new();
     let build = Build {
         ctx,
         caller,
@@ -261,7 +261,8 @@ mod tests {
         let [old, new] = [1, 2].map(GroupId::new);
         let pinned = BTreeMap::from([(old, 7)]);
         let added = |spine: &Spine| groups_to_pin(spine, &pinned, [old, new].into_iter());
-        let (from, until) = (Timestamp::MIN, Timestamp::MAX);
+        let from = Timestamp::MIN;
+        let until = Timestamp::MAX;
         let served = Spine::Served {
             deployment: "fraud".to_owned(),
             from,

@@ -150,7 +150,8 @@ pub async fn is_erased_since(
                 .get_many(caller, *group, keys.clone(), Consistency::Linearizable),
         );
     }
-    let (mut is_erased, mut is_reached) = (false, false);
+    let mut is_erased = false;
+    let mut is_reached = false;
     for (records, index) in try_join_all(reads).await?.into_iter().zip(log_indexes.values()) {
         for record in records.into_iter().flatten() {
             match record {

@@ -68,12 +68,15 @@ pub fn without_rows<'a>(
     removal: Removal,
 ) -> BoxFuture<'a, Result<DatasetManifest, Failure>> {
     Box::pin(async move {
-        let (group, mut next) = (ctx.groups.group_of_name(&dataset.spec.name), dataset.clone());
+        let group = ctx.groups.group_of_name(&dataset.spec.name);
+        let mut next = dataset.clone();
         next.files.exports.clear();
         if let Some(mask) = &removal.examples {
             let (output, partitions) = copy_examples(ctx, caller, dataset, group, mask).await?;
-            (next.rows, next.partitions) = (output.rows, partitions);
-            (next.content, next.files) = (output.artifact.digest, OutputFiles::new(output.parts));
+            next.rows = output.rows;
+            next.partitions = partitions;
+            next.content = output.artifact.digest;
+            next.files = OutputFiles::new(output.parts);
             next.artifact = output.artifact;
         }
         if let (Some(mask), Spine::File { artifact, .. }) = (&removal.spine, &mut next.spec.spine) {
@@ -125,7 +128,8 @@ async fn copy_examples(
         };
         return Ok((output, partitions));
     }
-    let (mut files, mut partitions) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut partitions = Vec::new();
     for part in &dataset.files.parts {
         let writer = DatasetWriter::for_part(steps.schema())?;
         let mut upload = Upload::for_group(ctx.artifacts.clone(), name, group);
@@ -148,7 +152,8 @@ async fn copy(
     mut writer: DatasetWriter,
     upload: &mut Upload,
 ) -> Result<(Steps, Vec<u64>), Failure> {
-    let (mut read, mut sizes) = (0, Vec::new());
+    let mut read = 0;
+    let mut sizes = Vec::new();
     while read < rows {
         let mask = Arc::clone(mask);
         let step = move || {
@@ -193,7 +198,8 @@ fn is_subsequence(
     mut all: impl Iterator<Item = Result<RecordBatch, BoxError>>,
 ) -> Result<bool, BoxError> {
     // The rows are compared in runs, whose length doubles after a match and halves after a difference.
-    let (mut offered, mut run): (Option<RecordBatch>, usize) = (None, 1);
+    let mut offered: Option<RecordBatch> = None;
+    let mut run: usize = 1;
     let after = |batch: &RecordBatch, rows: usize| batch.slice(rows, batch.num_rows() - rows);
     for batch in wanted {
         let mut batch = batch?;
@@ -209,7 +215,8 @@ fn is_subsequence(
             let first = |column: &ArrayRef| column.slice(0, rows).to_data();
             let mut pairs = batch.columns().iter().zip(other.columns());
             if pairs.all(|(one, other)| first(one) == first(other)) {
-                (batch, offered) = (after(&batch, rows), Some(after(&other, rows)));
+                batch = after(&batch, rows);
+                offered = Some(after(&other, rows));
                 run = 2 * rows.max(1);
             } else {
                 offered = Some(after(&other, usize::from(rows == 1)));

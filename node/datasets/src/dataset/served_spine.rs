@@ -118,7 +118,8 @@ impl ServedSpine {
 
     /// Reads the whole log to count the examples and to determine the label's type.
     pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
-        let (mut census, spacing) = (Census::default(), build.mark_spacing(MARK_SPACING));
+        let mut census = Census::default();
+        let spacing = build.mark_spacing(MARK_SPACING);
         let mut shares: Option<(f64, f64)> = None;
         let mut gaps: BTreeMap<Gap, BTreeSet<usize>> = BTreeMap::new();
         while let Some((batch, origins)) = self.read(build).await? {
@@ -187,14 +188,12 @@ impl ServedSpine {
         let verb = if names.len() == 1 { "is" } else { "are" };
         let can_recompute =
             !build.spec.recompute && build.inputs.pinned.follows(ClusterFeature::Fingerprints);
-        let (names, hint) = (
-            names.join("`, `"),
-            if can_recompute {
-                " (set `recompute` in the spine to compute the values)"
-            } else {
-                ""
-            },
-        );
+        let names = names.join("`, `");
+        let hint = if can_recompute {
+            " (set `recompute` in the spine to compute the values)"
+        } else {
+            ""
+        };
         match gap {
             Gap::Redefined => {
                 format!("`{names}` {verb} null in examples that were served with another definition{hint}")

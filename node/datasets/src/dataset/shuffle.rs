@@ -86,7 +86,8 @@ impl<'a> Shuffle<'a> {
         }
         let batches = std::mem::take(&mut self.batches);
         let targets = std::mem::take(&mut self.targets);
-        let (spool, mut buckets) = (self.spool.clone(), std::mem::take(&mut self.buckets));
+        let spool = self.spool.clone();
+        let mut buckets = std::mem::take(&mut self.buckets);
         let scatter = move || -> Result<_, Failure> {
             let all = concat_batches(&batches[0].schema(), &batches).map_err(arrays::failed)?;
             drop(batches);

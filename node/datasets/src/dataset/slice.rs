@@ -101,7 +101,8 @@ fn restore_order(
     rows: usize,
 ) -> Result<Vec<ArrayRef>, Failure> {
     let found: usize = batches.iter().map(RecordBatch::num_rows).sum();
-    let (mut positions, mut position) = (vec![found as u32; rows], 0);
+    let mut positions = vec![found as u32; rows];
+    let mut position = 0;
     let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); data_types.len()];
     for batch in batches {
         let examples = batch.column(data_types.len()).as_primitive::<UInt32Type>();

@@ -67,7 +67,8 @@ impl Spool {
 
     /// Stores a batch. Blocks, and fails with a transient error if the disk is full.
     pub(super) fn put(&self, batch: RecordBatch) -> Result<SpooledBatch, Failure> {
-        let (rows, bytes) = (batch.num_rows(), arrays::bytes(batch.columns()));
+        let rows = batch.num_rows();
+        let bytes = arrays::bytes(batch.columns());
         let location = match self.reserve(batch.get_array_memory_size() as u64) {
             Some(lease) => Location::Memory(Arc::new((batch, lease))),
             None => {
@@ -108,10 +109,12 @@ impl Spool {
                 (Arc::new(file), 0)
             }
         };
-        let (length, (volume, _)) = (offset + bytes, self.ctx.disks.local());
+        let length = offset + bytes;
+        let (volume, _) = self.ctx.disks.local();
         let is_measured = volume.bytes > 0;
         if is_measured && length > volume.free {
-            let (length, free) = (ByteCount(length), ByteCount(volume.free));
+            let length = ByteCount(length);
+            let free = ByteCount(volume.free);
             let reason = format!("a temporary file has reached {length}, and only {free} are free");
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
@@ -127,7 +130,8 @@ impl SpooledBatch {
             Location::Memory(held) => return Ok(held.0.clone()),
             Location::File(file, offset, length) => (file, *offset, *length),
         };
-        let (what, mut encoded) = ("reading a temporary file of a build", vec![0; length]);
+        let what = "reading a temporary file of a build";
+        let mut encoded = vec![0; length];
         file.read_at(offset, &mut encoded)
             .map_err(|error| Failure::internal(what, error))?;
         let mut reader = StreamReader::try_new(&encoded[..], None).map_err(arrays::failed)?;

@@ -21,7 +21,8 @@ pub async fn up_to_date(
     caller: &Caller,
     spec: &DatasetSpec,
 ) -> Result<Option<DatasetManifest>, Failure> {
-    let (versions, catalog) = (super::list(ctx, caller, &spec.name).await?, ctx.control.current());
+    let versions = super::list(ctx, caller, &spec.name).await?;
+    let catalog = ctx.control.current();
     let has_pipeline = catalog
         .pipelines
         .values()
@@ -112,7 +113,8 @@ pub async fn row_warnings(
     };
     let counts = counts?;
     let warnings = views.iter().filter_map(|view| {
-        let (name, rows) = (&view.definition.name, counts.get(&view.id)?);
+        let name = &view.definition.name;
+        let rows = counts.get(&view.id)?;
         Some(format!(
             "view `{name}` has new or changed rows ({rows}) since {label} was built; {REBUILD}"
         ))

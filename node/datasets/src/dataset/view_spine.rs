@@ -174,10 +174,8 @@ impl ViewSpine {
             if census.rows >= sampled_rows {
                 pages = self.count(build, census.rows / MARKS, u64::MAX).await?;
             }
-            let (sample, rows): (Vec<_>, _) = (
-                pages.into_iter().flat_map(|page| page.positions).collect(),
-                census.rows,
-            );
+            let sample: Vec<_> = pages.into_iter().flat_map(|page| page.positions).collect();
+            let rows = census.rows;
             census.marks = build.ctx.compute.run(move || marks(sample, rows)).await;
         }
         Ok(census)
@@ -190,9 +188,11 @@ impl ViewSpine {
         spacing: u64,
         sampled_rows: u64,
     ) -> Result<Vec<ExamplePage>, Failure> {
-        let (counted, mut scans) = (AtomicU64::new(0), Vec::new());
+        let counted = AtomicU64::new(0);
+        let mut scans = Vec::new();
         for pinned in &self.groups {
-            let (mut scan, counted) = (GroupScan::new(build, *pinned, self.query.clone()), &counted);
+            let mut scan = GroupScan::new(build, *pinned, self.query.clone());
+            let counted = &counted;
             scans.push(async move {
                 let mut pages = Vec::new();
                 loop {
@@ -205,7 +205,8 @@ impl ViewSpine {
                         return Ok::<_, Failure>(pages);
                     };
                     counted.fetch_add(page.count, atomic::Ordering::Relaxed);
-                    (page.rows, page.ranges) = (None, Vec::new());
+                    page.rows = None;
+                    page.ranges = Vec::new();
                     pages.push(page);
                 }
             });
@@ -224,11 +225,14 @@ impl ViewSpine {
         parts: &[DatasetPart],
         memory: &BuildMemory,
     ) -> Result<Vec<Vec<Bucket>>, Failure> {
-        let (query, spool, mut scans) = (self.query_for(parts), Spool::new(build), Vec::new());
+        let query = self.query_for(parts);
+        let spool = Spool::new(build);
+        let mut scans = Vec::new();
         for pinned in &self.groups {
             // A group and its later children share one shuffle, so that an entity's ties keep their order across a split.
             let mut scan = GroupScan::new(build, *pinned, query.clone());
-            let (ranges, buffer) = (query.splits.len() + 1, buffer_bytes(build.ctx) / COPIES);
+            let ranges = query.splits.len() + 1;
+            let buffer = buffer_bytes(build.ctx) / COPIES;
             let mut shuffle = Shuffle::new(build.ctx, &spool, memory, ranges, buffer);
             scans.push(async move {
                 while let Some(page) = scan.next(build, ExampleOutput::Rows).await? {
@@ -243,7 +247,8 @@ impl ViewSpine {
             .buffered(CONCURRENT_GROUPS)
             .try_collect()
             .await?;
-        let (mut ranges, mut by_part) = (shuffle::merge(found).into_iter(), Vec::new());
+        let mut ranges = shuffle::merge(found).into_iter();
+        let mut by_part = Vec::new();
         for part in parts {
             by_part.push(
                 ranges
@@ -265,7 +270,8 @@ impl ViewSpine {
         };
         let mut ends: Vec<Option<ViewPosition>> = later.map(position).collect();
         let mut query = self.query.clone();
-        (query.start, query.end) = (first.and_then(position), ends.pop().flatten());
+        query.start = first.and_then(position);
+        query.end = ends.pop().flatten();
         query.splits = ends.into_iter().flatten().collect();
         if let Some(start) = &query.start {
             query.page.from = start.at;
@@ -291,7 +297,8 @@ impl ViewSpine {
                 return Ok(None);
             };
             if !range.is_empty() {
-                let (bytes, keys) = (total_bytes(&range), self.schema.keys.len());
+                let bytes = total_bytes(&range);
+                let keys = self.schema.keys.len();
                 memory.charge(COPIES * bytes)?;
                 let load = move || load_all(range).map(|all| (sort(&all, keys), all));
                 let (order, all) = build.ctx.compute.run(load).await?;
@@ -358,7 +365,9 @@ fn marks(mut sample: Vec<ViewPosition>, rows: u64) -> Vec<(SpinePosition, u64)> 
     let mark = |index: usize| {
         let mut position = sample[index].clone();
         if sample[index - 1].at < position.at {
-            (position.entity, position.event_time, position.tie) = (EntityKey(Vec::new()), Timestamp::MIN, 0);
+            position.entity = EntityKey(Vec::new());
+            position.event_time = Timestamp::MIN;
+            position.tie = 0;
         }
         (
             SpinePosition::View(position),
@@ -385,7 +394,8 @@ fn sort(all: &RecordBatch, keys: usize) -> UInt32Array {
     }
     for tied in order.chunk_by_mut(|one, other| one.0 == other.0 && prefix(one) == prefix(other)) {
         tied.sort_unstable_by(|one, other| {
-            let (one, other) = (one.1 as usize, other.1 as usize);
+            let one = one.1 as usize;
+            let other = other.1 as usize;
             let mut parts = all.columns()[1..=keys]
                 .iter()
                 .map(|key| compare_keys(key, one, other));
@@ -453,7 +463,8 @@ fn required_columns<'a>(
                 .iter()
                 .map(|column| column.name.as_str())
                 .collect();
-            let (view, known) = (&view.definition.name, quoted(&known));
+            let view = &view.definition.name;
+            let known = quoted(&known);
             let user = if keep.iter().any(|it| it == name) { "`keep`" } else { "the service or the label" };
             let reason = format!(
                 "view `{view}` has no column `{name}`, which {user} needs; known: {known}. If it was renamed, apply the dataset \

@@ -90,10 +90,8 @@ impl LoadedBuild {
                 spec,
                 inputs: &self.inputs,
             };
-            let (shared, parts) = (
-                self.shared_run(ctx, &run),
-                &parts[run.start as usize..run.end as usize],
-            );
+            let shared = self.shared_run(ctx, &run);
+            let parts = &parts[run.start as usize..run.end as usize];
             let prepare = move || async move {
                 let slot = Arc::clone(slots).acquire_owned().await;
                 let slot = slot.expect("the semaphore is never closed");
@@ -106,10 +104,8 @@ impl LoadedBuild {
                 .await
                 .expect("the semaphore is never closed");
             ctx.compute.run(|| fail::fail_point!("build::part")).await;
-            let (name, group) = (
-                format!("{}.parquet", spec.name),
-                ctx.groups.group_of_name(&spec.name),
-            );
+            let name = format!("{}.parquet", spec.name);
+            let group = ctx.groups.group_of_name(&spec.name);
             let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
             prepared
                 .write(build, (number - run.start) as usize, &mut upload, &|_| {})
@@ -142,16 +138,16 @@ pub fn register<'a>(
     checkpoint: &'a mut BatchCheckpoint,
 ) -> BoxFuture<'a, Result<u64, Failure>> {
     Box::pin(async move {
-        let (name, pinned) = (build.spec.name.as_str(), &build.pinned);
-        let (file_name, group) = (format!("{name}.parquet"), ctx.groups.group_of_name(name));
+        let name = build.spec.name.as_str();
+        let pinned = &build.pinned;
+        let file_name = format!("{name}.parquet");
+        let group = ctx.groups.group_of_name(name);
         let output = assemble(ctx, group, &file_name, checkpoint.files()).await?;
         if output.rows != build.rows {
             return Err(assembly::examples_vanished());
         }
-        let (built, leftovers) = (
-            summary(ctx, &output.artifact).await?,
-            checkpoint.leftovers(&output.artifact),
-        );
+        let built = summary(ctx, &output.artifact).await?;
+        let leftovers = checkpoint.leftovers(&output.artifact);
         let mut manifest = registration::manifest(&build.spec, pinned, output.artifact, built);
         manifest.files = OutputFiles::new(output.parts);
         let command = Command::RegisterBuild(Box::new(RegisterBuild {

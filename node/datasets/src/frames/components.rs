@@ -31,7 +31,8 @@ impl Components {
 
     /// Appends an array of lists of numbers. Rejects a list of another length.
     pub(super) fn add(&mut self, array: &ArrayRef) -> Result<(), Failure> {
-        let (name, data_type) = (&self.name, DataType::Vector(self.dimension));
+        let name = &self.name;
+        let data_type = DataType::Vector(self.dimension);
         let invalid = |found: String| {
             let reason = format!("column `{name}` must be {data_type} and has {found}");
             Failure::invalid("dataset", reason)

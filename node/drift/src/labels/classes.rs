@@ -128,7 +128,8 @@ fn submitted(
     own: Option<&Classes>,
     served: &[Classes],
 ) -> Result<SubmittedLabel, Failure> {
-    let (id, name) = (&label.id, &label.class_name);
+    let id = &label.id;
+    let name = &label.class_name;
     let known = || own.into_iter().chain(served);
     let invalid = |reason: String| Failure::invalid("labels", format!("the label of `{id}` is {reason}"));
     let (number, class) = if !name.is_empty() {
@@ -185,7 +186,8 @@ mod tests {
 
     #[test]
     fn class_name_is_numbered_by_the_version_that_made_the_prediction() {
-        let (old, served) = (classes(&["b", "c", "d"]), [classes(&["a", "b", "c"])]);
+        let old = classes(&["b", "c", "d"]);
+        let served = [classes(&["a", "b", "c"])];
         let named = |number, name: &str| Ok((number, Some(name.to_owned())));
         assert_eq!(check((0.0, "b"), Some(&old), &served), named(0.0, "b"));
         assert_eq!(check((0.0, "b"), None, &served), named(1.0, "b"));
@@ -198,7 +200,8 @@ mod tests {
     #[test]
     fn number_must_be_a_class_of_a_binary_model() {
         let plain = |output| Classes::new(Arc::new(ModelTask::plain(output)));
-        let (unnamed, signed) = ([plain(Output::Probability)], [classes(&["-1", "1"])]);
+        let unnamed = [plain(Output::Probability)];
+        let signed = [classes(&["-1", "1"])];
         for label in [-2.0, 0.5, 2.0] {
             let error = check((label, ""), None, &unnamed).unwrap_err();
             assert!(error.contains(&format!("`p1` is {label},")), "{error}");

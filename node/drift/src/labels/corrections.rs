@@ -88,7 +88,8 @@ async fn misplaced(
     batch: &LabelBatch,
     records: Vec<Option<PredictionRecord>>,
 ) -> Result<Candidates, Failure> {
-    let (mut missing, mut keys) = (Candidates::new(), Vec::new());
+    let mut missing = Candidates::new();
+    let mut keys = Vec::new();
     for (label, record) in batch.labels.iter().zip(records) {
         let id = label.id.clone();
         match record {

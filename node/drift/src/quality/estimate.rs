@@ -99,7 +99,8 @@ impl CalibrationSources {
                 outside its training period and without a broken input"
             )));
         }
-        let (fitted, labels) = (Calibrator::fit(labeled), labeled.rows());
+        let fitted = Calibrator::fit(labeled);
+        let labels = labeled.rows();
         let calibration = fitted.map(|calibrator| Calibration {
             calibrator,
             source,
@@ -119,7 +120,8 @@ impl Estimator {
                 Err("predictions of the window have expired from the log".to_owned())
             }
             Ok(calibration) => {
-                (basis.source, basis.labels) = (calibration.source.to_owned(), calibration.labels);
+                basis.source = calibration.source.to_owned();
+                basis.labels = calibration.labels;
                 let (entities, times) = Origin::columns(rows.origins.iter().copied().map(Some));
                 calibration
                     .calibrator

@@ -58,7 +58,8 @@ impl LabeledDays {
         plan: &Plan,
         state: &LogState,
     ) -> Result<Self, Failure> {
-        let (daily, mut days) = (plan.daily(), Vec::new());
+        let daily = plan.daily();
+        let mut days = Vec::new();
         if plan.estimates {
             let has_defaults = plan.rule.default_label().is_some();
             for day in state.spans(context, caller, &daily).await? {
@@ -83,7 +84,8 @@ impl LabeledDays {
         freshness: Freshness,
     ) -> Result<Vec<Arc<LabeledDay>>, Failure> {
         let end = self.days.partition_point(|(day, _)| day.end <= span.start);
-        let (mut found, mut labels) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut labels = 0;
         for index in (end.saturating_sub(SEARCHED_DAYS_MAX)..end).rev() {
             let day = match self.days[index].clone() {
                 (_, Some(day)) => day,
@@ -139,7 +141,8 @@ async fn read(
     if let Some(failure) = rows.task_failure.take() {
         return Err(failure);
     }
-    let (valid_until, is_empty) = (rows.valid_until, rows.windows.is_empty());
+    let valid_until = rows.valid_until;
+    let is_empty = rows.windows.is_empty();
     let versions = context.compute.run(move || complete_versions(&rows)).await;
     let bytes: usize = versions.values().map(LabeledScores::memory_bytes).sum();
     let mut hasher = DefaultHasher::new();

@@ -36,7 +36,8 @@ pub(super) fn windows(
     span: &SpanRows,
     sources: Option<&CalibrationSources>,
 ) -> Vec<v1::Performance> {
-    let (mut results, mut estimators) = (Vec::new(), BTreeMap::new());
+    let mut results = Vec::new();
+    let mut estimators = BTreeMap::new();
     for ((start, version), rows) in &span.windows {
         let task = span.tasks.get(version).and_then(Option::as_deref);
         let mut result = window(plan, *start, version, rows, task);
@@ -123,7 +124,9 @@ impl<'a> Evaluator<'a> {
     }
 
     fn summary(&self, rows: &[&LabeledRow], predictions: u64) -> v1::QualitySummary {
-        let (mut labels, mut scores, mut queries) = (Vec::new(), Vec::new(), Vec::new());
+        let mut labels = Vec::new();
+        let mut scores = Vec::new();
+        let mut queries = Vec::new();
         for row in rows {
             if let Some(label) = self.label(row) {
                 labels.push(label);
@@ -339,7 +342,8 @@ mod tests {
 
     #[test]
     fn segments_beyond_the_limit_are_combined_and_no_row_is_lost() {
-        let (plan, task) = (plan(), ModelTask::plain(Output::Number));
+        let plan = plan();
+        let task = ModelTask::plain(Output::Number);
         let mut column = SegmentColumn::new();
         column.is_logged = true;
         let values: Vec<Value> = (0..150)

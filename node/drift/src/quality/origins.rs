@@ -46,7 +46,8 @@ impl Origin {
             .filter_map(last_key)
             .max()
             .map_or(0, |last| last + 1);
-        let (mut entities, mut times) = (Vec::new(), Vec::new());
+        let mut entities = Vec::new();
+        let mut times = Vec::new();
         for origin in origins {
             let Some(origin) = origin else {
                 return (Vec::new(), Vec::new());

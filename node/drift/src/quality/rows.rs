@@ -182,7 +182,8 @@ impl SpanRows {
             .policy
             .as_ref()
             .filter(|policy| policy.default.is_some());
-        let (mut bytes, mut key) = (0, (Timestamp::MIN, rows.version.clone()));
+        let mut bytes = 0;
+        let mut key = (Timestamp::MIN, rows.version.clone());
         self.valid_until = self.valid_until.min(batch.expires_at);
         for (row, (label, at)) in batch.labels.iter().zip(&rows.at).enumerate() {
             if let Some(policy) = policy.filter(|_| label.is_none() && !plan.rule.is_mature(*at)) {
@@ -244,7 +245,9 @@ impl SpanRows {
             .groups
             .pages(caller, group, from, same_named, Consistency::Linearizable);
         while let Some(page) = pages.next().await? {
-            let (mut ids, mut outcomes, found) = (Vec::new(), Vec::new(), page.len());
+            let mut ids = Vec::new();
+            let mut outcomes = Vec::new();
+            let found = page.len();
             for entry in page {
                 if let (Key::Outcome(_, start, id), Record::Outcome(outcome)) = entry
                     && start < span.end

@@ -57,7 +57,8 @@ impl Plan {
         deployment: &str,
         request: &v1::QualityQuery,
     ) -> Result<Self, Failure> {
-        let (catalog, now) = (context.control.current(), context.clock.now());
+        let catalog = context.control.current();
+        let now = context.clock.now();
         let monitor = monitor_of(&catalog, deployment);
         let settings = monitor
             .and_then(|monitor| monitor.quality.clone())
@@ -67,7 +68,8 @@ impl Plan {
             0 => window_micros_of(&catalog, deployment),
             WINDOW_MICROS_MIN..=WINDOW_MICROS_MAX => request.window_micros,
             other => {
-                let (other, longest) = (format_time_span(other), format_time_span(WINDOW_MICROS_MAX));
+                let other = format_time_span(other);
+                let longest = format_time_span(WINDOW_MICROS_MAX);
                 let reason = format!("{other} is not a window from 1m to {longest}");
                 return Err(Failure::invalid("quality.window_micros", reason));
             }
@@ -127,7 +129,9 @@ impl Plan {
     pub(super) fn cache_key(&self) -> String {
         let columns = (&self.segments, &self.query, &self.other_names);
         let metrics = (&self.metrics, self.has_defaults, self.estimates);
-        let (deployment, window, policy) = (&self.deployment, self.window_micros, &self.rule.policy);
+        let deployment = &self.deployment;
+        let window = self.window_micros;
+        let policy = &self.rule.policy;
         format!("{:?}", (deployment, window, policy, columns, metrics))
     }
 
@@ -375,10 +379,8 @@ pub(super) mod tests {
             metrics: strings(&["recall:a", "recall:d", "mae", "log_loss"]),
             query: Some("search".to_owned()),
         };
-        let (task, columns) = (
-            ModelTask::classifier(strings(&["a", "b", "c"])),
-            strings(&["size"]),
-        );
+        let task = ModelTask::classifier(strings(&["a", "b", "c"]));
+        let columns = strings(&["size"]);
         let found = ineffective_quality_settings(&deployment, Some(&settings), Some(&task), Some(&columns));
         let fields: Vec<&str> = found.iter().map(|(field, _)| *field).collect();
         assert_eq!(fields[..3], ["labels.default", "quality.query", "quality.query"]);

@@ -71,7 +71,8 @@ impl LogState {
             keys.push(Key::LogChanges(deployment.to_owned()));
         }
         let layout = fresh_layout(context, caller, deployment).await?;
-        let (mut groups, mut reads) = (layout.all(), Vec::new());
+        let mut groups = layout.all();
+        let mut reads = Vec::new();
         groups.retain(|group| is_supported || *group == layout.home());
         for group in &groups {
             reads.push(
@@ -86,7 +87,9 @@ impl LogState {
             erased: 0,
         };
         for (group, records) in groups.into_iter().zip(found) {
-            let (mut is_tracked, mut erased, mut changes) = (false, 0, None);
+            let mut is_tracked = false;
+            let mut erased = 0;
+            let mut changes = None;
             for record in records.into_iter().flatten() {
                 match record {
                     Record::Clock(clock) => {
@@ -152,7 +155,8 @@ async fn days(
         let days = list_days(context, caller, deployment, group).await?;
         return Ok(Arc::new(Days { days, change: 0 }));
     };
-    let (key, change) = (format!("days/{group}/{deployment}"), changes.newest.any);
+    let key = format!("days/{group}/{deployment}");
+    let change = changes.newest.any;
     let days = match context.results.get::<Days>(&key) {
         Some(cached) if cached.change >= change => return Ok(cached),
         // Every day that has changed since is still tracked individually.
@@ -207,10 +211,8 @@ async fn list_days(
         };
         days.insert(at.floor_to(DAY));
         if days.len() > DAYS_MAX {
-            let (what, limit) = (
-                "days of event time in a prediction log".to_owned(),
-                DAYS_MAX as u64,
-            );
+            let what = "days of event time in a prediction log".to_owned();
+            let limit = DAYS_MAX as u64;
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
         }
         if after(at) > at {

@@ -108,7 +108,8 @@ async fn deployed_version(
 
 impl Counter {
     fn add(&mut self, part: &Frame, _: &PartitionSpan) -> Result<(), Failure> {
-        let (tally, length) = (Tally::default(), self.monitor.window_micros);
+        let tally = Tally::default();
+        let length = self.monitor.window_micros;
         let is_selected = |at: Timestamp| self.period.contains(&at.floor_to(length));
         let mask: Vec<bool> = event_times(part, &self.time_column)?
             .into_iter()

@@ -16,7 +16,8 @@ fn count_rows(tally: &Tally, times: &[Timestamp], ids: &[String]) {
 }
 
 fn count_rows_for(model: &str, tally: &Tally, times: &[Timestamp], ids: &[String]) {
-    let (profile, inputs) = (profile(), rows(4, "EWR"));
+    let profile = profile();
+    let inputs = rows(4, "EWR");
     let version = VersionId {
         model: model.to_owned(),
         number: 2,
@@ -54,7 +55,9 @@ fn each_row_is_counted_in_the_window_of_its_time_and_once() {
 
 #[test]
 fn row_without_a_prediction_is_neither_counted_nor_logged() {
-    let (tally, profile, inputs) = (Tally::default(), profile(), rows(4, "EWR"));
+    let tally = Tally::default();
+    let profile = profile();
+    let inputs = rows(4, "EWR");
     let ids = ["a", "b", "c", "d"].map(str::to_owned);
     for predictions in [[0.1, f64::NAN, 0.3, 0.4], [f64::NAN; 4]] {
         let served = ScoredBatch {
@@ -79,7 +82,9 @@ fn row_without_a_prediction_is_neither_counted_nor_logged() {
 
 #[test]
 fn rows_are_counted_by_segment_and_window_lengths_are_kept_apart() {
-    let (tally, profile, inputs) = (Tally::default(), profile(), rows(4, "EWR"));
+    let tally = Tally::default();
+    let profile = profile();
+    let inputs = rows(4, "EWR");
     for (window_micros, columns) in [(HOUR, &["origin", "unknown"][..]), (2 * HOUR, &[][..])] {
         let served = ScoredBatch {
             has_result: &[],

@@ -16,7 +16,8 @@ pub(super) const RUN_COLUMN: &str = "covey_run";
 pub(super) fn for_new_table(output: &Schema, dialect: Dialect) -> Result<SchemaRef, String> {
     let mut fields = Vec::new();
     for field in output.fields() {
-        let (name, own) = (field.name(), field.data_type());
+        let name = field.name();
+        let own = field.data_type();
         if name.eq_ignore_ascii_case(RUN_COLUMN) {
             return Err(format!(
                 "the output has a column `{name}`, which is reserved; rename it in the input"
@@ -37,7 +38,8 @@ pub(super) fn for_new_table(output: &Schema, dialect: Dialect) -> Result<SchemaR
 pub(super) fn for_table(wanted: &Schema, table: &Schema, dialect: Dialect) -> Result<SchemaRef, String> {
     let mut fields = Vec::new();
     for field in wanted.fields() {
-        let (name, own) = (field.name(), field.data_type());
+        let name = field.name();
+        let own = field.data_type();
         let is_named =
             |other: &str| other == name || (dialect == Dialect::Sqlite && other.eq_ignore_ascii_case(name));
         let data_type = match table.fields().iter().find(|it| is_named(it.name())) {

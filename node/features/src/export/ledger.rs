@@ -33,7 +33,8 @@ impl LockedTable {
         if dialect == Dialect::Postgres && this.table.schema.is_none() {
             this.table.schema = this.find_schema().await?;
         }
-        let (ledger, table) = (this.ledger(), this.table.clone());
+        let ledger = this.ledger();
+        let table = this.table.clone();
         this.wait_for(&ledger).await?;
         // IF NOT EXISTS would need the privilege to create tables.
         if this.session.columns(&ledger).await?.is_none() {
@@ -54,7 +55,8 @@ impl LockedTable {
         if let Some(existing) = self.session.columns(&self.table).await? {
             return Ok(existing);
         }
-        let (ledger, key) = (self.dialect.table(&self.ledger()), self.key());
+        let ledger = self.dialect.table(&self.ledger());
+        let key = self.key();
         let sql = format!("DELETE FROM {ledger} WHERE table_name = {}", self.parameter(0));
         self.execute(&sql, &[&key]).await?;
         self.session.create(&self.table, columns).await?;
@@ -63,7 +65,8 @@ impl LockedTable {
     }
 
     pub(super) async fn has_run(&mut self, run: &str) -> Result<bool, DatabaseError> {
-        let (ledger, key) = (self.dialect.table(&self.ledger()), self.key());
+        let ledger = self.dialect.table(&self.ledger());
+        let key = self.key();
         let sql = format!(
             "SELECT 1 FROM {ledger} WHERE table_name = {} AND run = {}",
             self.parameter(0),
@@ -83,7 +86,8 @@ impl LockedTable {
         if matches!(self.dialect, Dialect::Postgres | Dialect::Sqlite) {
             return Ok(());
         }
-        let (table, column) = (self.dialect.table(&self.table), self.dialect.quote(RUN_COLUMN));
+        let table = self.dialect.table(&self.table);
+        let column = self.dialect.quote(RUN_COLUMN);
         let sql = format!("DELETE FROM {table} WHERE {column} = {}", self.parameter(0));
         self.execute(&sql, &[run]).await
     }
@@ -94,7 +98,8 @@ impl LockedTable {
 
     /// Adds the run to the ledger, and commits.
     pub(super) async fn commit(mut self, run: &str, rows: u64) -> Result<(), DatabaseError> {
-        let (ledger, key) = (self.dialect.table(&self.ledger()), self.key());
+        let ledger = self.dialect.table(&self.ledger());
+        let key = self.key();
         let sql = format!(
             "INSERT INTO {ledger} (table_name, run, row_count) VALUES ({}, {}, {rows})",
             self.parameter(0),

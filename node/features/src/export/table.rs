@@ -139,7 +139,8 @@ impl Writer {
         loop {
             // A caller that reads slowly misses progress messages instead of delaying the export.
             let _ = self.progress.try_send(Ok(self.report(written)));
-            let (columns, run) = (columns.clone(), self.run.clone());
+            let columns = columns.clone();
+            let run = self.run.clone();
             let read = covey_runtime::blocking::spawn(move || {
                 let batch = rows.read()?.map(|batch| columns::convert(&batch, &columns, &run));
                 Ok::<_, Failure>((batch.transpose().map_err(invalid)?, rows))

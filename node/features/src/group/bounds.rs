@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn read_waits_for_replica_with_partial_load() {
-        let (mut view, group) = (sample::weather(), GroupId::new(1));
+        let mut view = sample::weather();
+        let group = GroupId::new(1);
         view.loads.whole_from.insert(group, 40);
         let local = Bounds::fresh(Consistency::Local);
         let retry = |group, index| {

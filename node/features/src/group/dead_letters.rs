@@ -115,7 +115,8 @@ fn page(
     view: ViewId,
     (index, ordinal): LetterPosition,
 ) -> Result<Vec<DeadLetterEntry>, Fault> {
-    let (mut letters, mut bytes) = (Vec::new(), 0);
+    let mut letters = Vec::new();
+    let mut bytes = 0;
     let from = Key::DeadLetter(view, index, ordinal);
     group.scan(&from, &mut |key, record| match (key, record) {
         (Key::DeadLetter(owner, index, ordinal), Record::DeadLetter(letter))

@@ -98,7 +98,8 @@ fn execute<R: StateReader>(
     groups: &[(R, &ReadPoint)],
 ) -> Option<Vec<ViewValues>> {
     fail::fail_point!("features::read", |_| None);
-    let (started, attempt) = (Instant::now(), OnceCell::new());
+    let started = Instant::now();
+    let attempt = OnceCell::new();
     let reserve = |bytes: u64| {
         let holder: &Caller = attempt.get_or_init(|| caller.attempt());
         holder

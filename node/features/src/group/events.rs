@@ -34,7 +34,8 @@ pub(super) fn read(
     ids: &[EntityKey],
 ) -> Result<StoredEvents, Fault> {
     let clock = group.get(&Key::Clock)?.map(GroupClock::try_from).transpose()?;
-    let (mut events, mut bytes) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut bytes = 0;
     'reply: for ids in ids.chunks(LOOKUP_EVENTS) {
         let lookup = |key: &dyn Fn(EntityKey) -> Key| {
             group.get_many(&ids.iter().cloned().map(key).collect::<Vec<_>>())

@@ -58,7 +58,8 @@ pub(super) async fn read(
         let hot = |hosted: &LocalQuery| hosted.execute(&hosted.view.hot(), &reserve, &usage).ok();
         replies.extend(queries.iter().map_while(hot).map(Ok));
     }
-    let (cold, rows) = (queries.split_off(replies.len()), &rows[replies.len()..]);
+    let cold = queries.split_off(replies.len());
+    let rows = &rows[replies.len()..];
     if are_within(rows, INLINE_ROWS_MAX) {
         replies.extend(
             cold.iter()
@@ -87,7 +88,8 @@ async fn read_parallel(
                 .into_iter()
                 .filter_map(|index| Some((index, queries[index].take()?)))
                 .collect();
-            let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
+            let caller = caller.clone();
+            let budget = ctx.memory.requests.clone();
             // Online requests must not queue behind jobs, and training set builds are jobs.
             let is_job = batch.iter().any(|(_, hosted)| hosted.through.is_some());
             let usage = usage.clone();

@@ -97,7 +97,8 @@ impl<'a> TopK<'a> {
 
     /// Scores an entity's vector.
     pub fn offer(&mut self, vector: &Vector, entity: impl FnOnce() -> EntityKey) {
-        let (metric, found) = (self.query.similarity, &mut self.nearest.found);
+        let metric = self.query.similarity;
+        let found = &mut self.nearest.found;
         let similarity = metric.compute(&self.query.vector, vector);
         self.nearest.compared += 1;
         if metric.ranking_score(similarity) < self.floor {
@@ -184,7 +185,8 @@ impl NearestQuery {
         group: &dyn StateReader,
         admits: &dyn Fn(&EntityKey, &Row) -> bool,
     ) -> Result<Neighbours, Fault> {
-        let (mut nearest, mut scanned) = (TopK::new(self), 0);
+        let mut nearest = TopK::new(self);
+        let mut scanned = 0;
         let now = self.now.unwrap_or(Timestamp::MAX);
         let corrected = unsettled::pending_corrections(group, self.view, now)?.into_iter();
         let mut pending: BTreeSet<EntityKey> = corrected.map(|(entity, _)| entity).collect();

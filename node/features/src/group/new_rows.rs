@@ -33,7 +33,9 @@ pub struct NewRows {
 }
 
 pub(super) fn count(group: &dyn StateReader, query: &NewRowsQuery) -> Result<NewRows, Fault> {
-    let (mut page, mut scanned, mut outcome) = (NewRows::default(), 0, Ok(()));
+    let mut page = NewRows::default();
+    let mut scanned = 0;
+    let mut outcome = Ok(());
     group.scan_borrowed(&query.from, &mut |key, record| {
         if scanned >= PAGE_RECORDS_MAX {
             page.next = Some(key.clone());
@@ -73,10 +75,8 @@ fn visit_writes(record: &Record, visit: &mut dyn FnMut(RowVersion)) -> Result<()
         }
         return Ok(());
     }
-    let (newest, selection) = (
-        RowVersion::newest_at(Timestamp::MAX),
-        (Columns::Only(&[]), &mut Row::default()),
-    );
+    let newest = RowVersion::newest_at(Timestamp::MAX);
+    let selection = (Columns::Only(&[]), &mut Row::default());
     let visited = HistoryEntry::of(record)?.visit(newest, selection, &mut |row| {
         visit(row.version());
         ControlFlow::Continue(())

@@ -39,7 +39,8 @@ impl TestGroup {
             created_time: event_time,
             values,
         };
-        let (view, schema_version) = (self.view.id, self.view.schema_version);
+        let view = self.view.id;
+        let schema_version = self.view.schema_version;
         let response = self.apply(Command::PushRows {
             view,
             schema_version,

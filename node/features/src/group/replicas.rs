@@ -95,7 +95,8 @@ async fn query_replicas(
     } else {
         Box::pin(join(local, batch::query_nodes(ctx, caller, remote))).await
     };
-    let (mut local, mut remote) = (local.into_iter(), remote?.into_iter());
+    let mut local = local.into_iter();
+    let mut remote = remote?.into_iter();
     let mut replies = Vec::with_capacity(queries.len());
     for (group, bounds, query) in queries {
         let Some((_, point)) = views.get(group) else {

@@ -178,7 +178,9 @@ fn completed_rows(
 /// Reads a page of the newest row of each entity.
 pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<SpineRows, Fault> {
     let start = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
-    let (mut result, mut bytes, mut scanned) = (SpineRows::default(), 0, 0);
+    let mut result = SpineRows::default();
+    let mut bytes = 0;
+    let mut scanned = 0;
     group.scan_borrowed(page.after.as_ref().unwrap_or(&start), &mut |key, record| {
         let (Key::Latest(entity, view), Record::Row(row)) = (key, record) else {
             return ControlFlow::Break(());
@@ -240,7 +242,8 @@ mod tests {
     use crate::group::replay::TestGroup;
 
     fn page(from: i64, until: i64) -> SpinePage {
-        let (from, until) = (Timestamp::from_micros(from), Timestamp::from_micros(until));
+        let from = Timestamp::from_micros(from);
+        let until = Timestamp::from_micros(until);
         SpinePage {
             view: ViewId::new(1),
             timestamp: None,

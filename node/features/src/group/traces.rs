@@ -309,7 +309,9 @@ fn predictions(
     after: &PredictionLogPosition,
     matching: impl Fn(&ServedRows) -> BTreeSet<String>,
 ) -> Result<TraceMatches, Fault> {
-    let (mut found, mut next, mut scanned) = (Vec::new(), None, 0);
+    let mut found = Vec::new();
+    let mut next = None;
+    let mut scanned = 0;
     group.scan_borrowed(&after.key(), &mut |key, record| {
         let (Key::Served(deployment, day, index, ordinal), Record::Served(rows)) = (key, record) else {
             return ControlFlow::Break(());
@@ -382,7 +384,9 @@ fn receipts(
     from: &(Timestamp, RequestId),
 ) -> Result<TraceMatches, Fault> {
     let mut found: BTreeMap<String, BTreeSet<(Timestamp, u128)>> = BTreeMap::new();
-    let (mut next, mut scanned, mut matched) = (None, 0, 0);
+    let mut next = None;
+    let mut scanned = 0;
+    let mut matched = 0;
     group.scan_borrowed(&Key::Response(from.0, from.1.clone()), &mut |key, record| {
         let (Key::Response(bucket, id), Record::CachedResponse(cached)) = (key, record) else {
             return ControlFlow::Break(());

@@ -118,7 +118,8 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn new(request: &'a ViewRead, through: Option<u64>) -> Self {
-        let (mut columns, mut aggregates) = (Vec::with_capacity(request.sources.len()), Vec::new());
+        let mut columns = Vec::with_capacity(request.sources.len());
+        let mut aggregates = Vec::new();
         for source in request.sources.iter() {
             match source {
                 FeatureSource::Column(position) => columns.push(*position),
@@ -171,7 +172,8 @@ impl<'a> Reader<'a> {
     ) -> Result<Vec<&'p [usize]>, Fault> {
         let view = &*self.request.view;
         let keys = entities.iter().map(|indexes| self.request.entity(indexes[0]));
-        let (keys, mut earlier): (Vec<&EntityKey>, _) = (keys.collect(), Vec::new());
+        let keys: Vec<&EntityKey> = keys.collect();
+        let mut earlier = Vec::new();
         let columns = Columns::Only(&self.columns);
         group.newest_rows((&keys, view.id), columns, &mut |entity, newest| {
             let indexes = entities[entity];
@@ -259,7 +261,8 @@ impl<'a> Reader<'a> {
         indexes: &[usize],
         builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<(), Fault> {
-        let (rows, view) = (&self.request.rows, &*self.request.view);
+        let rows = &self.request.rows;
+        let view = &*self.request.view;
         let read_times = indexes.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
         let entity = self.request.entity(indexes[0]);
         let windows = Windows::new(group, entity, plan, self.through).with_row_scan();
@@ -269,7 +272,8 @@ impl<'a> Reader<'a> {
             windows.without_shared_cache()
         };
         for same in read_times.rev() {
-            let (index, read_time) = (same[0], rows[same[0]].1);
+            let index = same[0];
+            let read_time = rows[same[0]].1;
             if cover.read_time() != read_time {
                 *cover = plan.cover(read_time);
             }
@@ -373,7 +377,8 @@ mod tests {
     fn expired_row_yields_null_and_unknown_entity_is_not_found() {
         let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
-        let (fresh, stale) = (as_of(NOON + HOUR), as_of(NOON + HOUR + MINUTE));
+        let fresh = as_of(NOON + HOUR);
+        let stale = as_of(NOON + HOUR + MINUTE);
         assert_eq!(read(&replay, "JFK", fresh, None)[0].1, FeatureStatus::Present);
         assert_eq!(
             read(&replay, "JFK", stale, None)[0],
@@ -393,7 +398,8 @@ mod tests {
     fn duplicate_rows_in_one_read_get_equal_values() {
         let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
-        let (jfk, lga) = (EntityKey::text("JFK"), EntityKey::text("LGA"));
+        let jfk = EntityKey::text("JFK");
+        let lga = EntityKey::text("LGA");
         let rows = [&jfk, &lga, &jfk].map(|entity| (entity.clone(), as_of(NOON)));
         assert_eq!(
             winds(&replay, rows.into()),
@@ -419,7 +425,8 @@ mod tests {
                 ReadTime::Before(Timestamp::from_micros(NOON + after)),
             )
         };
-        let (old, new) = (Value::Float64(2.0), Value::Float64(4.0));
+        let old = Value::Float64(2.0);
+        let new = Value::Float64(4.0);
         assert_eq!(
             winds(&replay, [11, 10].map(row).into()),
             [new.clone(), old.clone()]

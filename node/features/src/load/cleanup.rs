@@ -57,7 +57,8 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
 }
 
 async fn clean_up_view(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
-    let (name, now) = (&view.definition.name, ctx.clock.now());
+    let name = &view.definition.name;
+    let now = ctx.clock.now();
     if let Some((load, _)) = view
         .loads
         .open
@@ -110,7 +111,8 @@ async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(),
 
 /// Deletes a recovered group's rows under the ids that the catalog no longer has.
 pub async fn clear_unknown_ids(ctx: &Context, group: GroupId) -> Result<(), Failure> {
-    let (caller, first) = (&internal_caller(), Key::SchemaHead(ViewId::new(0)));
+    let caller = &internal_caller();
+    let first = Key::SchemaHead(ViewId::new(0));
     let heads = ctx
         .groups
         .scan_all(caller, group, first, same_kind, Consistency::Linearizable)
@@ -144,7 +146,8 @@ async fn clear_rows(
     scope: (GroupId, &BTreeSet<ViewId>),
     has_events: bool,
 ) -> Result<(), Failure> {
-    let (empty_key, first) = (|| EntityKey(Vec::new()), ViewId::new(0));
+    let empty_key = || EntityKey(Vec::new());
+    let first = ViewId::new(0);
     clear(ctx, scope, Key::Latest(empty_key(), first)).await?;
     // An entity whose events are all deleted has no current row.
     if has_events {

@@ -35,8 +35,10 @@ pub(super) fn key_columns<'a>(
             table.column(&key.name)
         };
         let column = column.ok_or_else(|| {
-            let (view, given) = (&plan.view.definition.name, table.quoted_names());
-            let (name, data_type) = (&key.name, key.data_type);
+            let view = &plan.view.definition.name;
+            let given = table.quoted_names();
+            let name = &key.name;
+            let data_type = key.data_type;
             let reason =
                 format!("join key `{name}` ({data_type}) of view `{view}` is missing; given: {given}");
             Failure::invalid("entities", reason)

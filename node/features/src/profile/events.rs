@@ -52,7 +52,8 @@ pub fn compute<'a>(
     is_hidden: IsHidden<'a>,
 ) -> BoxFuture<'a, Result<v1::EventProfile, Failure>> {
     Box::pin(async move {
-        let (view, has_service) = (request.view.as_str(), !request.service.is_empty());
+        let view = request.view.as_str();
+        let has_service = !request.service.is_empty();
         let plan = if has_service {
             plan::current(ctx, caller, &request.service).await?
         } else {
@@ -72,7 +73,8 @@ pub fn compute<'a>(
         let mut sample = Sample::new(READ_ROWS_MAX.min(SAMPLED_VALUES_MAX / plan.names.len().max(1)));
         let complete = fill(&mut sample, scan, Instant::now() + caller.remaining() / 3).await?;
         caller.reserve(&ctx.memory.requests, READING, 2 * sample.bytes as u64)?;
-        let (count, oldest) = (sample.events, sample.oldest);
+        let count = sample.events;
+        let oldest = sample.oldest;
         let (sampled, newest) = sample.into_events();
         let events = Events {
             columns,
@@ -147,7 +149,8 @@ async fn features(
 ) -> Result<Vec<v1::FeatureProfile>, Failure> {
     let computable = |rows: &TableRows| plan.without_missing(&[], rows).unwrap_or_else(|| plan.clone());
     let (all, visible) = events.inputs(plan)?;
-    let (unmasked, readable) = (computable(&all), Arc::new(computable(&visible)));
+    let unmasked = computable(&all);
+    let readable = Arc::new(computable(&visible));
     // The margin covers the rows that expire during this request.
     let soon = ctx.clock.now().plus_micros(MINUTE);
     let since = retention::complete_since(&readable, soon).map(|(at, _)| at).max();
@@ -215,7 +218,8 @@ impl Events {
     /// The inputs of a plan that the events have in a suitable type, with and without the hidden ones. The rows are the sampled
     /// events, followed by the newest.
     fn inputs(&self, plan: &ServicePlan) -> Result<(TableRows, TableRows), Failure> {
-        let (mut all, mut visible) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut visible = Vec::new();
         for (name, data_type) in plan.typed_inputs() {
             let Some(position) = self.columns.iter().position(|column| column.0 == name) else {
                 continue;

@@ -39,7 +39,8 @@ pub async fn push_all(
     caller: &Caller,
     batches: impl Stream<Item = Result<Push, Failure>>,
 ) -> Result<PushSummary, Failure> {
-    let (mut offset, mut in_flight) = (0, InFlight::default());
+    let mut offset = 0;
+    let mut in_flight = InFlight::default();
     let numbered = batches.map(|batch| {
         let start = offset;
         offset += batch.as_ref().map_or(0, |batch| batch.rows.len() as u64);
@@ -75,7 +76,8 @@ async fn write(ctx: &Context, caller: &Caller, turn: Turn, batch: Push) -> Resul
         written.map_err(|_| Failure::unavailable("an earlier batch"))?;
     }
     // Each batch is a separate request, and waits for memory as such.
-    let (holder, budget) = (LeaseOwner::unique(&caller.by), &ctx.memory.requests);
+    let holder = LeaseOwner::unique(&caller.by);
+    let budget = &ctx.memory.requests;
     let memory = budget
         .reserve_or_wait(holder, PUSHING, batch.memory_bytes(ctx), caller.deadline)
         .await?;

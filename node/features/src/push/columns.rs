@@ -83,7 +83,8 @@ pub fn with_created_times(table: TableRows) -> Result<TableRows, Failure> {
     if table.column(CREATED_TIME).is_none() {
         return Ok(table);
     }
-    let (rows, (names, columns)) = (table.len(), table.into_parts());
+    let rows = table.len();
+    let (names, columns) = table.into_parts();
     NamedColumns { names, columns, rows }.into_table()
 }
 

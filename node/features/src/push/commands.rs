@@ -133,7 +133,8 @@ fn split(
     push: ViewRows<'_>,
     trace: Option<Trace<'_>>,
 ) -> Result<(Vec<Part>, RowMetadata), Failure> {
-    let (table, mut sizes) = (push.rows, routing::row_sizes(push.rows));
+    let table = push.rows;
+    let mut sizes = routing::row_sizes(push.rows);
     let skipped = push.skipped.filter(|skipped| skipped.contains(&true));
     let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
     let keyless = view.span.root_of_slot(slot_of(view.definition.name.as_bytes()));
@@ -148,7 +149,8 @@ fn split(
         if view.definition.event_key.is_empty() {
             metadata.is_recorded = push.is_recorded;
         } else {
-            (metadata.timed, metadata.upload) = (push.timed.to_vec(), push.upload);
+            metadata.timed = push.timed.to_vec();
+            metadata.upload = push.upload;
         }
     }
     if push.bulk
@@ -202,7 +204,8 @@ fn split(
             view.span.roots().collect(),
         );
     }
-    (metadata.faults, metadata.deleted) = (faults, deleted);
+    metadata.faults = faults;
+    metadata.deleted = deleted;
     Ok((parts, metadata))
 }
 
@@ -230,8 +233,10 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
         entity_keys: metadata.entity_keys.clone(),
         upload: metadata.upload,
     };
-    let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
-    let (view, schema_version) = (view.id, view.schema_version);
+    let rows = std::mem::take(&mut part.rows);
+    let omitted = metadata.omitted.clone();
+    let schema_version = view.schema_version;
+    let view = view.id;
     let is_columnar =
         metadata.version.supports(ClusterFeature::ColumnarHistory) && rows.len() >= COLUMNAR_ROWS_MIN;
     let pack = || (is_columnar && part.provenance.is_none()).then(|| PackedRows::new(&rows, &copies))?;

@@ -48,7 +48,8 @@ mod tests {
 
     #[tokio::test]
     async fn work_continues_after_its_future_is_dropped() {
-        let ((resume, resumed), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+        let (resume, resumed) = oneshot::channel();
+        let (finish, finished) = oneshot::channel();
         let work = run_to_completion(async move { finish.send(resumed.await.unwrap()).unwrap() });
         assert_eq!(work.now_or_never(), None);
         resume.send(7_u8).unwrap();

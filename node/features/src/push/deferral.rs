@@ -75,7 +75,8 @@ pub(super) async fn conclude(
     totals: &mut PushSummary,
 ) -> Result<(), Failure> {
     for push in std::mem::take(&mut totals.conclusions) {
-        let (caller, accepted) = (&caller.attempt(), totals.accepted);
+        let caller = &caller.attempt();
+        let accepted = totals.accepted;
         let partial = |failure: Failure| {
             failure.partial(accepted, "send all rows again with their original ids".to_owned())
         };

@@ -92,7 +92,8 @@ pub(super) fn ignored_columns(stream: &InstalledView, table: &TableRows) -> Warn
     if ignored.is_empty() {
         return Warnings::new();
     }
-    let (stream, ignored) = (&stream.definition.name, quoted(&ignored));
+    let stream = &stream.definition.name;
+    let ignored = quoted(&ignored);
     let message = format!("no view of stream `{stream}` has column {ignored}: ignored");
     let count = table.len() as u64;
     Warnings::from([(message, AffectedRows { count, first: 0 })])
@@ -106,7 +107,8 @@ pub(super) fn warn_about_missed_corrections(summaries: &mut [PushSummary], lacks
         *known_anywhere.entry(*row).or_default() |= corrects;
     }
     for (summary, lacks_key) in summaries.iter_mut().zip(lacks_key) {
-        let (known, rejected) = (std::mem::take(&mut summary.known), &summary.rejected);
+        let known = std::mem::take(&mut summary.known);
+        let rejected = &summary.rejected;
         let Some((lacks_key, view)) = lacks_key.as_ref().zip(summary.views.keys().next()) else {
             continue;
         };
@@ -185,20 +187,20 @@ mod tests {
 
     #[test]
     fn null_key_skips_one_view_unless_the_event_has_no_key_at_all() {
-        let (views, rows) = (
-            [view(1, "origin"), view(2, "target")],
-            events(&[("a", "b"), ("a", ""), ("", "")]),
-        );
+        let views = [view(1, "origin"), view(2, "target")];
+        let rows = events(&[("a", "b"), ("a", ""), ("", "")]);
         let skipped = skipped_rows(&views, 3, |name| rows.column(name));
         assert_eq!(skipped, [[false, false, false], [false, true, false]]);
     }
 
     #[test]
     fn part_numbers_differ_between_views_and_do_not_depend_on_skipped_rows() {
-        let (first, second) = (view(1, "origin"), view(2, "origin"));
+        let first = view(1, "origin");
+        let second = view(2, "origin");
         for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
             let rows = events(&[("", "x"), (key, "x")]);
-            let (alone, joined) = ((&rows, &[false, false][..]), (&rows, &[true, false][..]));
+            let alone = (&rows, &[false, false][..]);
+            let joined = (&rows, &[true, false][..]);
             assert_eq!(part_of(&first, joined, 0), None);
             assert_eq!(
                 part_of(&first, joined, 1).unwrap(),

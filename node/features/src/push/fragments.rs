@@ -61,7 +61,8 @@ async fn write_fragments(
     summary: &mut PushSummary,
 ) -> Result<(), Failure> {
     let slots = slots_of(view, part);
-    let (mut fragments, mut responded) = (Fragments::new(part.group, slots.clone()), BTreeSet::new());
+    let mut fragments = Fragments::new(part.group, slots.clone());
+    let mut responded = BTreeSet::new();
     loop {
         let catalog = ctx.control.current();
         let mut sent = fragments.remaining(&catalog.slots);
@@ -74,7 +75,8 @@ async fn write_fragments(
             proposals.push(ctx.groups.propose(caller, fragment.group, id.clone(), selected));
         }
         let results = join_all(proposals).await;
-        let (mut moved, mut first_error) = (Vec::new(), None);
+        let mut moved = Vec::new();
+        let mut first_error = None;
         for (fragment, result) in sent.iter().zip(results) {
             let applied = match result {
                 Ok(applied) => applied,
@@ -144,7 +146,8 @@ fn restore(part: &mut Part, whole: Command) {
         Command::PushColumns(push) => part.packed = Some(push.rows),
         Command::PushTraced(push) => {
             let push = *push;
-            (part.rows, part.provenance) = (push.rows, Some(push.provenance));
+            part.rows = push.rows;
+            part.provenance = Some(push.provenance);
         }
         _ => unreachable!("a part becomes a push"),
     }
@@ -242,7 +245,8 @@ fn summarize(
     }
     for (warning, (count, first)) in warnings {
         let message = warnings::message(*warning, &view.definition).to_owned();
-        let (count, first) = (u64::from(*count), origin(*first));
+        let count = u64::from(*count);
+        let first = origin(*first);
         summary.warnings.insert(message, AffectedRows { count, first });
     }
     Ok(summary)

@@ -56,7 +56,8 @@ async fn admit_within(
     id: &PushId,
     writes: &[ViewWrite],
 ) -> Result<(), Failure> {
-    let (mut all, now) = (Charge::default(), ctx.clock.now());
+    let mut all = Charge::default();
+    let now = ctx.clock.now();
     for write in writes {
         write.parts.iter().for_each(|part| all.add(write, part));
     }
@@ -64,7 +65,8 @@ async fn admit_within(
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
-    let (routed, mut new) = (ctx.groups.fresh_catalog(caller).await?, Charge::default());
+    let routed = ctx.groups.fresh_catalog(caller).await?;
+    let mut new = Charge::default();
     for write in writes {
         for part in &write.parts {
             let keys = response_keys(id.part(&write.view, part.number), now);
@@ -88,7 +90,8 @@ async fn charge(
     rows: Charge,
     now: Timestamp,
 ) -> Result<(), Failure> {
-    let (accounts, groups) = (&ctx.stored_rows, &ctx.groups);
+    let accounts = &ctx.stored_rows;
+    let groups = &ctx.groups;
     match project {
         Some(project) => {
             accounts

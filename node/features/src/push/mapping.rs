@@ -89,7 +89,8 @@ pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<M
         columns,
         deletions,
     } = InputColumns::of(view, table)?;
-    let (mut faults, mut deleted) = (BTreeMap::new(), BTreeSet::new());
+    let mut faults = BTreeMap::new();
+    let mut deleted = BTreeSet::new();
     let mut rows = Vec::with_capacity(table.len());
     for (number, event_time) in event_times.iter().enumerate() {
         let mut validator = RowValidator::default();
@@ -241,7 +242,8 @@ fn require_column<'a>(
     name: &str,
 ) -> Result<&'a [Value], Failure> {
     table.column(name).ok_or_else(|| {
-        let (view, given) = (&view.definition.name, table.quoted_names());
+        let view = &view.definition.name;
+        let given = table.quoted_names();
         Failure::invalid(
             "rows",
             format!("column `{name}` of view `{view}` is missing; given: {given}"),

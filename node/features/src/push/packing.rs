@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn commands_equal_those_of_mapped_rows() {
-        let (view, numbers) = (sample::weather(), 0..25_000_i32);
+        let view = sample::weather();
+        let numbers = 0..25_000_i32;
         let names = [
             &view.join_keys[0].name,
             EVENT_TIME,
@@ -81,12 +82,11 @@ mod tests {
             numbers.map(|it| Value::Float64(f64::from(it) / 8.0)).collect(),
         ];
         let table = TableRows::new("rows", names.into(), columns).unwrap();
-        let (input, sizes) = (
-            InputColumns::of(&view, &table).unwrap(),
-            routing::row_sizes(&table),
-        );
+        let input = InputColumns::of(&view, &table).unwrap();
+        let sizes = routing::row_sizes(&table);
         assert!(input.is_plain());
-        let (keys, copies) = (([DataType::String].as_slice(), view.span), vec![1; table.len()]);
+        let keys = ([DataType::String].as_slice(), view.span);
+        let copies = vec![1; table.len()];
         let parts = routing::parts_by_entity(&[input.keys[0].1], &sizes, keys, GroupId::new(1));
         let packed = pack(&input, &copies, parts).unwrap();
         let rows = mapping::incoming_rows(&view, &table).unwrap().rows;

@@ -22,7 +22,8 @@ pub(super) fn omitted(view: &InstalledView, rows: &TableRows) -> BTreeSet<usize>
 
 /// Whether partial rows change anything in a view: they delete events, or have a column besides the event key.
 pub(super) fn concerns(view: &InstalledView, rows: &TableRows) -> bool {
-    let (omitted, event_key) = (omitted(view, rows), &view.definition.event_key);
+    let omitted = omitted(view, rows);
+    let event_key = &view.definition.event_key;
     let mut written = view.columns().filter(|(position, _)| !omitted.contains(position));
     written.any(|(_, column)| !event_key.contains(&column.name))
         || !event_key.is_empty() && rows.column(DELETED).is_some()
@@ -47,7 +48,8 @@ pub(super) fn check<'a>(
         return Err(Failure::invalid("partial", reason));
     }
     if !views.clone().any(|view| concerns(view, &push.rows)) {
-        let (view, given) = (&push.view, push.rows.quoted_names());
+        let view = &push.view;
+        let given = push.rows.quoted_names();
         let reason = format!("a partial push needs a column of `{view}` to update; given: {given}");
         return Err(Failure::invalid("rows", reason));
     }
@@ -56,7 +58,8 @@ pub(super) fn check<'a>(
 
 /// Without an event key, an aggregate's filter sees only the row's own values, and would silently skip the row.
 fn check_filters(view: &InstalledView, rows: &TableRows) -> Result<(), Failure> {
-    let (omitted, definition) = (omitted(view, rows), &view.definition);
+    let omitted = omitted(view, rows);
+    let definition = &view.definition;
     let is_omitted = |name: &str| {
         view.stored()
             .column_position(name)

@@ -135,7 +135,8 @@ pub(super) fn parts_by_entity(
 ) -> Vec<Part> {
     // Each entity's group, key, number and row count.
     let mut entities: Vec<(GroupId, Option<EntityKey>, usize, usize)> = Vec::new();
-    let (mut numbers, mut entity_of) = (HashMap::new(), Vec::with_capacity(sizes.len()));
+    let mut numbers = HashMap::new();
+    let mut entity_of = Vec::with_capacity(sizes.len());
     let mut cache: Vec<Option<(ByKey<'_>, usize)>> = vec![None; CACHED_KEYS_MAX];
     for row in 0..sizes.len() {
         let add = || {
@@ -153,7 +154,8 @@ pub(super) fn parts_by_entity(
         entity_of.push(number);
     }
     entities.sort_unstable();
-    let (mut next, mut routed) = (vec![0; entities.len()], Vec::with_capacity(sizes.len()));
+    let mut next = vec![0; entities.len()];
+    let mut routed = Vec::with_capacity(sizes.len());
     for (group, _, number, rows) in entities {
         next[number] = routed.len();
         routed.resize(routed.len() + rows, (group, 0));
@@ -235,7 +237,8 @@ fn cut(routed: impl Iterator<Item = (GroupId, usize)>, sizes: &[usize], rows_max
 fn with_rows(mut parts: Vec<Part>, mut rows: Vec<IncomingRow>) -> Vec<Part> {
     let mut take = |origin: &usize| {
         let row = &mut rows[*origin];
-        let (key, values) = (std::mem::take(&mut row.key), std::mem::take(&mut row.values));
+        let key = std::mem::take(&mut row.key);
+        let values = std::mem::take(&mut row.values);
         IncomingRow { key, values, ..*row }
     };
     for part in &mut parts {

@@ -83,9 +83,11 @@ fn find(
 /// Removes the rows at these positions, and returns their numbers in the request.
 fn remove(part: &mut Part, suppressed: &BTreeSet<u32>) -> Vec<usize> {
     if let Some(Ok((rows, _))) = part.packed.as_ref().map(|packed| packed.unpack()) {
-        (part.rows, part.packed) = (rows, None);
+        part.rows = rows;
+        part.packed = None;
     }
-    let (mut rows, mut removed) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut removed = Vec::new();
     for (position, origin) in (0u32..).zip(&part.origins) {
         if suppressed.contains(&position) {
             removed.push(*origin)

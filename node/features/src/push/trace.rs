@@ -50,7 +50,8 @@ impl Trace<'_> {
         let Self::Source(trace) = self else {
             return BTreeMap::new();
         };
-        let (is_valid, mut inputs) = (row_validator(view, now), BTreeMap::new());
+        let is_valid = row_validator(view, now);
+        let mut inputs = BTreeMap::new();
         for (number, (row, size)) in mapped.rows.iter().zip(sizes).enumerate() {
             let message_size = trace.message_sizes.get(number);
             *size += message_size.map_or(0, |size| RAW_BYTES_MAX.min(*size));

@@ -17,7 +17,8 @@ use futures::future::try_join_all;
 impl Prepared {
     /// Whether a view may have the event of a row already. The push must not be a bulk push.
     pub async fn may_correct(&self, ctx: &Context, caller: &Caller) -> Result<bool, Failure> {
-        let (catalog, mut keys) = (ctx.control.current(), BTreeMap::<GroupId, Vec<Key>>::new());
+        let catalog = ctx.control.current();
+        let mut keys = BTreeMap::<GroupId, Vec<Key>>::new();
         for ViewWrite { view, parts, .. } in &self.writes {
             let Some(positions) = view.stored().event_positions() else {
                 continue;
@@ -54,7 +55,8 @@ impl Prepared {
     /// Fails if a row would become a dead letter at time `now`, or deletes an event. The push must not be a bulk push.
     pub fn reject_invalid_rows(&self, now: Timestamp) -> Result<(), Failure> {
         for write in &self.writes {
-            let (error_of, metadata) = (row_error(&write.view, now), &write.metadata);
+            let error_of = row_error(&write.view, now);
+            let metadata = &write.metadata;
             let rows = write
                 .parts
                 .iter()

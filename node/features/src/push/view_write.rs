@@ -76,7 +76,8 @@ impl ViewWrite {
         }
         let omitted = partial::omitted(&view, input.rows);
         let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
-        (write.metadata.omitted, write.metadata.partial) = (omitted, true);
+        write.metadata.omitted = omitted;
+        write.metadata.partial = true;
         Ok(write)
     }
 
@@ -184,7 +185,8 @@ impl ViewWrite {
 
     /// Charges the view for the request and for its columns of `rows`.
     pub fn record_usage(&self, ctx: &Context, rows: &TableRows) {
-        let (keys, view) = (&self.view.join_keys, &self.view.definition);
+        let keys = &self.view.join_keys;
+        let view = &self.view.definition;
         let account = ctx
             .metrics
             .usage
@@ -219,7 +221,8 @@ impl ViewWrite {
             None
         };
         let events = self.events.take();
-        let (view, metadata) = (&*self.view, &self.metadata);
+        let view = &*self.view;
+        let metadata = &self.metadata;
         let name = &view.definition.name;
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
         let mut results = pin!(

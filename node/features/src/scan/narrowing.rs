@@ -34,7 +34,8 @@ impl Scan {
     pub fn retain_columns(&mut self, is_wanted: impl Fn(&str) -> bool) {
         let all = self.page.columns.iter().copied().zip(self.values.iter().cloned());
         let (positions, values) = all.filter(|(_, (name, _))| is_wanted(name)).unzip();
-        (self.page.columns, self.values) = (positions, values);
+        self.page.columns = positions;
+        self.values = values;
     }
 
     /// Appends the column `created_time`.

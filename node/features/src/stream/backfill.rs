@@ -232,7 +232,8 @@ impl<'a> Pass<'a> {
         group: GroupId,
         events: Vec<(EntityKey, EntityKey)>,
     ) -> Result<(), Failure> {
-        let (projection, catalog) = (Projection::new(self.stream, self.view)?, ctx.control.current());
+        let projection = Projection::new(self.stream, self.view)?;
+        let catalog = ctx.control.current();
         let is_owned = |(entity, _): &(EntityKey, EntityKey)| {
             catalog.slots.group_of_entity(self.view.span, entity) == group
         };

@@ -26,13 +26,12 @@ const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut task, mut scanned) = (
-            ctx.periodic("stream expiry", INTERVAL),
-            BTreeMap::<GroupId, Timestamp>::new(),
-        );
+        let mut task = ctx.periodic("stream expiry", INTERVAL);
+        let mut scanned = BTreeMap::<GroupId, Timestamp>::new();
         loop {
             task.tick().await;
-            let (catalog, now) = (ctx.control.current(), ctx.clock.now());
+            let catalog = ctx.control.current();
+            let now = ctx.clock.now();
             let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Timestamp>>::new();
             let mut pause = SCAN_MICROS_MAX;
             for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {

@@ -107,7 +107,9 @@ pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId) -> Result<(), 
                 Consistency::Linearizable,
             )
             .await?;
-        let (mut entries, mut ids, mut dropped) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut entries = BTreeSet::new();
+        let mut ids = BTreeSet::new();
+        let mut dropped = Vec::new();
         for (key, record) in page {
             if let (Key::Outbox(_, index), Ok(entry)) = (key, OutboxEntry::try_from(record))
                 && entry.at <= until
@@ -146,7 +148,8 @@ pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId) -> Result<(), 
 /// After a failure, the leaders derive the entries again.
 async fn acknowledge(ctx: &Context) -> Result<(), Failure> {
     let finished = std::mem::take(&mut *finished(ctx));
-    let (caller, mut proposals) = (&internal_caller(), Vec::new());
+    let caller = &internal_caller();
+    let mut proposals = Vec::new();
     for ((stream, group, catalog), entries) in finished {
         for entries in entries.chunks(ROWS_MAX).map(|it| it.iter().copied().collect()) {
             proposals.push(propose(
@@ -170,7 +173,9 @@ async fn acknowledge(ctx: &Context) -> Result<(), Failure> {
 
 /// The wait is measured on this node, because a group's clock may be ahead of it for a long time.
 async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Failure> {
-    let (catalog, previous, mut result) = (ctx.control.current(), std::mem::take(oldest), Ok(()));
+    let catalog = ctx.control.current();
+    let previous = std::mem::take(oldest);
+    let mut result = Ok(());
     for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {
         for group in catalog
             .slots
@@ -178,7 +183,8 @@ async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Fail
             .into_iter()
             .filter(|it| ctx.groups.leads(*it))
         {
-            let (caller, from) = (&internal_caller(), Key::Outbox(stream.id, 0));
+            let caller = &internal_caller();
+            let from = Key::Outbox(stream.id, 0);
             let mut page = ctx
                 .groups
                 .scan(caller, group, from, same_stream, 1, Consistency::Local)

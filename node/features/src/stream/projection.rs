@@ -178,7 +178,8 @@ impl<'a> Projection<'a> {
             .flat_map(|(entity, _)| &entity.0)
             .map(Value::from)
             .collect();
-        let (mut open, mut commands) = (BTreeMap::<GroupId, Rows<'_>>::new(), Vec::new());
+        let mut open = BTreeMap::<GroupId, Rows<'_>>::new();
+        let mut commands = Vec::new();
         for ((entity, events), key) in by_entity.into_iter().zip(keys.chunks(self.keys.len())) {
             let Some(group) = route(self.view, &entity) else {
                 continue;

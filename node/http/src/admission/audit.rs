@@ -53,7 +53,8 @@ pub(super) fn observe(
         return response;
     }
     // This caller holds none of the request's memory.
-    let (authorizer, caller) = (authorizer.clone(), caller.attempt());
+    let authorizer = authorizer.clone();
+    let caller = caller.attempt();
     let label: Arc<str> = call.label().into();
     response.map(move |body| {
         Body::new(body.map_frame(move |frame| {

@@ -141,7 +141,8 @@ impl ConnectFormat {
         let message = match self.codec {
             Codec::Proto => body,
             Codec::Json => {
-                let (method, budget) = (self.method.clone(), resources.0.clone());
+                let method = self.method.clone();
+                let budget = resources.0.clone();
                 let length = body.len();
                 let read = move || {
                     let reserve = |bytes| Ok(reading.reserve(&budget, READING, bytes)?);
@@ -198,8 +199,10 @@ impl ConnectFormat {
         caller: &Caller,
         message: Bytes,
     ) -> Result<(Option<&'static str>, Vec<u8>), Failure> {
-        let (this, length) = (self.clone(), message.len());
-        let (budget, caller) = (budget.clone(), caller.clone());
+        let this = self.clone();
+        let length = message.len();
+        let budget = budget.clone();
+        let caller = caller.clone();
         let write = move || {
             let reserve = |bytes| Ok(caller.reserve(&budget, RESPONDING, bytes)?);
             let body = match this.codec {

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn cross_site_requests_are_rejected() {
-        let (host, page) = (("host", "localhost:7400"), ("origin", "https://evil.example"));
+        let host = ("host", "localhost:7400");
+        let page = ("origin", "https://evil.example");
         for headers in [
             &[host, ("sec-fetch-site", "cross-site"), page][..],
             &[

@@ -223,11 +223,9 @@ impl Responses {
         let requests = intake::messages(&control.context.memory.requests, caller, framing, body);
         let requests = requests.ok_or_else(unadmitted)?;
         let stopping = head.extensions.remove::<CancellationToken>().unwrap_or_default();
-        let (deadline, method, node) = (
-            caller.deadline,
-            call.method.clone(),
-            control.context.groups.node(),
-        );
+        let deadline = caller.deadline;
+        let method = call.method.clone();
+        let node = control.context.groups.node();
         let interrupted = async move {
             match timeout_at(deadline, stopping.cancelled_owned()).await {
                 Ok(()) => Failure::unavailable(format!("{node}, which is stopping,")),

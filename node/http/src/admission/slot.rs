@@ -96,7 +96,8 @@ impl AdmissionControl {
         if let Some(guard) = guard {
             let permit = slot.permit.as_ref();
             let free = permit.map_or(usize::MAX, |permit| permit.semaphore().available_permits());
-            let (authorizer, requester) = (&self.authorizer, guard.requester());
+            let authorizer = &self.authorizer;
+            let requester = guard.requester();
             slot.rate_permit = Some(match (call.only_carries_requests(), call.is_limited) {
                 (true, _) => authorizer.acquire_stream_permit(requester, free)?,
                 (false, false) => authorizer.acquire_permit(requester, free)?,

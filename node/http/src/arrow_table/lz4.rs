@@ -53,7 +53,8 @@ fn block_bytes(mut block: &[u8]) -> Option<u64> {
 
 /// A length continues in the following bytes for as long as each part has its maximum value.
 fn length(nibble: u8, block: &mut &[u8]) -> Option<usize> {
-    let (mut length, mut continues) = (usize::from(nibble), nibble == 0x0f);
+    let mut length = usize::from(nibble);
+    let mut continues = nibble == 0x0f;
     while continues {
         let byte = *block.split_off_first()?;
         length += usize::from(byte);

@@ -138,7 +138,8 @@ impl<'a> Stream<'a> {
             .map(|field| layout::with_binary_views(field));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let mut read = |batch: &Batch<'_>| {
-            let (body, version) = (Buffer::from_slice_ref(batch.body), &batch.version);
+            let body = Buffer::from_slice_ref(batch.body);
+            let version = &batch.version;
             batch.update_size(&mut dictionaries.bytes);
             let known = &mut dictionaries.values;
             match batch.dictionary {
@@ -201,9 +202,11 @@ pub fn next_message<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a
 /// The decompressed size of a batch's body. Fails unless its buffers fit in the body, individually and in total.
 fn body_bytes(batch: arrow_ipc::RecordBatch<'_>, body: &[u8]) -> Result<u64, String> {
     let codec = batch.compression().map(|compression| compression.codec());
-    let (mut used, mut decompressed) = (0_usize, 0_u64);
+    let mut used = 0_usize;
+    let mut decompressed = 0_u64;
     for buffer in batch.buffers().iter().flatten() {
-        let (offset, length) = (count(buffer.offset())?, count(buffer.length())?);
+        let offset = count(buffer.offset())?;
+        let length = count(buffer.length())?;
         let range = usize::try_from(offset)
             .ok()
             .zip(usize::try_from(offset + length).ok());

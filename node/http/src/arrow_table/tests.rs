@@ -24,10 +24,8 @@ fn table_from_arrays(columns: Vec<(&str, ArrayRef)>) -> v1::Table {
 
 /// Converts the table to columns within a 1 MiB budget.
 fn unpacked(table: v1::Table) -> Result<v1::Table, String> {
-    let (budget, types) = (
-        Budget::new("requests", 1 << 20, 1 << 20),
-        covey_files::ColumnTypes::new(),
-    );
+    let budget = Budget::new("requests", 1 << 20, 1 << 20);
+    let types = covey_files::ColumnTypes::new();
     let rows = unpack((&budget, &Caller::internal("test")), "rows", Some(table), &types);
     Ok(rows.map_err(|failure| chain(&failure))?.into_wire())
 }
@@ -39,14 +37,12 @@ fn every_kind() -> v1::Table {
             values: vec![0.5, -2.0],
         })
     };
-    let (int32, int64) = (
-        || Box::new(v1::Int32List { values: vec![3, -4] }),
-        || {
-            Box::new(v1::Int64List {
-                values: vec![1 << 40],
-            })
-        },
-    );
+    let int32 = || Box::new(v1::Int32List { values: vec![3, -4] });
+    let int64 = || {
+        Box::new(v1::Int64List {
+            values: vec![1 << 40],
+        })
+    };
     let kinds = [
         Kind::BoolValue(true),
         Kind::Int64Value(i64::MIN),
@@ -244,7 +240,8 @@ fn truncated_or_corrupt_stream_never_panics() {
 
 #[test]
 fn null_vectors_are_charged_at_full_size() {
-    let (kind, missing) = (DataType::Vector(1_024), vec![Value::Null; 100]);
+    let kind = DataType::Vector(1_024);
+    let missing = vec![Value::Null; 100];
     let weight = packing_bytes(kind, &missing);
     let packed = pack([("vector".to_owned(), Some(kind), missing)].into_iter()).unwrap();
     assert!(

@@ -85,7 +85,8 @@ pub fn unpack(
     table: Option<v1::Table>,
     types: &ColumnTypes,
 ) -> Result<TableRows, Failure> {
-    let (format, table) = (TableFormat::of(table.as_ref()), table.unwrap_or_default());
+    let format = TableFormat::of(table.as_ref());
+    let table = table.unwrap_or_default();
     match format {
         TableFormat::Columns => TableRows::from_wire(field, table),
         TableFormat::Arrow => {
@@ -181,10 +182,8 @@ impl TableDecoder {
         if batches > 0 {
             return Ok(Some(unpacked));
         }
-        let (bytes, limit) = (
-            self.dictionaries.bytes(),
-            DECODED_BYTES_MAX.min(budget.caller_limit() / DICTIONARY_SHARE),
-        );
+        let bytes = self.dictionaries.bytes();
+        let limit = DECODED_BYTES_MAX.min(budget.caller_limit() / DICTIONARY_SHARE);
         if bytes > limit {
             let what = "send smaller batches with their own dictionaries: the dictionary bytes".to_owned();
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
@@ -281,7 +280,8 @@ impl TableDecoder {
         reserve: &dyn Fn(u64) -> Result<(), Failure>,
     ) -> Result<Unpacked, Failure> {
         let (schema, converter) = self.converter.as_mut().expect("the stream is open");
-        let (request_field, columns) = (self.field, schema.fields().iter().zip(&types).enumerate());
+        let request_field = self.field;
+        let columns = schema.fields().iter().zip(&types).enumerate();
         let unreadable = |name: &str, error| invalid(request_field, format!("column `{name}`: {error}"));
         let is_observed = match self.inference {
             Inference::Off => false,
@@ -294,9 +294,12 @@ impl TableDecoder {
                 observed.map_err(|error| unreadable(field.name(), error))?;
             }
         }
-        let (mut names, mut converted, mut bad_cells) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut converted = Vec::new();
+        let mut bad_cells = Vec::new();
         for (index, (field, target)) in columns.filter(|_| self.inference != Inference::Survey) {
-            let (mut values, known) = (Vec::new(), bad_cells.len());
+            let mut values = Vec::new();
+            let known = bad_cells.len();
             for batch in batches {
                 let read = converter.append(field, *target, batch.column(index), &mut values, &mut bad_cells);
                 read.map_err(|error| unreadable(field.name(), error))?;

@@ -153,7 +153,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unread_response_times_out() {
-        let (delivery, started) = (Delivery::default(), Instant::now());
+        let delivery = Delivery::default();
+        let started = Instant::now();
         let response = delivery.clone();
         let request = async move {
             for _ in 0..5 {
@@ -174,7 +175,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_handler_does_not_time_out() {
-        let (delivery, started) = (Delivery::default(), Instant::now());
+        let delivery = Delivery::default();
+        let started = Instant::now();
         let response = delivery.clone();
         let request = async move {
             response.on_frame();

@@ -163,7 +163,8 @@ mod tests {
         let mut is_received = false;
         let sent = driver.poll(&mut Context::from_waker(&task), |context| {
             if !std::mem::replace(&mut is_received, true) {
-                let (responded, connection) = (Arc::clone(&responded), context.waker().clone());
+                let responded = Arc::clone(&responded);
+                let connection = context.waker().clone();
                 queue.execute(async move {
                     responded.store(true, Ordering::SeqCst);
                     connection.wake();
@@ -197,7 +198,8 @@ mod tests {
         let mut requests = Vec::new();
         // The first request blocks, and stays inline until the second arrives.
         for others in [false, true] {
-            let ((go, wait), (sender, response)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+            let (go, wait) = oneshot::channel::<()>();
+            let (sender, response) = oneshot::channel::<()>();
             queue.execute(async move {
                 wait.await.unwrap();
                 sender.send(()).unwrap();

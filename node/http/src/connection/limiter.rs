@@ -87,7 +87,8 @@ impl ConnectionCounts {
             .warned_at
             .is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL)
         {
-            let (refused, all) = (std::mem::take(&mut self.rejected), self.total);
+            let refused = std::mem::take(&mut self.rejected);
+            let all = self.total;
             tracing::warn!(
                 from,
                 own,

@@ -162,7 +162,8 @@ mod tests {
             .zip(0_u8..)
             .map(|(length, byte)| vec![byte; length])
             .collect();
-        let (mut socket, mut received) = (Socket::new(node), Vec::new());
+        let mut socket = Socket::new(node);
+        let mut received = Vec::new();
         socket.coalesce();
         let write = async {
             for part in &parts {

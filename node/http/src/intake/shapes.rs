@@ -113,7 +113,8 @@ impl Shapes {
 
     fn decoded_size(&self, shape: usize, mut message: &[u8], depth: usize) -> u64 {
         let shape = &self.messages[shape];
-        let (mut size, mut last) = (shape.bytes, 0);
+        let mut size = shape.bytes;
+        let mut last = 0;
         while let Some((number, content)) = next_field(&mut message) {
             let known = shape.fields.iter().find(|(known, _)| *known == number);
             let inner = |inner: usize, content| self.decoded_size(inner, content, depth + 1);
@@ -302,7 +303,8 @@ mod tests {
 
     #[test]
     fn empty_messages_are_estimated_at_their_in_memory_size() {
-        let (infer, count) = ("inference.GRPCInferenceService/ModelInfer", 1_000);
+        let infer = "inference.GRPCInferenceService/ModelInfer";
+        let count = 1_000;
         let tensor = InferInputTensor::default();
         let mut request = ModelInferRequest {
             inputs: vec![tensor; count],

@@ -57,7 +57,8 @@ pub(crate) async fn retain(
     mut selection: Selection,
     mut keep: impl FnMut(&LetterOrigin) -> bool + Send,
 ) -> Result<(), Failure> {
-    let (mut group, mut kept) = (GroupId::CONTROL, BTreeMap::new());
+    let mut group = GroupId::CONTROL;
+    let mut kept = BTreeMap::new();
     loop {
         let page = Page::read(ctx, caller, &selection).await?;
         let mut reasons = BTreeMap::new();

@@ -90,7 +90,8 @@ pub async fn replay(
     for letters in inputs.rows.chunk_by(is_alike) {
         replay.push(Decoded::from_rows(&page, letters.to_vec())).await?;
     }
-    let (tried, superseded) = (replay.outcomes.len() as u64, replay.superseded);
+    let tried = replay.outcomes.len() as u64;
+    let superseded = replay.superseded;
     let resolved = replay.outcomes.values().filter(|reason| reason.is_none()).count() as u64;
     let mut reasons = BTreeMap::new();
     for (letter, reason) in replay.outcomes {
@@ -275,7 +276,8 @@ impl Replay<'_> {
         if decoded.letters.is_empty() {
             return Ok(());
         }
-        let (page, mut replayed) = (self.page, self.describe(&decoded.letters));
+        let page = self.page;
+        let mut replayed = self.describe(&decoded.letters);
         let partial = written(page, decoded.letters[0]).is_some();
         for letter in &decoded.letters {
             self.outcomes.entry(*letter).or_insert(None);
@@ -321,9 +323,11 @@ impl Replay<'_> {
 
     /// Identifies each row, given the position of its dead letter in the page.
     fn describe(&self, letters: &[usize]) -> Vec<ReplayedRow> {
-        let (page, mut counts) = (self.page, BTreeMap::<usize, u32>::new());
+        let page = self.page;
+        let mut counts = BTreeMap::<usize, u32>::new();
         let describe = |letter: &usize| {
-            let (entry, count) = (&page.letters[*letter], counts.entry(*letter).or_default());
+            let entry = &page.letters[*letter];
+            let count = counts.entry(*letter).or_default();
             let stored_at = (page.group, entry.place);
             *count += 1;
             ReplayedRow {

@@ -100,7 +100,8 @@ impl Settings {
     pub(super) fn of(context: &Context, source: &Source, name: &DatabaseName) -> Result<Self, Failure> {
         database::connector().map_err(|missing| Failure::invalid("from", missing.to_string()))?;
         let sql = source.options.sql.as_deref().cloned().unwrap_or_default();
-        let (connection, project) = (source.options.connection.as_deref(), project_of(&source.view));
+        let connection = source.options.connection.as_deref();
+        let project = project_of(&source.view);
         Ok(Self {
             login: context.config.database_login(name, connection, project)?,
             relation: statement::relation(Dialect::of(name), &sql)
@@ -162,7 +163,9 @@ pub(super) async fn read(
 impl Poll<'_> {
     /// Returns `false` after a load that needs a comparison. A source loads only once.
     async fn run(mut self, settings: &Settings, state: &mut ReaderState) -> Result<bool, IngestError> {
-        let (session, sql, started) = (self.session, &settings.sql, self.session.context.clock.now());
+        let session = self.session;
+        let sql = &settings.sql;
+        let started = self.session.context.clock.now();
         let mut result = QueryResult::describe(session, settings, state.idle.take(), started).await?;
         self.check_flag(&result)?;
         // Another connection may have another search path, row policies or database.
@@ -179,10 +182,12 @@ impl Poll<'_> {
             files::settings(session),
             result.statement.digest()
         );
-        let (is_changed, known) = (self.checkpoint.settings != current, state.refused.take());
+        let is_changed = self.checkpoint.settings != current;
+        let known = state.refused.take();
         if is_changed {
             self.checkpoint.settings.clear();
-            (self.checkpoint.watermark, self.checkpoint.snapshot_at) = (Watermark::default(), None);
+            self.checkpoint.watermark = Watermark::default();
+            self.checkpoint.snapshot_at = None;
         } else {
             self.refused_before = match known {
                 Some(refused) => refused,
@@ -229,7 +234,8 @@ impl Poll<'_> {
         self.checkpoint.is_loaded |= counts.stored > 0;
         session.set_lag(0, LagUnit::Versions, None);
         self.store(counts).await?;
-        (state.refused, state.idle) = (Some(self.refused), result.idle);
+        state.refused = Some(self.refused);
+        state.idle = result.idle;
         Ok(true)
     }
 

@@ -27,7 +27,8 @@ pub async fn findings(context: &Context, caller: &Caller) -> Vec<Finding> {
     let caller = &caller.clone().with_deadline(Instant::now() + FINDINGS_TIMEOUT);
     let records = status::records(context, caller, Consistency::Linearizable);
     let (records, letters) = join(records, dead_letters::counts_by_view(context, caller)).await;
-    let (catalog, mut findings) = (context.control.current(), Vec::new());
+    let catalog = context.control.current();
+    let mut findings = Vec::new();
     for record in records.unwrap_or_default() {
         // A paused source has a finding about its owner instead.
         if super::check_owner(context, &record).is_err() {
@@ -47,7 +48,8 @@ pub async fn findings(context: &Context, caller: &Caller) -> Vec<Finding> {
 }
 
 fn of_source(record: &SourceRecord, view: Option<&InstalledView>, health: &Health) -> Vec<Finding> {
-    let (source, status) = (&record.source, &record.status);
+    let source = &record.source;
+    let status = &record.status;
     let show = format!("see the details with `covey source show {}`", source.name);
     let mut findings = Vec::new();
     let mut add = |severity: Severity, what: String, next: &str| {
@@ -115,7 +117,8 @@ fn of_source(record: &SourceRecord, view: Option<&InstalledView>, health: &Healt
 }
 
 fn of_warnings(record: &SourceRecord) -> Option<Finding> {
-    let (name, count) = (&record.source.name, record.status.warnings.len());
+    let name = &record.source.name;
+    let count = record.status.warnings.len();
     (count > 0).then(|| Finding {
         severity: Severity::Notice.into(),
         topic: "source".to_owned(),

@@ -31,7 +31,8 @@ pub(super) struct Health {
 impl Health {
     /// The condition at `now` of a source with this many lanes.
     pub(super) fn of(record: &SourceRecord, lanes: u32, now: Timestamp) -> Self {
-        let (source, status) = (&record.source, &record.status);
+        let source = &record.source;
+        let status = &record.status;
         let errors = status.lanes.values().map(|lane| &lane.error);
         let error = errors.chain([&record.trouble]).find(|error| !error.is_empty());
         let heartbeat = i64::try_from(HEARTBEAT_INTERVAL.as_micros()).unwrap_or(i64::MAX);

@@ -49,7 +49,8 @@ struct ReaderState {
 /// Reads this node's share of every source, for as long as it leads the corresponding groups.
 pub async fn run_readers(context: Context) {
     let mut task = context.periodic("sources", POLL_INTERVAL);
-    let (mut tasks, mut known) = (JoinSet::new(), BTreeMap::new());
+    let mut tasks = JoinSet::new();
+    let mut known = BTreeMap::new();
     let mut readers: BTreeMap<String, (Assignment, AbortHandle)> = BTreeMap::new();
     let memory = Arc::new(TopicMemory::new(context.memory.requests.clone()));
     loop {
@@ -78,7 +79,8 @@ pub async fn run_readers(context: Context) {
 async fn refresh_sources(context: &Context, known: &mut BTreeMap<GroupId, Vec<SourceRecord>>) {
     let groups = &context.groups;
     let caller = Caller::internal(READER).with_deadline(Instant::now() + POLL_INTERVAL);
-    let (catalog, mut relevant) = (context.control.current(), Vec::new());
+    let catalog = context.control.current();
+    let mut relevant = Vec::new();
     for home in catalog.homes() {
         let may_share = catalog.version().supports(ClusterFeature::SourceOptions)
             && home.span.roots().any(|group| groups.leads(group));
@@ -115,7 +117,9 @@ fn assignments(
         let lanes = lane_count(&record.source, version, groups.len());
         let share = Share::new(lanes, &groups, home, |group| context.groups.leads(group))?;
         super::check_owner(context, record).ok()?;
-        let (source, id, owner) = (record.source.clone(), record.id, record.owner.clone());
+        let source = record.source.clone();
+        let id = record.id;
+        let owner = record.owner.clone();
         Some((
             source.name.clone(),
             Assignment {

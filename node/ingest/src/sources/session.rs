@@ -76,7 +76,8 @@ struct ReportState {
 impl IngestSession {
     /// Opens the source with this name and id. No checkpoint is read yet.
     pub(super) async fn open(context: &Context, name: &str, id: u64, share: Share) -> Result<Self, Failure> {
-        let (caller, catalog) = (Caller::internal(READER), context.control.current());
+        let caller = Caller::internal(READER);
+        let catalog = context.control.current();
         let record = super::find(context, &caller, name).await?;
         let record = record.filter(|record| record.id == id);
         let record = record.ok_or_else(|| Failure::not_found("source", name))?;
@@ -174,7 +175,8 @@ impl IngestSession {
 
     /// Fails with a conflict if a view has joined or left the stream since the poll began.
     fn check_members(&self) -> Result<(), Failure> {
-        let (catalog, name) = (self.context.control.current(), &self.record.source.view);
+        let catalog = self.context.control.current();
+        let name = &self.record.source.view;
         if catalog.views.contains_key(name) && self.members.is_empty() {
             return Ok(());
         }
@@ -199,7 +201,8 @@ impl IngestSession {
     /// A digest of everything besides the input that determines the rows of a batch, and their division into commands. For a
     /// stream, it is followed by the version of each view.
     pub(super) fn fingerprint(&self) -> String {
-        let (source, view) = (&self.record.source, &self.view);
+        let source = &self.record.source;
+        let view = &self.view;
         let options = &source.options;
         let decoding = (&options.file_options, options.format, &options.schema_registry);
         let schema = (view.id, view.schema_version, self.version);
@@ -226,9 +229,11 @@ impl IngestSession {
 
     /// The stored checkpoints with these names, in the same order.
     pub(super) async fn marks(&self, names: &[String]) -> Result<Vec<Option<Mark>>, Failure> {
-        let (source, groups) = (&self.record.source.name, &self.context.groups);
+        let source = &self.record.source.name;
+        let groups = &self.context.groups;
         let key = |name: &String| Key::SourceMark(source.clone(), name.clone());
-        let (caller, keys) = (Caller::internal(READER), names.iter().map(key).collect());
+        let caller = Caller::internal(READER);
+        let keys = names.iter().map(key).collect();
         let group = groups.group_of_name(source);
         let records = groups.get_many(&caller, group, keys, Consistency::Linearizable);
         let records = records.await?.into_iter();
@@ -338,7 +343,8 @@ impl IngestSession {
             self.send_by_revision(marks, report).await?;
         }
         let mut health = self.health();
-        (health.error, health.reported) = (error, Some((self.context.clock.now(), lag)));
+        health.error = error;
+        health.reported = Some((self.context.clock.now(), lag));
         Ok(())
     }
 
@@ -378,7 +384,8 @@ impl IngestSession {
     }
 
     async fn propose(&self, command: SourceCommand) -> Result<CommandOutput, Failure> {
-        let (caller, groups) = (Caller::internal(READER), &self.context.groups);
+        let caller = Caller::internal(READER);
+        let groups = &self.context.groups;
         let group = groups.group_of_name(command.name());
         let applied = groups.propose_unique(&caller, group, Command::Source(command));
         Ok(applied.await?.response)

@@ -129,7 +129,8 @@ pub(super) async fn records(
 
 /// The condition of a source now.
 pub(super) fn health(context: &Context, record: &SourceRecord) -> Health {
-    let (catalog, source) = (context.control.current(), &record.source);
+    let catalog = context.control.current();
+    let source = &record.source;
     let lanes = lane_count(
         source,
         catalog.version(),

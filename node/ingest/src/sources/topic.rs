@@ -121,10 +121,8 @@ pub(super) async fn decode(
             .map_err(|missing| missing.error)?,
         messages: Arc::new(ascending),
     };
-    let (draft, limit) = (
-        prepared.draft(0..messages.len()).await?,
-        context.memory.requests.caller_limit() / 4,
-    );
+    let draft = prepared.draft(0..messages.len()).await?;
+    let limit = context.memory.requests.caller_limit() / 4;
     let finished = decoding::finish(context, view, draft, state, limit as usize).await?;
     let oversized = |Oversized { messages }| {
         let message = format!("the previous values of only {messages} of these changes fit in memory");

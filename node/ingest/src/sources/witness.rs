@@ -65,7 +65,8 @@ pub(super) async fn check(context: &Context, record: &SourceRecord) -> Result<()
     {
         return Ok(());
     }
-    let (caller, name) = (Caller::internal(READER), &record.source.name);
+    let caller = Caller::internal(READER);
+    let name = &record.source.name;
     let key = Key::Source(name.clone());
     let copy = context
         .groups

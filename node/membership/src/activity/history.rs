@@ -70,7 +70,8 @@ pub fn save(context: &Context) -> BoxFuture<'_, bool> {
         if ledger.saved.as_ref() == Some(&ledger.current) {
             return true;
         }
-        let (path, current) = (context.config.data_dir.join(FILE), ledger.current.clone());
+        let path = context.config.data_dir.join(FILE);
+        let current = ledger.current.clone();
         if let Err(error) = replace(&path, current.encode_to_vec()).await {
             tracing::warn!(path = %path.display(), %error, "failed to save the traffic history");
             return false;
@@ -113,7 +114,8 @@ async fn replace(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
 impl Ledger {
     /// Records new deployments. Returns whether one was removed, created again or given another model, which needs an update.
     fn observe(&mut self, catalog: &ControlState) -> bool {
-        let (mut known, mut created) = (self.models.iter().peekable(), Vec::new());
+        let mut known = self.models.iter().peekable();
+        let mut created = Vec::new();
         let mut is_outdated = false;
         for (name, record) in &catalog.deployments {
             if let Some((_, model)) = known.next_if(|(next, _)| *next == name) {
@@ -130,7 +132,8 @@ impl Ledger {
 
     /// Adds the traffic since the last update.
     fn update(&mut self, context: &Context) {
-        let (is_caught_up, catalog) = (context.control.is_caught_up(), context.control.current());
+        let is_caught_up = context.control.is_caught_up();
+        let catalog = context.control.current();
         // A catalog that is being replayed may lack deployments that exist.
         if is_caught_up {
             let existing: BTreeSet<String> = catalog.deployments.keys().map(|name| hash(name)).collect();

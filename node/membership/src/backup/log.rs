@@ -58,11 +58,9 @@ pub async fn read_local(
     caller: &Caller,
     request: v1::ReadLogRequest,
 ) -> Result<v1::LogPage, Failure> {
-    let (group, host, requested_at) = (
-        GroupId::new(request.group),
-        context.groups.host().clone(),
-        context.clock.now(),
-    );
+    let group = GroupId::new(request.group);
+    let host = context.groups.host().clone();
+    let requested_at = context.clock.now();
     let point = host
         .read(group, Consistency::Linearizable, caller.deadline)
         .await?;
@@ -111,7 +109,8 @@ pub async fn read_local(
 
 /// Fences every group, or lifts the fences. The control group comes first, so that no group is created meanwhile.
 pub async fn fence(context: &Context, caller: &Caller, request: v1::SetFenceRequest) -> Result<(), Failure> {
-    let (expected, id) = (&request.cluster_id, local_cluster_id(context)?);
+    let expected = &request.cluster_id;
+    let id = local_cluster_id(context)?;
     if !expected.is_empty() && *expected != id {
         return Err(Failure::invalid(
             "cluster_id",
@@ -155,7 +154,8 @@ async fn fence_group(
     can_split: bool,
 ) -> Result<Vec<GroupId>, Failure> {
     wait_until_placed(context, caller, group).await?;
-    let (groups, command) = (&context.groups, Command::Fence(is_fenced));
+    let groups = &context.groups;
+    let command = Command::Fence(is_fenced);
     groups.propose_unique(caller, group, command).await?;
     // Nodes of earlier releases cannot read the key.
     if !can_split {

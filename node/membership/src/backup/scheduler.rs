@@ -79,7 +79,8 @@ fn is_responsible(context: &Context) -> bool {
 
 /// Requests a backup from each idle schedule whose newest one was deleted.
 async fn replace_deleted(context: &Context) {
-    let (catalog, now) = (context.control.current(), context.clock.now());
+    let catalog = context.control.current();
+    let now = context.clock.now();
     if catalog.is_fenced || !is_responsible(context) {
         return;
     }
@@ -103,7 +104,8 @@ async fn replace_deleted(context: &Context) {
 
 async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: String) -> Result<(), Failure> {
     const ACTION: &str = "looking up a backup";
-    let (node, name) = (context.clone(), spec.name.clone());
+    let node = context.clone();
+    let name = spec.name.clone();
     let lookup = covey_runtime::blocking::spawn(move || -> Result<bool, Failure> {
         let (root, _) = resolve(&node, &spec)?;
         Backup::is_in(&root, node.config.connections.buckets(), &newest)
@@ -121,7 +123,8 @@ async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: Str
 
 /// The schedule that has waited longest since its last backup, so that a slow one does not starve the others.
 fn next_attempt(context: &Context) -> Option<(String, Attempt)> {
-    let (catalog, now) = (context.control.current(), context.clock.now());
+    let catalog = context.control.current();
+    let now = context.clock.now();
     // A fenced cluster cannot record an attempt.
     if catalog.is_fenced || !is_responsible(context) {
         return None;
@@ -191,7 +194,8 @@ fn audited(schedule: &str) -> Caller {
 
 /// Completes once the attempt must stop.
 async fn superseded(context: &Context, name: &str, attempt: Attempt) {
-    let (mut ticks, mut was_seen) = (interval(CHECK_INTERVAL), false);
+    let mut ticks = interval(CHECK_INTERVAL);
+    let mut was_seen = false;
     loop {
         ticks.tick().await;
         let catalog = context.control.current();
@@ -253,11 +257,10 @@ impl Job {
     }
 
     fn published(&self, root: &Path, keys: &Keys, backup: Backup) -> AttemptResult {
-        let (is_complete, lost) = (
-            backup.manifest.is_complete(),
-            backup.manifest.missing_group_names(),
-        );
-        let (name, missing) = (backup.name, backup.manifest.missing.len());
+        let is_complete = backup.manifest.is_complete();
+        let lost = backup.manifest.missing_group_names();
+        let name = backup.name;
+        let missing = backup.manifest.missing.len();
         let not_pruned = self.delete_expired(root, keys, &name).err();
         let problem = match missing {
             _ if !lost.is_empty() => Some(format!(

@@ -22,7 +22,8 @@ use crate::admin::fresh_catalog;
 /// Creates or changes a schedule, if this node could run it.
 pub async fn put(context: &Context, caller: &Caller, mut spec: BackupSchedule) -> Result<(), Failure> {
     schedule::check(&spec.schedule)?;
-    let (node, checked) = (context.clone(), spec.clone());
+    let node = context.clone();
+    let checked = spec.clone();
     let resolved = covey_runtime::blocking::spawn(move || resolve(&node, &checked)).await;
     let (root, _) = resolved.map_err(|error| Failure::internal("checking a backup destination", error))??;
     spec.destination = root.display().to_string();
@@ -62,7 +63,8 @@ pub async fn propose(context: &Context, caller: &Caller, command: BackupCommand)
 
 /// All schedules with the state of their runs.
 pub async fn list(context: &Context, caller: &Caller) -> Result<Vec<v1::BackupScheduleStatus>, Failure> {
-    let (catalog, now) = (fresh_catalog(context, caller).await?, context.clock.now());
+    let catalog = fresh_catalog(context, caller).await?;
+    let now = context.clock.now();
     let status = |state: &ScheduleState| v1::BackupScheduleStatus {
         pending: pending(state, now).is_some(),
         overdue: overdue(state, now).is_some(),

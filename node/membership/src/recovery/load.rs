@@ -38,8 +38,8 @@ impl Membership {
             if node == self.context.groups.node() {
                 return self.receive(group, parts).await;
             }
-            let (mut peer, (mut sender, forwarded)) =
-                (self.context.peers.transfer_peer(node)?, mpsc::channel(1));
+            let mut peer = self.context.peers.transfer_peer(node)?;
+            let (mut sender, forwarded) = mpsc::channel(1);
             // The peer rejects a stream that ends early.
             let forward = async move {
                 let mut next = Some(v1::LoadGroupPart {

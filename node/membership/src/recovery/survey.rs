@@ -66,7 +66,8 @@ pub async fn has_quorum(context: &Context, group: GroupId, limit: Duration) -> b
 impl Survey {
     /// Surveys the cluster. Below version 4, it finds nothing.
     pub(super) async fn take(context: &Context, catalog: &ControlState, probe: Duration) -> Self {
-        let (mut survey, started) = (Self::default(), context.clock.now());
+        let mut survey = Self::default();
+        let started = context.clock.now();
         if catalog.version().lacks(ClusterFeature::GroupRecovery) {
             return survey;
         }

@@ -30,10 +30,12 @@ impl Membership {
     /// Advances each pending split whose parent or child this node leads. The child's leader matters if the parent's has no
     /// replica of the child.
     pub(crate) async fn advance_splits(&self) {
-        let (context, catalog) = (&self.context, self.context.control.current());
+        let context = &self.context;
+        let catalog = self.context.control.current();
         let count = i64::try_from(catalog.slots.pending.len()).unwrap_or(i64::MAX);
         context.metrics.splits_pending.set(count);
-        let (calls, mut splits) = (NodeSplitCalls(context.clone()), Vec::new());
+        let calls = NodeSplitCalls(context.clone());
+        let mut splits = Vec::new();
         for (&parent, &child) in &catalog.slots.pending {
             if (context.groups.leads(parent) || context.groups.leads(child))
                 && let Some(shard) = super::shard_of(&catalog, parent)
@@ -61,7 +63,8 @@ impl SplitCalls for NodeSplitCalls {
     }
 
     async fn shard_state(&self, group: GroupId) -> Result<Option<ShardState>, MembershipError> {
-        let (groups, deadline) = (&self.0.groups, Instant::now() + ELECTION_TIMEOUT);
+        let groups = &self.0.groups;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         if !self.0.control.current().placements.contains_key(&group) {
             let mut ticks = interval(ELECTION_POLL_INTERVAL);
             while groups.leader(group).is_none() && Instant::now() < deadline {
@@ -94,7 +97,8 @@ impl SplitCalls for NodeSplitCalls {
 
 /// Whether a majority of the voters has copied the child, and so has every healthy member that is caught up.
 fn is_ready_for_cut(leader: &Replica, replicas: &[&Replica], child: GroupId) -> bool {
-    let (mut voters, mut is_anyone_copying) = (0, false);
+    let mut voters = 0;
+    let mut is_anyone_copying = false;
     for replica in replicas {
         if !replica.fault.is_empty() || !replica.damaged.is_empty() {
             continue;

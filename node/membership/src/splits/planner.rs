@@ -71,7 +71,8 @@ impl Membership {
     }
 
     async fn reserve_splits(&self, planner: &mut Planner, weights: &BTreeMap<GroupId, Weight>) {
-        let (context, caller) = (&self.context, Caller::internal("split"));
+        let context = &self.context;
+        let caller = Caller::internal("split");
         let catalog = context.control.current();
         let mut capacity = PENDING_MAX.saturating_sub(catalog.slots.pending.len());
         let has_numbers = catalog
@@ -137,7 +138,8 @@ impl Planner {
         catalog: &ControlState,
         weights: &BTreeMap<GroupId, Weight>,
     ) -> Vec<(Candidate, Reason)> {
-        let (table, mut wanted) = (&catalog.slots, Vec::new());
+        let table = &catalog.slots;
+        let mut wanted = Vec::new();
         let nodes = catalog.nodes.values().filter(|node| node.accepts_data()).count() as u64;
         for span in catalog.namespaces.values().map(|namespace| namespace.span) {
             let Some(policy) = table.policies.get(&GroupId::new(span.first)) else {
@@ -234,7 +236,8 @@ mod tests {
             (2, 100, 50),
             (Shard::BITS_MAX, 999, 999),
         ];
-        let (size, load) = ((1, Reason::Size), (2, Reason::Load));
+        let size = (1, Reason::Size);
+        let load = (2, Reason::Load);
         assert_eq!(chosen(policy(50, 8), &groups, 4, 3), [size, load]);
         assert_eq!(chosen(policy(0, 8), &groups, 4, 3), [size]);
         assert_eq!(chosen(policy(50, 8), &groups, 4, 2), [size]);

@@ -60,7 +60,8 @@ pub(super) async fn deliver(context: &Context, name: &str, message: &Message) ->
                 message.delivery_id(now),
                 &Digest::of(name.as_bytes()).to_string()[..8]
             );
-            let (mail, email) = (mail.clone(), message.mail(receiver));
+            let mail = mail.clone();
+            let email = message.mail(receiver);
             match covey_runtime::blocking::spawn(move || mail.send(&id, email, SEND_TIMEOUT)).await {
                 Ok(Ok(())) => return Outcome::Delivered,
                 Ok(Err(error)) => (chain(&*error), None),
@@ -112,7 +113,8 @@ pub fn run_alertmanager_refresh(context: Context) -> BoxFuture<'static, ()> {
 }
 
 async fn refresh(context: &Context, managers: &[&str]) -> Result<(), Failure> {
-    let (mut rules, now) = (local_rules(context).await?, context.clock.now());
+    let mut rules = local_rules(context).await?;
+    let now = context.clock.now();
     for rule_state in &mut rules {
         rule_state.raised.retain(|_, alert| alert.ended.is_none());
     }

@@ -54,8 +54,11 @@ pub async fn ineffective_settings(
     caller: &Caller,
     rule: &AlertRule,
 ) -> Result<Vec<(&'static str, String)>, Failure> {
-    let (catalog, scope, mut found) = (context.control.current(), Scope(Some(rule)), Vec::new());
-    let (watch, deployments) = (rule.watch.name(), scope.names(&catalog.deployments));
+    let catalog = context.control.current();
+    let scope = Scope(Some(rule));
+    let mut found = Vec::new();
+    let watch = rule.watch.name();
+    let deployments = scope.names(&catalog.deployments);
     if !rule.watch.has_limit() && rule.limit != 0.0 {
         found.push(("limit", format!("`{watch}` has no limit")));
     }
@@ -128,7 +131,8 @@ pub(super) fn check_metric(rule: &AlertRule) -> Result<(), Failure> {
             .check_estimable()
             .map_err(|error| Failure::invalid("metric", error.to_string()))?;
     }
-    let ((lowest, highest), limit) = (metric.range(), rule.limit);
+    let (lowest, highest) = metric.range();
+    let limit = rule.limit;
     let (field, is_reachable) = if condition.is_above {
         ("above", limit < highest)
     } else {

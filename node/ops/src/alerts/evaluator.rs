@@ -123,7 +123,8 @@ pub(super) mod tests {
 
     #[test]
     fn firing_alert_is_updated_at_once_when_its_details_change() {
-        let (mut evaluator, mut rule_state) = (RuleEvaluator::default(), rule_with_alerts(&["n1"]));
+        let mut evaluator = RuleEvaluator::default();
+        let mut rule_state = rule_with_alerts(&["n1"]);
         let found = [RuleViolation {
             details: [("version".to_owned(), "2".to_owned())].into(),
             ..violation("n1")
@@ -135,7 +136,8 @@ pub(super) mod tests {
 
     #[test]
     fn alert_is_raised_only_after_an_uninterrupted_violation() {
-        let (mut evaluator, start) = (RuleEvaluator::default(), Instant::now());
+        let mut evaluator = RuleEvaluator::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let none = rule_with_alerts(&[]);
         assert_eq!(evaluator.evaluate(&none, &[violation("n1")], at(0)), []);

@@ -136,7 +136,8 @@ fn cumulative_counts(node: &NodeActivity) -> CountsBySubject {
     }
     for each in &node.deployments {
         let subject = format!("deployment/{}", each.deployment);
-        let (to, lost) = (counts.entry(subject).or_default(), each.refused + each.failed);
+        let to = counts.entry(subject).or_default();
+        let lost = each.refused + each.failed;
         add(to, each.requests + lost, lost, each.durations.as_ref());
     }
     counts
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn only_the_requests_of_the_last_minute_count() {
-        let (mut load, start) = (RequestWindow::default(), Instant::now());
+        let mut load = RequestWindow::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         load.record(&[node(1_000, 1_000, 500)], at(0));
         assert_eq!(load.error_rates(), [], "no requests since the first report");
@@ -206,7 +208,8 @@ mod tests {
             }],
             ..NodeActivity::default()
         };
-        let (mut load, now) = (RequestWindow::default(), Instant::now());
+        let mut load = RequestWindow::default();
+        let now = Instant::now();
         load.record(&[activity(0, 0, 0)], now);
         load.record(&[activity(75, 5, 20)], now);
         assert_eq!(load.error_rates(), [("deployment/live".to_owned(), 0.25)]);
@@ -214,7 +217,8 @@ mod tests {
 
     #[test]
     fn small_samples_are_not_reported() {
-        let (mut load, now) = (RequestWindow::default(), Instant::now());
+        let mut load = RequestWindow::default();
+        let now = Instant::now();
         load.record(&[node(0, 0, 0)], now);
         load.record(&[node(0, 19, 19)], now);
         assert_eq!((load.error_rates(), load.latency()), (vec![], vec![]));

@@ -97,7 +97,8 @@ impl Measurements {
         context: &Context,
         rule_state: &AlertRuleState,
     ) -> Option<Vec<RuleViolation>> {
-        let (rule, started) = (&rule_state.rule, Instant::now());
+        let rule = &rule_state.rule;
+        let started = Instant::now();
         if let Some(last) = self.slow.get(&rule.name)
             && last.rule == *rule
             && started < last.valid_until
@@ -130,7 +131,8 @@ impl Measurements {
         for (subject, raised) in &rule_state.raised {
             let is_known = self.load.is_full() || measured.iter().any(|(known, _)| known == subject);
             if raised.ended.is_none() && !is_known {
-                let (subject, description) = (subject.clone(), raised.what.clone());
+                let subject = subject.clone();
+                let description = raised.what.clone();
                 found.push(RuleViolation::new(subject, description));
             }
         }
@@ -141,7 +143,8 @@ impl Measurements {
         let latencies = self.load.latency().into_iter();
         let found = latencies.filter_map(|(subject, seconds)| {
             let is_slow = seconds > rule.limit && rule.applies_to(subject.strip_prefix("deployment/")?);
-            let (latency, limit) = (seconds * 1e3, rule.limit * 1e3);
+            let latency = seconds * 1e3;
+            let limit = rule.limit * 1e3;
             let description =
                 format!("p99 prediction latency is about {latency:.1} ms, above the limit of {limit} ms");
             is_slow.then_some(RuleViolation::new(subject, description))

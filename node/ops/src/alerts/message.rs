@@ -115,7 +115,8 @@ impl Message {
             headers.push(("authorization", value));
         }
         if to.format == AlertFormat::Webhook {
-            let (id, seconds) = (self.delivery_id(now), now.micros() / 1_000_000);
+            let id = self.delivery_id(now);
+            let seconds = now.micros() / 1_000_000;
             if let Some(secret) = &to.secret {
                 headers.push(("webhook-signature", signature(secret, &id, seconds, &body)));
             }

@@ -112,7 +112,8 @@ impl Notifier {
         is_known: impl Fn(&str) -> bool,
         now: Instant,
     ) -> Vec<String> {
-        let (rule, mut found) = (&rule_state.rule, Vec::new());
+        let rule = &rule_state.rule;
+        let mut found = Vec::new();
         let repeat = Duration::from_micros(rule.repeat_micros.unsigned_abs());
         for receiver in rule
             .receivers
@@ -204,7 +205,8 @@ mod tests {
 
     #[test]
     fn alert_is_sent_immediately_repeated_and_retried_with_backoff() {
-        let (mut notifier, start) = (Notifier::default(), Instant::now());
+        let mut notifier = Notifier::default();
+        let start = Instant::now();
         let at = |seconds| (start + Duration::from_secs(seconds), CLOCK);
         let rule_state = rule_with_alerts(&["n1"]);
         let due = notifier.due(&rule_state, webhook, at(0));
@@ -231,7 +233,8 @@ mod tests {
 
     #[test]
     fn paused_receiver_gets_nothing_until_its_pause_ends() {
-        let (mut notifier, start) = (Notifier::default(), Instant::now());
+        let mut notifier = Notifier::default();
+        let start = Instant::now();
         let at = |seconds| (start + Duration::from_secs(seconds), CLOCK);
         let rule_state = rule_with_alerts(&["n1", "n2"]);
         notifier.pause("oncall", at(300).0);
@@ -241,7 +244,8 @@ mod tests {
 
     #[test]
     fn unknown_receiver_of_an_alert_is_reported_once_per_repeat_interval() {
-        let (mut notifier, start) = (Notifier::default(), Instant::now());
+        let mut notifier = Notifier::default();
+        let start = Instant::now();
         let mut count = |alerts: &[&str], seconds| {
             let now = start + Duration::from_secs(seconds);
             notifier
@@ -261,7 +265,8 @@ mod tests {
 
     #[test]
     fn silenced_alerts_and_unknown_receivers_are_skipped() {
-        let (mut notifier, now) = (Notifier::default(), Instant::now());
+        let mut notifier = Notifier::default();
+        let now = Instant::now();
         let silent = AlertRuleState {
             silent_until: CLOCK.plus_micros(1),
             ..rule_with_alerts(&["n1"])
@@ -275,7 +280,8 @@ mod tests {
 
     #[test]
     fn resolved_alert_is_removed_after_delivery_or_one_day() {
-        let (mut notifier, now) = (Notifier::default(), Instant::now());
+        let mut notifier = Notifier::default();
+        let now = Instant::now();
         let mut rule_state = rule_with_alerts(&["n1"]);
         let ended = |rule_state: &mut AlertRuleState, at| {
             let raised = rule_state.raised.get_mut("n1").unwrap();

@@ -60,7 +60,8 @@ async fn evaluate(alerts: &mut AlertLoop, outages: &mut Vec<Outage>) -> Result<(
     if outages.is_empty() && (rules.is_empty() || !has_receivers) {
         return Ok(());
     }
-    let (before, checked_at) = (outages.clone(), context.clock.now());
+    let before = outages.clone();
+    let checked_at = context.clock.now();
     match has_quorum(&context).await {
         Some(true) => {
             for outage in outages.iter_mut() {
@@ -87,7 +88,8 @@ async fn evaluate(alerts: &mut AlertLoop, outages: &mut Vec<Outage>) -> Result<(
 
 /// Whether the control group has a quorum, with or without this node; `None` if the local replica cannot determine that.
 async fn has_quorum(context: &Context) -> Option<bool> {
-    let (host, deadline) = (context.groups.host(), Instant::now() + QUORUM_TIMEOUT);
+    let host = context.groups.host();
+    let deadline = Instant::now() + QUORUM_TIMEOUT;
     let recent = Consistency::Bounded(QUORUM_TIMEOUT);
     match host.read(GroupId::CONTROL, recent, deadline).await {
         Ok(_) => Some(true),
@@ -110,9 +112,11 @@ struct Survivors {
 
 impl Survivors {
     async fn find(context: &Context) -> Self {
-        let (catalog, caller) = (context.control.current(), Caller::internal("alerts"));
+        let catalog = context.control.current();
+        let caller = Caller::internal("alerts");
         let reports = Reports::gather(context, &caller, &catalog, REPORT_TIMEOUT).await;
-        let (mut receivers, mut unreachable) = (BTreeMap::new(), Vec::new());
+        let mut receivers = BTreeMap::new();
+        let mut unreachable = Vec::new();
         for node in catalog.nodes.values().filter(|it| it.state != NodeState::Removed) {
             if !reports.has_responded(node.id) {
                 unreachable.push(node.id.to_string());
@@ -142,7 +146,8 @@ impl Survivors {
             let rule = &rule_state.rule;
             let is_due = outage.since.plus_micros(rule.lasts_micros) <= now;
             if is_due && self.concerns(rule) && self.is_sender(rule) && outage.raise(rule_state) {
-                let (rule, what) = (&rule.name, &outage.what);
+                let rule = &rule.name;
+                let what = &outage.what;
                 tracing::warn!(rule, subject = SUBJECT, what, "an alert is raised");
             }
         }

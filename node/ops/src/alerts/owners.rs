@@ -40,7 +40,8 @@ impl BuiltInRule {
         context: &Context,
         rules: &[AlertRuleState],
     ) -> Option<AlertCommand> {
-        let (catalog, started) = (context.control.current(), Instant::now());
+        let catalog = context.control.current();
+        let started = Instant::now();
         let stored = rules.iter().find(|it| it.rule.name == OWNER_RULE);
         if catalog.is_fenced
             || catalog.version().lacks(ClusterFeature::Owners)
@@ -80,7 +81,8 @@ pub(super) async fn violations(
     // A job fails instead, which the signal `job` reports.
     all.retain(|work| !matches!(work, Work::Job(_)) && state.rule.applies_to(work.name()));
     let checked = statuses.check(context, &caller, all).await;
-    let (mut found, mut is_known) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut is_known = BTreeMap::new();
     for (work, status) in checked {
         is_known.insert(work.subject(), status != OwnerStatus::Unknown);
         if let OwnerStatus::Denied(reason) | OwnerStatus::Blocked(reason) = &status {
@@ -135,7 +137,8 @@ mod tests {
     fn built_in_rule_notifies_only_the_receivers_of_cluster_wide_rules() {
         let rule = |name: &str, of: &str, receiver: &str| {
             let mut state = rule_with_alerts(&[]);
-            (state.rule.name, state.rule.of) = (name.to_owned(), of.to_owned());
+            state.rule.name = name.to_owned();
+            state.rule.of = of.to_owned();
             state.rule.receivers = vec![receiver.to_owned()];
             state
         };

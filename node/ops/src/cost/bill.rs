@@ -158,7 +158,8 @@ impl Bill<'_> {
     }
 
     fn unattributed(&self) -> v1::Cost {
-        let (views, deployments) = (&self.catalog.views, &self.catalog.deployments);
+        let views = &self.catalog.views;
+        let deployments = &self.catalog.deployments;
         let mut rest = zero_cost("rest", "", "");
         for node in self.reports() {
             let counted = node.models.values().chain(node.reads.values());
@@ -187,7 +188,8 @@ impl Bill<'_> {
     fn idle(&self, objects: &[v1::Cost]) -> Vec<Idle> {
         let mut idle = Vec::new();
         let mut note = |kind: &str, name: &str, why: &str| {
-            let (object, why) = (format!("{kind}/{name}"), why.to_owned());
+            let object = format!("{kind}/{name}");
+            let why = why.to_owned();
             idle.push(Idle { object, why });
         };
         for (name, record) in &self.catalog.deployments {
@@ -205,10 +207,8 @@ impl Bill<'_> {
             }
         }
         for view in objects.iter().filter(|object| object.kind == "view") {
-            let (name, is_used) = (
-                &view.name,
-                view.counted.unwrap_or_default() != v1::Spent::default(),
-            );
+            let name = &view.name;
+            let is_used = view.counted.unwrap_or_default() != v1::Spent::default();
             let is_read = is_used && self.reports().any(|node| node.reads.contains_key(name));
             let is_written = is_used && self.reports().any(|node| node.pushes.contains_key(name));
             match (is_read, is_written) {

@@ -107,7 +107,8 @@ fn take_usage(context: &Context, skipped: &BTreeSet<GroupId>) -> Vec<Addressed> 
     let mut flushes = Vec::new();
     for (group, objects) in by_group {
         for objects in objects.chunks(FLUSHED_OBJECTS_MAX) {
-            let (id, objects) = (RequestId::Unique(Uuid::new_v4().as_u128(), 0), objects.to_vec());
+            let id = RequestId::Unique(Uuid::new_v4().as_u128(), 0);
+            let objects = objects.to_vec();
             flushes.push((group, id, UsageFlush { since, objects }));
         }
     }

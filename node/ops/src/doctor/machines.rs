@@ -24,7 +24,8 @@ const TASK_FAILURE_SECONDS: u64 = 300;
 pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) -> Vec<Finding> {
     if !node.reachable {
         let severity = if node.dead { Severity::Critical } else { Severity::Warning };
-        let (id, what) = (&node.id, "it is unreachable");
+        let id = &node.id;
+        let what = "it is unreachable";
         let next = format!(
             "check its log and restart it; if it is permanently lost: `covey node decommission {id}`"
         );
@@ -97,7 +98,8 @@ fn certificate(now: Timestamp, node: &Node) -> Option<Finding> {
 }
 
 fn open_files(node: &Node, machine: &Machine) -> Option<Finding> {
-    let (open, max) = (machine.open_files, machine.open_files_max);
+    let open = machine.open_files;
+    let max = machine.open_files_max;
     let severity = match max {
         _ if open.saturating_mul(10) >= max.saturating_mul(9) => Severity::Critical,
         0..OPEN_FILES_MIN => Severity::Warning,
@@ -111,7 +113,8 @@ fn open_files(node: &Node, machine: &Machine) -> Option<Finding> {
 }
 
 fn memory(node: &Node, machine: &Machine) -> Option<Finding> {
-    let (budget, total) = (machine.memory_bytes, machine.memory_of_machine_bytes);
+    let budget = machine.memory_bytes;
+    let total = machine.memory_of_machine_bytes;
     if total == 0 || budget <= total / 10 * 9 {
         return None;
     }

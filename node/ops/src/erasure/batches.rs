@@ -36,7 +36,8 @@ pub(super) async fn erase(
     sets: &DatasetFindings,
     report: &mut Report,
 ) -> Result<BTreeSet<String>, Failure> {
-    let (mut affected, mut lookups) = (BTreeSet::new(), Lookups::default());
+    let mut affected = BTreeSet::new();
+    let mut lookups = Lookups::default();
     for (_, record) in run.ctx.groups.list(run.caller, Key::Job(String::new())).await? {
         let Record::Job(job) = record else { continue };
         let Some(batch) = &job.spec.batch else { continue };
@@ -61,7 +62,8 @@ pub(super) async fn erase(
         let reason = match search(run, &job, batch, set, &mut lookups).await {
             Ok(Outcome::Absent) => continue,
             Ok(Outcome::Present) if job.state.is_final() => {
-                let (group, id) = (run.ctx.groups.group_of_name(&job.id), job.id.clone());
+                let group = run.ctx.groups.group_of_name(&job.id);
+                let id = job.id.clone();
                 report.propose(run, group, subject, Erasure::Job { id }).await?;
                 report.record(run, "batch prediction", subject, batch.rows);
                 affected.insert(job.id.clone());
@@ -96,10 +98,8 @@ async fn search(
     if set == Some(Finding::Present) {
         return Ok(Outcome::Present);
     }
-    let (project, file) = (
-        run.project_of(ObjectKind::Job, &job.id),
-        KeyFile::open(run, &job.id, &batch.file).await?,
-    );
+    let project = run.project_of(ObjectKind::Job, &job.id);
+    let file = KeyFile::open(run, &job.id, &batch.file).await?;
     let mut candidates = pinned_columns(run, job, batch);
     if candidates.is_empty() && version(run, job, batch).is_none_or(|spec| spec.service.is_some()) {
         let fits = |definitions: &ServiceRevision| file.columns.iter().any(|name| has_key(definitions, name));
@@ -236,7 +236,8 @@ async fn input_view(run: &Run<'_>, batch: &BatchPrediction) -> Result<Option<Str
 
 /// Searches the file of an erased training set, which the job still references.
 async fn search_erased_set(run: &Run<'_>, job: &Job) -> Result<Option<Finding>, Failure> {
-    let (groups, name) = (&run.ctx.groups, &job.spec.dataset);
+    let groups = &run.ctx.groups;
+    let name = &job.spec.dataset;
     if run.caller.skips(groups.group_of_name(name)) {
         return Ok(None);
     }

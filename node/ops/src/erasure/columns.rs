@@ -157,7 +157,9 @@ impl KeyFile {
         if positions.is_empty() {
             return Ok(0);
         }
-        let (file, head, filters) = (self.file.clone(), self.head.clone(), filters.to_vec());
+        let file = self.file.clone();
+        let head = self.head.clone();
+        let filters = filters.to_vec();
         let read = move || -> Result<u64, BoxError> {
             let projection = ProjectionMask::roots(head.parquet_schema(), positions);
             let mut converter = key_converter(&head)?;

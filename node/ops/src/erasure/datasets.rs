@@ -110,7 +110,8 @@ async fn erase_version(
     if run.options.rewrite_datasets && !contents.is_inseparable && contents.examples.count < manifest.rows {
         return Ok((finding, Some(contents)));
     }
-    let (name, version) = (manifest.spec.name.as_str(), manifest.version);
+    let name = manifest.spec.name.as_str();
+    let version = manifest.version;
     let erasure = Erasure::Dataset {
         name: name.to_owned(),
         version,

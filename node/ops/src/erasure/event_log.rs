@@ -47,7 +47,8 @@ pub(super) struct ErasedEvents {
 
 /// Searches the streams. Call it before their events are erased.
 pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
-    let ((own, others), mut all) = (streams::covered(run), Vec::new());
+    let (own, others) = streams::covered(run);
+    let mut all = Vec::new();
     for stream in [own, others].concat() {
         let mut found = ErasedEvents {
             stream: stream.definition.name.clone(),
@@ -122,7 +123,8 @@ impl ErasedEvents {
         deployment: &str,
         rows: &ServedRows,
     ) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (mut certain, mut possible) = (BTreeSet::new(), BTreeSet::new());
+        let mut certain = BTreeSet::new();
+        let mut possible = BTreeSet::new();
         let is_logged = |name: &String| rows.keys.iter().chain(&rows.features).any(|it| it.name == *name);
         // The keys then tell which version of a corrected event was scored.
         let has_keys = run.target.names.iter().all(is_logged);

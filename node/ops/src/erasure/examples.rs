@@ -50,7 +50,8 @@ pub(super) async fn search(
     names: &[String],
     manifest: &DatasetManifest,
 ) -> Result<Examples, Failure> {
-    let (ctx, caller) = (run.ctx, run.caller);
+    let ctx = run.ctx;
+    let caller = run.caller;
     let (view, timestamp, from, until) = match &manifest.spec.spine {
         Spine::View {
             view,

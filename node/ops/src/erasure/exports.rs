@@ -19,7 +19,8 @@ pub(super) async fn report(
     report: &mut Report,
 ) -> Result<(), Failure> {
     for manifest in dataset::list(run.ctx, run.caller, "").await? {
-        let (name, version) = (&manifest.spec.name, manifest.version);
+        let name = &manifest.spec.name;
+        let version = manifest.version;
         if sets
             .get(&(name.clone(), version))
             .is_some_and(|finding| *finding != Finding::Absent)

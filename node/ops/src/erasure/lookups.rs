@@ -36,7 +36,8 @@ impl Lookups {
         definitions: &ServiceRevision,
         names: &[String],
     ) -> Result<Option<RowFilter>, Failure> {
-        let (mut names, mut keys) = (names.to_vec(), run.target.keys.as_ref().clone());
+        let mut names = names.to_vec();
+        let mut keys = run.target.keys.as_ref().clone();
         // A chain has no cycles.
         for _ in 0..definitions.service.views.len() {
             let Some((selection, columns)) = source(definitions, &names) else {
@@ -73,7 +74,8 @@ fn source<'a>(
     names: &[String],
 ) -> Option<(&'a ViewSelection, Vec<String>)> {
     definitions.service.views.iter().find_map(|selection| {
-        let (view, prefix) = (definitions.views.get(&selection.view)?, selection.name_of(""));
+        let view = definitions.views.get(&selection.view)?;
+        let prefix = selection.name_of("");
         let mut columns = Vec::new();
         for name in names {
             let column = name.strip_prefix(prefix.as_str())?;

@@ -48,10 +48,8 @@ pub(super) async fn report(
         ""
     };
     for (VersionId { model, number }, spec) in list(run.ctx, run.caller).await? {
-        let (is_own, is_fed) = (
-            run.target.has_project(project_of(&model)),
-            run.lineage.feeds_version(&spec),
-        );
+        let is_own = run.target.has_project(project_of(&model));
+        let is_fed = run.lineage.feeds_version(&spec);
         // The rows cannot be searched, because most lack the join keys.
         if spec.verification.is_some() && (is_fed || is_own && has_key_input(run, &spec)) {
             report.left.add(run, (ObjectKind::Model, &model), |model| {

@@ -34,13 +34,15 @@ pub(super) async fn erase(
     events: &[ErasedEvents],
     report: &mut Report,
 ) -> Result<BTreeSet<String>, Failure> {
-    let (catalog, mut groups) = (run.ctx.groups.fresh_catalog(run.caller).await?, Vec::new());
+    let catalog = run.ctx.groups.fresh_catalog(run.caller).await?;
+    let mut groups = Vec::new();
     for root in run.ctx.groups.data_groups() {
         groups.extend(catalog.slots.family(root));
     }
     groups.retain(|group| !run.caller.skips(*group));
     let mut doubtful: BTreeMap<String, usize> = BTreeMap::new();
-    let (mut by_events, mut same_ids) = (BTreeSet::new(), BTreeMap::<String, BTreeSet<String>>::new());
+    let mut by_events = BTreeSet::new();
+    let mut same_ids = BTreeMap::<String, BTreeSet<String>>::new();
     for group in groups {
         let mut found = Predictions::new();
         let mut places = candidates(run, group).await?;
@@ -109,7 +111,8 @@ async fn candidates(run: &Run<'_>, group: GroupId) -> Result<Predictions, Failur
     let features = first_parts(&aliases)
         .into_iter()
         .flat_map(|name| [format!("{name}{SUFFIX}"), name]);
-    let (features, values) = (features.collect::<BTreeSet<_>>(), first_parts(&run.target.keys));
+    let features = features.collect::<BTreeSet<_>>();
+    let values = first_parts(&run.target.keys);
     let mut all = Predictions::new();
     for names in &aliases {
         let mut page = Some(PredictionLogPosition::first());
@@ -299,10 +302,8 @@ async fn erase_in_group(
     }
     for (place, ids) in found {
         let name = place.deployment.clone();
-        let (subject, erasure) = (
-            (ObjectKind::Deployment, name.as_str()),
-            Erasure::Predictions { place, ids },
-        );
+        let subject = (ObjectKind::Deployment, name.as_str());
+        let erasure = Erasure::Predictions { place, ids };
         // The home group has the score pairs.
         let home = run.ctx.groups.group_of_name(&name);
         if home != group {
@@ -323,8 +324,10 @@ async fn erase_in_group(
 
 /// The number of these predictions that a rollout has scored with both versions.
 async fn count_pairs(run: &Run<'_>, deployment: &str, ids: &BTreeSet<String>) -> Result<u64, Failure> {
-    let (groups, fresh) = (&run.ctx.groups, Consistency::Linearizable);
-    let (home, mut count) = (groups.group_of_name(deployment), 0);
+    let groups = &run.ctx.groups;
+    let fresh = Consistency::Linearizable;
+    let home = groups.group_of_name(deployment);
+    let mut count = 0;
     if run.caller.skips(home)
         || groups
             .get(run.caller, home, Key::PairSet(deployment.to_owned()), fresh)

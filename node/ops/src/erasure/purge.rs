@@ -110,7 +110,8 @@ pub fn purge_local<'a>(
             }
         }
         let statedb = ctx.groups.statedb().clone();
-        let (host, mut result) = (ctx.groups.host(), Ok(()));
+        let host = ctx.groups.host();
+        let mut result = Ok(());
         for (group, through) in ctx.compute.run(move || pending_groups(&statedb)).await? {
             if ctx.groups.applied(group).is_none() {
                 continue;

@@ -68,7 +68,8 @@ pub(super) fn check_unambiguous(catalog: &ControlState, target: &Target) -> Resu
         let entity = &stream.definition.entity;
         let mut others = BTreeSet::new();
         for view in catalog.views.values() {
-            let (name, owner) = (&view.definition.name, &view.definition.entity);
+            let name = &view.definition.name;
+            let owner = &view.definition.entity;
             if owner == entity || project_of(owner) != project_of(entity) {
                 continue;
             }

@@ -54,7 +54,8 @@ async fn erase_entity(
     report: &mut Report,
 ) -> Result<u64, Failure> {
     let until = run.target.cutoffs.of(&view.join_keys, entity);
-    let (mut next, mut erased) = (Some(view.span.root_of_entity(entity)), 0);
+    let mut next = Some(view.span.root_of_entity(entity));
+    let mut erased = 0;
     while let Some(group) = next {
         let search = Search::Rows {
             view: id,
@@ -178,7 +179,8 @@ async fn report_unmatched_letters(
         });
         return Ok(());
     }
-    let (search, mut searches) = (Search::UnmatchedLetters { view: view.id, keys }, Vec::new());
+    let search = Search::UnmatchedLetters { view: view.id, keys };
+    let mut searches = Vec::new();
     for group in dead_letters::groups_of(run.ctx, run.caller, view).await? {
         searches.push(count(run, group, search.clone()));
     }
@@ -206,7 +208,8 @@ pub(super) async fn erase_receipts(
     let mut digests = run.target.receipt_digests();
     digests.extend(events.iter().flat_map(|it| &it.receipt_digests));
     for root in run.ctx.groups.data_groups() {
-        let (mut walk, mut counted) = (GroupWalk::new(root), BTreeSet::new());
+        let mut walk = GroupWalk::new(root);
+        let mut counted = BTreeSet::new();
         while let Some(group) = walk.current() {
             if !run.caller.skips(group) {
                 erase_group_receipts(run, group, &digests, &mut counted, report).await?;

@@ -120,7 +120,8 @@ fn report_views(run: &Run<'_>, report: &mut Report) {
 
 /// The columns of a view that hold or held the entities' join keys: under their name, under an alias, or for a chained lookup.
 fn key_columns<'a>(run: &Run<'_>, view: &'a InstalledView) -> Vec<&'a str> {
-    let (name, mut names) = (&view.definition.name, BTreeSet::new());
+    let name = &view.definition.name;
+    let mut names = BTreeSet::new();
     if run.target.has_project(project_of(name)) {
         names.extend(run.target.names.iter().map(String::as_str));
     }
@@ -201,7 +202,8 @@ fn report_predictions(run: &Run<'_>, pipeline: &Pipeline, report: &mut Report) {
 fn report_backups(run: &Run<'_>, report: &mut Report) {
     if run.visibility.is_none_or(Visibility::sees_cluster) {
         for state in schedules::all(run.catalog) {
-            let (name, destination) = (&state.spec.name, &state.spec.destination);
+            let name = &state.spec.name;
+            let destination = &state.spec.destination;
             report.left.add_general(format!(
                 "earlier backups of schedule `{name}` in `{destination}`, until they expire"
             ));

@@ -32,7 +32,8 @@ pub(super) async fn replace(
     mut versions: Vec<(DatasetManifest, Contents)>,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let (mut batch, mut chunks) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut chunks = 0;
     // The newest comes first, so that a later command copies a version without the entities.
     while let Some((original, contents)) = versions.pop() {
         match write(run, &original, contents).await {
@@ -91,7 +92,8 @@ async fn register(
     successors: Vec<Successor>,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let (mut versions, mut changes) = (Vec::new(), Vec::new());
+    let mut versions = Vec::new();
+    let mut changes = Vec::new();
     for successor in successors {
         versions.push(successor.manifest);
         changes.push((successor.rewrite, successor.spine_rows));

@@ -298,7 +298,8 @@ pub(super) async fn scan_stream(
     stream: &InstalledView,
     scan: EventScan,
 ) -> Result<Vec<(EntityKey, Row)>, Failure> {
-    let (mut rows, mut walk) = (Vec::new(), GroupWalk::of_span(stream.span));
+    let mut rows = Vec::new();
+    let mut walk = GroupWalk::of_span(stream.span);
     while let Some(group) = walk.current() {
         let mut next = Some(scan.from.clone()).filter(|_| !run.caller.skips(group));
         while let Some(from) = next {
@@ -405,7 +406,8 @@ async fn propose_to_owners<'a, T: Copy + Send + Sync>(
     erasure: &(impl Fn(&[(&'a EntityKey, T)]) -> Erasure + Sync),
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let (subject, mut pending) = ((ObjectKind::View, view.definition.name.as_str()), items);
+    let subject = (ObjectKind::View, view.definition.name.as_str());
+    let mut pending = items;
     while let Some((first, _)) = pending.first() {
         let catalog = run.ctx.control.current();
         let group_of = |entity| catalog.slots.group_of_entity(view.span, entity);

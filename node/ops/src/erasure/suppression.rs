@@ -54,11 +54,13 @@ pub(super) async fn record(
     level: SuppressionLevel,
 ) -> Result<Vec<Digest>, Failure> {
     let internal = internal(caller);
-    let (key, mut hashes) = (own_key(ctx, &internal).await?, ProjectHashes::new());
+    let key = own_key(ctx, &internal).await?;
+    let mut hashes = ProjectHashes::new();
     // An erasure is audited through the data that it erases.
     let caller = if level == SuppressionLevel::Pushes { caller } else { &internal };
     for (entity, keys) in &target.entities {
-        let (project, names) = (project_of(&entity.name), target.listed_names(&key_names(entity)));
+        let project = project_of(&entity.name);
+        let names = target.listed_names(&key_names(entity));
         let hashes = hashes.entry(project).or_default();
         for parts in keys {
             let values: Vec<Value> = parts.0.iter().map(Value::from).collect();
@@ -139,7 +141,8 @@ async fn set(
     hashes: &ProjectHashes<'_>,
     level: SuppressionLevel,
 ) -> Result<u64, Failure> {
-    let (floors, mut changed) = (floors(&fresh_catalog(ctx, caller).await?), 0);
+    let floors = floors(&fresh_catalog(ctx, caller).await?);
+    let mut changed = 0;
     let mut by_floor: BTreeMap<Option<Timestamp>, Vec<Digest>> = BTreeMap::new();
     for (project, own) in hashes {
         by_floor
@@ -164,7 +167,8 @@ async fn set(
 /// Updates the list in the groups with views of these projects.
 async fn update_groups(ctx: &Context, caller: &Caller, hashes: &ProjectHashes<'_>) -> Result<(), Failure> {
     // The installer of a view that this catalog lacks reads the list after the change.
-    let (catalog, mut roots) = (fresh_catalog(ctx, caller).await?, BTreeSet::new());
+    let catalog = fresh_catalog(ctx, caller).await?;
+    let mut roots = BTreeSet::new();
     for view in catalog.views.values() {
         if hashes.contains_key(project_of(&view.definition.entity)) {
             roots.extend(view.span.roots());
@@ -210,10 +214,8 @@ async fn own_key(ctx: &Context, caller: &Caller) -> Result<HashKey, Failure> {
 
 /// Proposes a command under a new id, because a repeated request must not get cached responses.
 async fn propose(ctx: &Context, caller: &Caller, command: SuppressionCommand) -> Result<u64, Failure> {
-    let (id, command) = (
-        RequestId::Unique(Uuid::new_v4().as_u128(), 0),
-        Command::Suppress(command),
-    );
+    let id = RequestId::Unique(Uuid::new_v4().as_u128(), 0);
+    let command = Command::Suppress(command);
     match ctx
         .groups
         .propose(caller, GroupId::CONTROL, id, command)

@@ -76,7 +76,8 @@ impl Target {
             return Err(Failure::invalid("entities", "it names no entity"));
         }
         if table.len() > ENTITIES_MAX {
-            let (what, limit) = ("entities that are erased at once".to_owned(), ENTITIES_MAX as u64);
+            let what = "entities that are erased at once".to_owned();
+            let limit = ENTITIES_MAX as u64;
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
         }
         let (qualifier, plain) = qualifier::split(catalog, table, project)?.unzip();
@@ -144,7 +145,8 @@ impl Target {
             for selection in &service.views {
                 if self.has_view(&selection.view) {
                     let names = self.names.iter().map(|name| selection.key_name(name).to_owned());
-                    let (project, names) = (project_of(&service.name), names.collect::<Vec<String>>());
+                    let project = project_of(&service.name);
+                    let names = names.collect::<Vec<String>>();
                     self.aliases.entry(project.to_owned()).or_default().insert(names);
                 }
             }
@@ -238,7 +240,8 @@ fn declared_entities<'a>(
 ) -> Result<Vec<&'a Entity>, Failure> {
     let is_in_scope = |entity: &&Entity| project.is_none_or(|project| project_of(&entity.name) == project);
     let has_join_keys = |entity: &&Entity| {
-        let (keys, names) = (&entity.join_keys, table.names());
+        let keys = &entity.join_keys;
+        let names = table.names();
         keys.len() == names.len()
             && keys.iter().all(|key| names.contains(&key.name))
             && only.is_none_or(|it| it == local_name(&entity.name))
@@ -343,7 +346,8 @@ pub(super) mod tests {
             ),
         ] {
             let mut view = sample::weather();
-            (view.definition.name, view.definition.entity) = (name.to_owned(), entity.name.clone());
+            view.definition.name = name.to_owned();
+            view.definition.entity = entity.name.clone();
             view.join_keys.clone_from(&entity.join_keys);
             catalog.views.insert(name.to_owned(), view);
             catalog.entities.insert(entity.name.clone(), entity);
@@ -374,10 +378,8 @@ pub(super) mod tests {
     #[test]
     fn views_are_resolved_by_join_key_within_the_project() {
         assert_eq!(views(&airport()), [("weather", vec![&EntityKey::text("JFK")])]);
-        let (rows, number) = (
-            table(&[("origin", Value::Int64(7))]),
-            EntityKey(vec![KeyPart::Int64(7)]),
-        );
+        let rows = table(&[("origin", Value::Int64(7))]);
+        let number = EntityKey(vec![KeyPart::Int64(7)]);
         let own = Target::resolve(&catalog(), &rows, Some("ads")).unwrap();
         assert_eq!(views(&own), [("ads.weather", vec![&number])]);
         let all = Target::resolve(&catalog(), &rows, None).unwrap();

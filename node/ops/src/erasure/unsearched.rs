@@ -46,10 +46,8 @@ fn report_restored_projects(run: &Run<'_>, report: &mut Report) {
     // The floor distinguishes the projects that have had the same name.
     let mut ancestors = BTreeMap::from([(DEFAULT_PROJECT, (DEFAULT_PROJECT, None))]);
     for project in run.catalog.access.rules.projects() {
-        let (own, first) = (
-            (project.name.as_str(), project.suppression_floor),
-            project.origins.last(),
-        );
+        let own = (project.name.as_str(), project.suppression_floor);
+        let first = project.origins.last();
         ancestors.insert(
             &project.name,
             first.map_or(own, |it| (it.project.as_str(), it.floor)),
@@ -107,7 +105,8 @@ async fn report_deployments(run: &Run<'_>, report: &mut Report) -> Result<(), Fa
 
 /// Reports the experiments whose runs have artifacts, in the projects that could read the entities.
 async fn report_experiments(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
-    let (groups, fresh) = (&run.ctx.groups, Consistency::Linearizable);
+    let groups = &run.ctx.groups;
+    let fresh = Consistency::Linearizable;
     let mut experiments =
         BTreeMap::from([(Experiment::DEFAULT, (Experiment::DEFAULT_NAME.to_owned(), None))]);
     for (_, record) in groups
@@ -138,7 +137,9 @@ async fn report_experiments(run: &Run<'_>, report: &mut Report) -> Result<(), Fa
 
 /// The ids of the experiments that have a run with a file in the cluster.
 async fn experiments_with_files(run: &Run<'_>) -> Result<BTreeSet<u64>, Failure> {
-    let (groups, fresh, mut found) = (&run.ctx.groups, Consistency::Linearizable, BTreeSet::new());
+    let groups = &run.ctx.groups;
+    let fresh = Consistency::Linearizable;
+    let mut found = BTreeSet::new();
     for group in groups.data_groups().filter(|group| !run.caller.skips(*group)) {
         let first = Key::RunFile(String::new(), String::new());
         let mut pages = groups.pages(run.caller, group, first, same_kind, fresh);

@@ -181,7 +181,8 @@ where
     F: Future<Output = Result<T, Failure>>,
 {
     let (nodes, mut warnings) = members(ctx);
-    let (mut calls, mut results) = (Vec::new(), Vec::new());
+    let mut calls = Vec::new();
+    let mut results = Vec::new();
     for node in &nodes {
         calls.push(timeout(caller.remaining() / 2, call(*node)));
     }
@@ -198,9 +199,12 @@ where
 
 /// The nodes that can hold chunks, and a warning for each that runs an earlier release.
 fn members(ctx: &Context) -> (Vec<NodeId>, Vec<String>) {
-    let (catalog, mut nodes, mut warnings) = (ctx.control.current(), Vec::new(), Vec::new());
+    let catalog = ctx.control.current();
+    let mut nodes = Vec::new();
+    let mut warnings = Vec::new();
     for node in catalog.nodes.values().filter(|it| it.state != NodeState::Removed) {
-        let (id, release) = (node.id, &node.binary);
+        let id = node.id;
+        let release = &node.binary;
         if id == ctx.groups.node() || ClusterVersion::of_binary(release).supports(ClusterFeature::HeldUploads)
         {
             nodes.push(id);

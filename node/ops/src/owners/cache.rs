@@ -33,7 +33,8 @@ struct Inputs {
 impl StatusCache {
     /// Discards outdated statuses. Call it before reading the objects, so that a concurrent change is noticed the next time.
     pub(crate) fn refresh(&mut self, context: &Context) {
-        let (catalog, now) = (context.control.current(), context.clock.now());
+        let catalog = context.control.current();
+        let now = context.clock.now();
         let tokens = catalog.access.tokens.values();
         let expired_tokens = tokens.filter(|it| it.spec.expires_at <= now).count();
         let is_current = self.inputs.as_ref().is_some_and(|it| {
@@ -58,7 +59,8 @@ impl StatusCache {
         caller: &Caller,
         all: Vec<Work>,
     ) -> Vec<(Work, OwnerStatus)> {
-        let (mut found, mut missing) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut missing = Vec::new();
         for work in all {
             match self.by_subject.get(&work.subject()) {
                 Some(status) => found.push((work, status.clone())),

@@ -99,7 +99,8 @@ fn finding(context: &Context, visibility: &Visibility, work: &Work, status: Owne
 
 /// When the token that owns a long-lived object expires, if that is soon.
 fn imminent_expiry(context: &Context, work: &Work) -> Option<Timestamp> {
-    let (catalog, now) = (context.control.current(), context.clock.now());
+    let catalog = context.control.current();
+    let now = context.clock.now();
     let token = catalog.access.token_of(work.owner()?)?;
     let at = token.spec.expires_at;
     let is_soon = token.revoked_at.is_none() && now < at && at < now.plus_micros(EXPIRY_NOTICE_MICROS);

@@ -206,7 +206,9 @@ fn naming(work: &Work, failure: Failure) -> Failure {
     let Failure::Denied { reason } = &failure else {
         return failure;
     };
-    let (kind, name, reason) = (work.kind(), work.name(), reason.trim_end_matches(TRANSFER_HINT));
+    let kind = work.kind();
+    let name = work.name();
+    let reason = reason.trim_end_matches(TRANSFER_HINT);
     Failure::Denied {
         reason: format!("nothing was transferred, because of {kind} `{name}`: {reason}"),
     }

@@ -95,7 +95,9 @@ impl Work {
         caller: &Caller,
         consistency: Consistency,
     ) -> (Vec<Self>, Option<Failure>) {
-        let (mut reads, mut all, mut failure) = (Vec::new(), Vec::new(), None);
+        let mut reads = Vec::new();
+        let mut all = Vec::new();
+        let mut failure = None;
         for group in context.groups.data_groups() {
             reads.push(Self::read_group(context, caller, group, consistency));
         }
@@ -323,7 +325,9 @@ impl Work {
         group: GroupId,
         consistency: Consistency,
     ) -> Result<Vec<Self>, Failure> {
-        let (groups, mut found, mut jobs) = (&context.groups, Vec::new(), Vec::new());
+        let groups = &context.groups;
+        let mut found = Vec::new();
+        let mut jobs = Vec::new();
         let scan = |from: Key| groups.scan_all(caller, group, from, same_kind, consistency);
         for (_, record) in scan(Key::Source(String::new())).await? {
             found.push(Self::Source(Box::new(

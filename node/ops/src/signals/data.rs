@@ -11,7 +11,8 @@ use covey_state::{ClusterFeature, Timestamp};
 use super::{Observation, Readings, Scope, age, caller, flag};
 
 pub(super) async fn freshness(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
-    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
     for name in scope.names(&catalog.views) {
         // The values do not matter here, so all columns are hidden.
         let newest = match profile::compute(context, &caller(), &name, |_| true).await {
@@ -30,7 +31,8 @@ pub(super) async fn freshness(context: &Context, scope: Scope<'_>) -> Result<Rea
 }
 
 pub(super) async fn dead_letters(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
-    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
     // Earlier versions do not count them, and a gauge of 0 would be wrong.
     if catalog.version().lacks(ClusterFeature::DeadLetterDetails) {
         return Ok(readings);
@@ -52,13 +54,15 @@ pub(super) async fn sources(
     scope: Scope<'_>,
     read: fn(&mut Readings, &SourceMeasurement) -> (f64, String),
 ) -> Result<Readings, Failure> {
-    let (measured, mut readings) = (sources::measure(context, &caller()).await?, Readings::default());
+    let measured = sources::measure(context, &caller()).await?;
+    let mut readings = Readings::default();
     for source in measured
         .sources
         .iter()
         .filter(|source| scope.includes(&source.source))
     {
-        let (name, (value, problem)) = (&source.source, read(&mut readings, source));
+        let name = &source.source;
+        let (value, problem) = read(&mut readings, source);
         let description = format!("{problem}; see `covey source show {name}`");
         let observation = Observation::new(format!("source/{name}"), value, description);
         readings
@@ -90,11 +94,9 @@ pub(super) fn source_state(readings: &mut Readings, source: &SourceMeasurement) 
 }
 
 pub(super) fn source_lag(readings: &mut Readings, source: &SourceMeasurement) -> (f64, String) {
-    let (seconds, pending, unit) = (
-        source.lag.micros as f64 / 1e6,
-        source.lag.pending,
-        source.lag.unit.name(),
-    );
+    let seconds = source.lag.micros as f64 / 1e6;
+    let pending = source.lag.pending;
+    let unit = source.lag.unit.name();
     readings.sample(SignalGauge::SourceLag, &[&source.source], seconds);
     readings.sample(
         SignalGauge::SourcePending,

@@ -16,7 +16,8 @@ const EXPORTED_FEATURES_MAX: usize = 50;
 const NAMED_FEATURES_MAX: usize = 10;
 
 pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
-    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
     for name in scope.names(&catalog.deployments) {
         let verdicts = covey_drift::recent_verdicts(context, &caller(), &name).await?;
         for (start, version, report) in verdicts {

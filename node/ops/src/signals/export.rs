@@ -135,9 +135,11 @@ async fn refresh(context: &Context) {
 /// Measures and publishes a signal, and returns the time until its next measurement. After a failure it has no series, so that old
 /// values are not taken for current ones.
 async fn publish(context: &Context, signal: AlertSignal) -> Duration {
-    let (name, started) = (signal.name(), Instant::now());
+    let name = signal.name();
+    let started = Instant::now();
     let measured = measure(context, signal, Scope(None)).await;
-    let (is_up, cost) = (measured.is_ok(), started.elapsed());
+    let is_up = measured.is_ok();
+    let cost = started.elapsed();
     let mut readings = measured.unwrap_or_else(|failure| {
         tracing::warn!(
             signal = name,

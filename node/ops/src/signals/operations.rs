@@ -27,7 +27,8 @@ const FAILED_JOBS_MAX: usize = 100;
 const MIRROR_RETIRED_MICROS: i64 = 7 * DAY;
 
 pub(super) fn rollbacks(context: &Context, scope: Scope<'_>) -> Readings {
-    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
     let since = context.clock.now().plus_micros(-RECENT_MICROS);
     for (name, record) in catalog
         .deployments
@@ -102,9 +103,11 @@ const fn kind_of(spec: &JobSpec) -> &'static str {
 }
 
 pub(super) async fn pipelines(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
-    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
     for name in scope.names(&catalog.pipelines) {
-        let (caller, group) = (caller(), context.groups.group_of_name(&name));
+        let caller = caller();
+        let group = context.groups.group_of_name(&name);
         let first = Key::PipelineRun(name.clone(), 0);
         let mut pages = context
             .groups

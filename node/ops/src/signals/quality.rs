@@ -20,7 +20,8 @@ use super::{Observation, Readings, Scope, caller, served};
 const ROWS_MIN: u64 = 100;
 
 pub(super) async fn measure(context: &Context) -> Result<Readings, Failure> {
-    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
     for name in Scope(None).names(&catalog.deployments) {
         let windows = newest_windows(context, &name, &v1::QualityQuery::default()).await?;
         for window in latest(&windows, |_| true) {
@@ -35,7 +36,8 @@ pub(crate) async fn violations(
     context: &Context,
     rule_state: &AlertRuleState,
 ) -> Result<Vec<Observation>, Failure> {
-    let (catalog, rule) = (context.control.current(), &rule_state.rule);
+    let catalog = context.control.current();
+    let rule = &rule_state.rule;
     let estimate = rule.watch == AlertSignal::EstimatedQuality;
     let auc = estimate.then(|| QualityCondition {
         metric: metric_name(rule).to_owned(),
@@ -48,7 +50,8 @@ pub(crate) async fn violations(
         ..v1::QualityQuery::default()
     };
     let names = Scope(Some(rule)).names(&catalog.deployments);
-    let (mut found, mut unfit) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut unfit = Vec::new();
     for name in &names {
         let windows = newest_windows(context, name, &query).await?;
         let subject = format!("deployment/{name}");
@@ -190,7 +193,8 @@ fn latest(
 }
 
 fn add_samples(readings: &mut Readings, name: &str, window: &v1::Performance) {
-    let (model, number) = (window.model.as_str(), window.version.to_string());
+    let model = window.model.as_str();
+    let number = window.version.to_string();
     readings.sample(
         SignalGauge::QualityLabels,
         &[name, model, &number],
@@ -232,7 +236,9 @@ fn check_auc(windows: &[v1::Performance], auc_min: f64) -> Check<'_> {
 fn check_range(windows: &[v1::Performance]) -> Option<Check<'_>> {
     latest(windows, |_| true).into_iter().find_map(|window| {
         let basis = basis(window).filter(|it| !it.source.is_empty() && !it.reason.is_empty())?;
-        let (version, model, reason) = (window.version, &window.model, &basis.reason);
+        let version = window.version;
+        let model = &window.model;
+        let reason = &basis.reason;
         let description = format!("version {version} of model `{model}` has no estimate: {reason}");
         Some(Check::Violated(window, description))
     })
@@ -257,7 +263,9 @@ fn check_metric<'a>(
             if condition.is_above { number > limit } else { number < limit }
         };
         if bound.is_some_and(is_beyond) || (is_firing && is_beyond(value)) {
-            let (name, version, rows) = (&condition.metric, window.version, rows(window));
+            let name = &condition.metric;
+            let version = window.version;
+            let rows = rows(window);
             let (verb, unit) = basis(window).map_or(("is", "labels"), |_| ("is estimated at", "predictions"));
             let model = &window.model;
             let description = format!(

@@ -67,10 +67,8 @@ mod tests {
             model: "fraud".to_owned(),
             target,
         };
-        let (pinned, followed) = (
-            member(Target::Version(2)),
-            member(Target::Alias("live".to_owned())),
-        );
+        let pinned = member(Target::Version(2));
+        let followed = member(Target::Alias("live".to_owned()));
         assert!(covers(&pinned, "fraud", 2) && covers(&followed, "fraud", 1));
         assert!(!covers(&pinned, "fraud", 1));
         assert!(!covers(&pinned, "churn", 2) && !covers(&followed, "churn", 2));

@@ -20,7 +20,8 @@ const REWRITE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Does what is possible now. Returns whether this node has vacated all namespaces that exclude it.
 pub(super) async fn advance(ctx: &Context) -> Result<bool, Failure> {
-    let (catalog, node) = (ctx.control.current(), ctx.groups.node());
+    let catalog = ctx.control.current();
+    let node = ctx.groups.node();
     let excluding: Vec<&Namespace> = catalog
         .restricted()
         .filter(|it| !catalog.is_inside(node, &it.regions))

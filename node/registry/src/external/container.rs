@@ -84,7 +84,8 @@ pub(super) fn remove_stale(home: &Path) -> Option<JoinHandle<()>> {
 /// The command prefix for an unprivileged container with this memory limit and working directory.
 pub(super) fn sandbox_command((engine, name): (&str, &str), memory: u64, workdir: &str) -> Vec<String> {
     let memory = memory.to_string();
-    let (user, group) = (rustix::process::getuid(), rustix::process::getgid());
+    let user = rustix::process::getuid();
+    let group = rustix::process::getgid();
     // The socket must belong to the node's user, which rootless Podman would map to another user in the container.
     let user = if engine == "podman" && !user.is_root() {
         ["--userns".to_owned(), "keep-id".to_owned()]

@@ -222,7 +222,8 @@ impl Description {
             ("timeout", self.call_timeout(), CALL_TIMEOUT_MAX),
         ] {
             if limit.is_zero() || limit > max {
-                let (given, max) = (limit.as_secs_f64(), max.as_secs());
+                let given = limit.as_secs_f64();
+                let max = max.as_secs();
                 let reason = format!("{given} s is out of range; it must be above 0 and at most {max} s");
                 return Some((field, reason));
             }

@@ -138,7 +138,8 @@ fn hold(_command: &mut Command, _memory: Option<u64>) {}
 fn step_back(processors: usize) -> io::Result<()> {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
     const NICENESS: i32 = 10;
-    let (all, mut selected) = (sched_getaffinity(None)?, CpuSet::new());
+    let all = sched_getaffinity(None)?;
+    let mut selected = CpuSet::new();
     let last = (0..CpuSet::MAX_CPU).rev().filter(|cpu| all.is_set(*cpu));
     last.take(processors).for_each(|cpu| selected.set(cpu));
     sched_setaffinity(None, &selected)?;

@@ -76,7 +76,8 @@ impl JobProcess {
         let mut guard = command(program, (&workdir, &names), connection)?
             .spawn()
             .map_err(failed)?;
-        let (stdin, output) = (guard.stdin.take(), guard.stdout.take());
+        let stdin = guard.stdin.take();
+        let output = guard.stdout.take();
         let process = Self {
             guard,
             stdin,

@@ -266,7 +266,8 @@ impl Process {
 
     fn build_request<'a>(&'a self, rows: &'a Frame) -> Result<RemoteInferRequest<'a>, Failure> {
         let description = &self.plan.description;
-        let (given, expected) = (rows.columns().len(), description.inputs.len());
+        let given = rows.columns().len();
+        let expected = description.inputs.len();
         if given != expected {
             let reason = format!("there are {given} inputs, the model reads {expected}");
             return Err(Failure::invalid("rows", reason));

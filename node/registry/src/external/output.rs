@@ -35,7 +35,8 @@ impl Output {
     /// Starts reading. `name` identifies the model.
     pub(super) fn follow(name: &str, process: &mut Child) -> Self {
         let tail = Tail::default();
-        let (stdout, stderr) = (process.stdout.take(), process.stderr.take());
+        let stdout = process.stdout.take();
+        let stderr = process.stderr.take();
         let log = || Log::new(name.to_owned(), Arc::clone(&tail));
         let stdout = stdout.map(|stream| tokio::spawn(read(stream, log())));
         let stderr = stderr.map(|stream| tokio::spawn(read(stream, log())));
@@ -56,7 +57,8 @@ impl Output {
 }
 
 async fn read(stream: impl AsyncRead + Unpin, mut log: Log) {
-    let (mut stream, mut line) = (BufReader::new(stream), Vec::new());
+    let mut stream = BufReader::new(stream);
+    let mut line = Vec::new();
     loop {
         let part = match stream.fill_buf().await {
             Ok([]) | Err(_) => break,
@@ -121,7 +123,8 @@ impl Log {
                     "external model output is rate limited"
                 );
             }
-            (self.since, self.lines) = (Instant::now(), 0);
+            self.since = Instant::now();
+            self.lines = 0;
         }
         self.lines = self.lines.saturating_add(1);
         if self.lines <= LINES_PER_SECOND {

@@ -151,7 +151,8 @@ impl ModelProcess {
             },
             ended = wait_for_exit(&mut self.guard, &mut self.output) => Some(ended),
         };
-        let (image, has_socket) = (&plan.description.image, plan.description.has_socket());
+        let image = &plan.description.image;
+        let has_socket = plan.description.has_socket();
         let reason = reason.unwrap_or_else(|| {
             let hint = if image.is_some() && !has_socket {
                 "; a container must listen on 0.0.0.0, not on 127.0.0.1"
@@ -191,7 +192,8 @@ async fn wait_for_hang(channel: Channel, model: String, limit: Duration) {
     loop {
         // sleep: the protocol only supports polling.
         tokio::time::sleep(LIVENESS_INTERVAL).await;
-        let (name, version) = (model.clone(), String::new());
+        let name = model.clone();
+        let version = String::new();
         let probe = client.model_ready(ModelReadyRequest { name, version });
         if timeout(limit, probe).await.is_err() {
             return;

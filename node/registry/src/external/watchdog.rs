@@ -66,7 +66,8 @@ impl ProcessWatchdog {
         let running = ModelProcess::start(&plan, number).await?;
         let (sender, state) = watch::channel(State::Ready(running.channel.clone()));
         let (replace, replacements) = mpsc::channel(1);
-        let (stop, failures) = (CancellationToken::new(), Arc::default());
+        let stop = CancellationToken::new();
+        let failures = Arc::default();
         let supervisor = Supervisor {
             plan,
             number,

@@ -55,7 +55,8 @@ pub(super) fn decode(
         .next()
         .ok_or("it is empty")??;
     if (batch.num_rows(), batch.num_columns()) != (rows, declared.len() + 1) {
-        let (found, expected) = (batch.num_columns(), declared.len() + 1);
+        let found = batch.num_columns();
+        let expected = declared.len() + 1;
         return Err(format!(
             "it has {} rows of {found} columns instead of {rows} of {expected}",
             batch.num_rows()

@@ -68,7 +68,8 @@ pub fn check_declaration<'a>(
     spec: &'a Deployment,
 ) -> Checked<'a> {
     Box::pin(async move {
-        let (check, current) = (Check::new(context, caller, catalog), context.control.current());
+        let check = Check::new(context, caller, catalog);
+        let current = context.control.current();
         let existing = current.deployments.get(&spec.name);
         let is_same = existing.is_some_and(|it| {
             it.spec.has_models_of(spec)
@@ -126,7 +127,8 @@ pub fn check_target<'a>(
     record: &'a DeploymentRecord,
 ) -> Checked<'a> {
     Box::pin(async move {
-        let (catalog, name) = (context.control.current(), record.spec.name.as_str());
+        let catalog = context.control.current();
+        let name = record.spec.name.as_str();
         if !is_enforced(context, &catalog) {
             return Ok(());
         }
@@ -145,7 +147,8 @@ pub fn check_serving<'a>(
     plan: &'a ServicePlan,
 ) -> Checked<'a> {
     Box::pin(async move {
-        let (catalog, name) = (context.control.current(), record.spec.name.as_str());
+        let catalog = context.control.current();
+        let name = record.spec.name.as_str();
         let authorize = |read: &ColumnRead| {
             if read.is_granted(&catalog, name) {
                 Ok(())
@@ -195,7 +198,8 @@ pub fn check_stand_in<'a>(
         };
         let check = Check::new(context, caller, &catalog);
         let version = registry::version(context, caller, &member.model, number).await?;
-        let (spec, service) = (&record.spec, record.pinned_service());
+        let spec = &record.spec;
+        let service = record.pinned_service();
         let before = check.reads(spec, service, None).await?;
         for read in check.reads(spec, service, Some((&member, &version))).await? {
             let is_known = before.iter().any(|it| it.column == read.column);
@@ -288,7 +292,8 @@ pub(super) async fn served_reads(
     catalog: &ControlState,
     record: &DeploymentRecord,
 ) -> Result<Reads, Failure> {
-    let (check, mut spec) = (Check::new(context, caller, catalog), record.effective_spec());
+    let check = Check::new(context, caller, catalog);
+    let mut spec = record.effective_spec();
     let mut reads = check.reads(&spec, record.pinned_service(), None).await?;
     if let Some(candidate) = record.candidate() {
         spec.target = candidate.target;
@@ -453,7 +458,8 @@ impl<'a> Check<'a> {
             return Ok(false);
         };
         let groups = &self.context.groups;
-        let (group, key) = (groups.group_of_name(id), Key::Job(id.clone()));
+        let group = groups.group_of_name(id);
+        let key = Key::Job(id.clone());
         let Some(Record::Job(job)) = groups
             .get(self.caller, group, key, Consistency::Linearizable)
             .await?

@@ -152,7 +152,8 @@ pub(super) fn declared_reads<'a>(
     declared: Option<ServiceRef<'a>>,
     readers: &'a BTreeMap<Member, Reader>,
 ) -> Reads {
-    let (primary, ensemble) = (spec.primary(), spec.ensemble.clone().unwrap_or_default());
+    let primary = spec.primary();
+    let ensemble = spec.ensemble.clone().unwrap_or_default();
     let others = ensemble.members().into_iter().map(|(_, member)| member);
     let members = std::iter::once(&primary).chain(others).enumerate();
     let models: Vec<(usize, &Reader)> = members
@@ -213,7 +214,8 @@ fn trace(
     let Some(definitions) = service.and_then(|it| catalog.definitions(it).ok()) else {
         return Reads::new();
     };
-    let (lineage, owner) = (catalog.lineage(), Owner::Service(&definitions.service));
+    let lineage = catalog.lineage();
+    let owner = Owner::Service(&definitions.service);
     let stored = features.into_iter().filter(|name| !steps.contains(name));
     let columns = stored.flat_map(|name| lineage.pii_sources(owner, name));
     let read = |column| ColumnRead {

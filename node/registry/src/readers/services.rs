@@ -13,7 +13,8 @@ pub(super) fn denial(
     record: &DeploymentRecord,
     service: &str,
 ) -> Option<Failure> {
-    let (control, name) = (context.control.current(), &record.spec.name);
+    let control = context.control.current();
+    let name = &record.spec.name;
     let deployment = Object::named(ObjectKind::Deployment, name);
     let service = Object::named(ObjectKind::Service, service);
     let sender = caller.work_owner(&control);
@@ -21,7 +22,8 @@ pub(super) fn denial(
     let owner = record.owner.as_ref();
     let owner = owner.filter(|_| !matches!(context.owner_principal(owner), Err(Failure::Denied { .. })));
     let user = sender.iter().chain(owner).find(|user| {
-        let (rules, principal) = (&control.access.rules, user.principal());
+        let rules = &control.access.rules;
+        let principal = user.principal();
         let gets_features = rules.allows(&principal, Action::Predict, &deployment)
             || rules.allows(&principal, Action::Read, &deployment);
         gets_features && !rules.allows(&principal, Action::Read, &service)

@@ -18,7 +18,8 @@ pub fn check_shares<'a>(
     record: &'a DeploymentRecord,
 ) -> BoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
-        let (catalog, spec) = (context.control.current(), record.effective_spec());
+        let catalog = context.control.current();
+        let spec = record.effective_spec();
         check_searches(&catalog, record)?;
         if !has_revoked_view(&catalog, project_of(&spec.name)) {
             return Ok(());

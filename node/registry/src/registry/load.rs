@@ -21,10 +21,8 @@ pub struct Loaded {
 /// Reads a version's model, starts its process if it has one, and repeats its verification.
 pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a, Result<Loaded, Failure>> {
     Box::pin(async move {
-        let (spec, name) = (
-            &version.spec,
-            format!("version {} of model `{}`", version.number, version.model),
-        );
+        let spec = &version.spec;
+        let name = format!("version {} of model `{}`", version.number, version.model);
         let scorer = read_unmasked(context, &name, &version.model, spec).await?;
         let scorer = start(
             context,
@@ -83,7 +81,8 @@ pub(super) async fn read_unmasked(
         .first()
         .ok_or_else(|| Failure::not_found("artifact", "model"))?;
     let artifacts = context.artifacts.of(model);
-    let (bytes, algorithm) = (artifacts.load(file).await?, spec.algorithm.clone());
+    let bytes = artifacts.load(file).await?;
+    let algorithm = spec.algorithm.clone();
     let read = move || Scorer::read(&algorithm, &bytes);
     let what = format!("reading {name}");
     let scorer = context.background.run(&what, READ_TIMEOUT, read).await??;

@@ -10,7 +10,8 @@ use covey_state::registry::VersionSpec;
 
 /// Completes the pin of a version: its given revision, or one that matches its digest, or else the current definitions.
 pub(crate) async fn pin(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {
-    let (given, expected) = (spec.service_revision.take(), spec.inputs_digest.take());
+    let given = spec.service_revision.take();
+    let expected = spec.inputs_digest.take();
     let Some(name) = spec.service.clone().filter(|_| {
         context
             .control
@@ -32,7 +33,8 @@ pub(crate) async fn pin(context: &Context, caller: &Caller, spec: &mut VersionSp
             .map_err(|failure| context.control.adjust_not_found(failure))?
             .inputs_digest(spec);
         if expected.is_none_or(|expected| expected == digest) {
-            (spec.service_revision, spec.inputs_digest) = (Some(number), Some(digest));
+            spec.service_revision = Some(number);
+            spec.inputs_digest = Some(digest);
             return Ok(());
         }
     }

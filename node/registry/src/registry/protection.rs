@@ -48,10 +48,8 @@ pub async fn publish_protection(
     }
     // A retry of the caller's request may skip this command, so it must not take one of its part numbers.
     let caller = &Caller::internal("protection").with_deadline(caller.deadline);
-    let (groups, key) = (
-        &context.groups,
-        Key::ProtectedAlias(model.to_owned(), alias.to_owned()),
-    );
+    let groups = &context.groups;
+    let key = Key::ProtectedAlias(model.to_owned(), alias.to_owned());
     let copy = groups
         .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
         .await?;
@@ -74,7 +72,8 @@ pub(super) async fn check_move(
     caller: &Caller,
     change: &AliasChange,
 ) -> Result<(), Failure> {
-    let (model, alias) = (change.model.as_str(), change.alias.as_str());
+    let model = change.model.as_str();
+    let alias = change.alias.as_str();
     let Some((deployment, protected)) = protected_follower(context, caller, model, alias).await? else {
         return Ok(());
     };

@@ -120,7 +120,8 @@ async fn add_tails_and_history(
         return Ok(profile);
     }
     let rows_max = if tails.is_some() { usize::MAX } else { HISTORY_ROWS_MAX };
-    let (vectors, rows) = (vectors(&profile), rows_max.min(dataset.rows as usize));
+    let vectors = vectors(&profile);
+    let rows = rows_max.min(dataset.rows as usize);
     let state = Sampler {
         parts,
         tails,
@@ -299,7 +300,8 @@ async fn read_cached<T: Send + 'static>(
         .artifacts
         .open_lazy(std::slice::from_ref(&dataset.artifact))?;
     let largest = dataset.partitions.iter().max().map_or(1, |rows| *rows as usize);
-    let (rows, size) = (dataset.rows as usize, largest.clamp(1, PART_ROWS_MAX));
+    let rows = dataset.rows as usize;
+    let size = largest.clamp(1, PART_ROWS_MAX);
     let sizes: Vec<usize> = (0..rows)
         .step_by(size)
         .map(|first| size.min(rows - first))
@@ -309,12 +311,11 @@ async fn read_cached<T: Send + 'static>(
     let file = context.compute.run(move || DatasetFile::open(file)).await?;
     let file = file.with_vectors(vectors);
     for span in spans.into_iter().rev().step_by(stride) {
-        let (data, cache) = (file.clone(), cache.clone());
+        let data = file.clone();
+        let cache = cache.clone();
         let bytes = data.memory_bytes() / dataset.rows * span.rows as u64;
-        let (owner, deadline) = (
-            LeaseOwner::unique("drift reference"),
-            Instant::now() + WAIT_TIMEOUT,
-        );
+        let owner = LeaseOwner::unique("drift reference");
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let budget = &context.memory.requests;
         let _memory = budget.reserve_or_wait(owner, READING, bytes, deadline).await?;
         let work = move || -> Result<T, Failure> {

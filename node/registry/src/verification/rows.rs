@@ -50,7 +50,8 @@ impl ExpectedRows {
 
     fn convert(batch: &RecordBatch, spec: &VersionSpec) -> Result<Self, Failure> {
         let mut arrays = batch.schema_ref().fields().iter().zip(batch.columns());
-        let (mut names, mut values) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut values = Vec::new();
         for (input, (field, array)) in spec.signature.iter().zip(&mut arrays) {
             let target = covey_files::model_input_type(field, spec.input_type(input));
             let cells = covey_files::cells(field, array, Some(target)).map_err(invalid)?;

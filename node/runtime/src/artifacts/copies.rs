@@ -50,7 +50,8 @@ impl Artifacts {
         let chunks: Arc<[Digest]> = chunks.into_iter().collect();
         let fill = |node: &NodeId| tokio::spawn(self.clone().fill(*node, Arc::clone(&chunks)));
         let mut pending: FuturesUnordered<_> = voters.iter().map(fill).collect();
-        let (mut complete, mut cause) = (0, None);
+        let mut complete = 0;
+        let mut cause = None;
         while let Some(filled) = pending.next().await {
             match filled.map_err(|error| Failure::internal("copying an artifact", error))? {
                 Ok(()) => complete += 1,

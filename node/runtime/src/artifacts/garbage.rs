@@ -155,7 +155,9 @@ mod tests {
         let store = ArtifactStore::open(directory.path()).unwrap();
         let chunks =
             ["garbage", "referenced", "read", "uploaded"].map(|it| store.cache(it.as_bytes()).unwrap());
-        let (marks, start, hour) = (IdleChunks::default(), Instant::now(), Duration::from_secs(3_600));
+        let marks = IdleChunks::default();
+        let start = Instant::now();
+        let hour = Duration::from_secs(3_600);
         let ledger = Ledger::open(directory.path());
         ledger.hold(BTreeSet::new(), true).unwrap();
         let pass = |hours: u32, referenced: &[Digest]| {
@@ -178,8 +180,11 @@ mod tests {
     fn a_held_chunk_is_deleted_one_grace_period_after_its_release() {
         let directory = tempfile::tempdir().unwrap();
         let store = ArtifactStore::open(directory.path()).unwrap();
-        let (ledger, chunk) = (Ledger::open(directory.path()), store.put(b"upload").unwrap());
-        let (marks, start, grace) = (IdleChunks::default(), Instant::now(), Duration::from_secs(300));
+        let ledger = Ledger::open(directory.path());
+        let chunk = store.put(b"upload").unwrap();
+        let marks = IdleChunks::default();
+        let start = Instant::now();
+        let grace = Duration::from_secs(300);
         let pass = |number: u32| {
             let period = (start + number * grace, grace);
             marks

@@ -83,7 +83,8 @@ impl Artifacts {
 
     /// Opens a multipart file without I/O. A read blocks while it fetches the chunks that this node lacks.
     pub fn open_lazy(&self, parts: &[Artifact]) -> Result<LocalArtifact, Failure> {
-        let (mut bytes, mut chunks) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut chunks = Vec::new();
         for (position, part) in parts.iter().enumerate() {
             check_size(part, FILE_BYTES_MAX)?;
             if position + 1 < parts.len() && !part.bytes.is_multiple_of(CHUNK_BYTES as u64) {

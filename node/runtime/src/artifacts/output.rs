@@ -154,7 +154,8 @@ async fn join(
     name: &str,
     files: &[(Artifact, u64)],
 ) -> Result<Output, Failure> {
-    let (mut chunks, mut parts) = (Vec::new(), Vec::new());
+    let mut chunks = Vec::new();
+    let mut parts = Vec::new();
     let mut whole = WholeFile::default();
     for (file, stored_bytes) in files {
         let first_chunk = chunks.len() as u64;
@@ -256,7 +257,8 @@ impl WholeFile {
         let (mut whole, rows, mut chunk) = ctx.compute.run(begin).await?;
         let mut padded = None;
         for start in (0..file.bytes).step_by(CHUNK_BYTES) {
-            let (part, end) = (file.clone(), start + CHUNK_BYTES as u64);
+            let part = file.clone();
+            let end = start + CHUNK_BYTES as u64;
             padded = (end > file.bytes).then(|| chunk.clone());
             let hash = ctx.compute.run(move || {
                 whole.hash.update(&chunk);

@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn chunks_of_the_output_are_not_leftovers() {
-        let (used, mut copied) = (partition(1), partition(1));
+        let used = partition(1);
+        let mut copied = partition(1);
         copied.file.chunks = vec![Digest::of(b"copied")];
         let finished = BatchCheckpoint {
             partitions: [(0, used.clone()), (1, copied.clone())].into(),

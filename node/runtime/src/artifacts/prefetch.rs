@@ -14,7 +14,8 @@ use crate::error::Failure;
 impl Artifacts {
     /// The chunks in this order, from this node or from any node that has them.
     pub fn chunks(&self, digests: Vec<Digest>) -> impl Stream<Item = Result<Bytes, Failure>> + Send + use<> {
-        let (prefetcher, reader) = (self.clone(), self.clone());
+        let prefetcher = self.clone();
+        let reader = self.clone();
         stream::iter(digests)
             .map(move |digest| prefetcher.clone().prefetch(digest))
             .buffered(CHUNK_CONCURRENCY)

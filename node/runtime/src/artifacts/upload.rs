@@ -114,7 +114,9 @@ impl Upload {
         while self.storing.len() >= CHUNK_CONCURRENCY {
             self.join_one().await?;
         }
-        let (artifacts, index, group) = (self.artifacts.clone(), self.chunk_count, self.group);
+        let artifacts = self.artifacts.clone();
+        let index = self.chunk_count;
+        let group = self.group;
         self.chunk_count += 1;
         let permit = Arc::clone(&artifacts.transfers).acquire_owned().await;
         self.storing.spawn(async move {

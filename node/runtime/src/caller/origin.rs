@@ -191,7 +191,8 @@ impl Caller {
             })
         })?;
         if let Some((action, name)) = self.implements {
-            (effect.action, effect.operation.name) = (action, name.to_owned());
+            effect.action = action;
+            effect.operation.name = name.to_owned();
         }
         if let Some(work) = &self.work {
             let detail = format!("{} (by {})", effect.operation.detail, work.name);

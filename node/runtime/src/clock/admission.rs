@@ -62,7 +62,8 @@ mod tests {
     async fn future_entries_are_rejected_and_past_ones_admitted() {
         let clock = Clock::new(NodeId::new(1), Duration::from_secs(10));
         let plan: PlanFn = |_, _, _| unreachable!("admission applies no entry");
-        let (machine, now) = (TimedMachine::new(plan, clock.clone()), clock.now());
+        let machine = TimedMachine::new(plan, clock.clone());
+        let now = clock.now();
         let day = 86_400_000_000;
         assert!(machine.admit(&entry(now.plus_micros(day))).is_err());
         for at in [now, now.plus_micros(-day)] {

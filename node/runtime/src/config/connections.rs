@@ -49,7 +49,8 @@ impl Connections {
             "is not valid: expected connection names, each with a list of entries that have an `address` and its credentials"
                 .to_owned()
         })?;
-        let (mut connections, mut buckets) = (BTreeMap::new(), BucketConnections::default());
+        let mut connections = BTreeMap::new();
+        let mut buckets = BucketConnections::default();
         for (name, entries) in file {
             let mut connection = Connection::default();
             for (number, mut entry) in (1_u32..).zip(entries) {

@@ -134,7 +134,8 @@ mod tests {
         let url = format!("smtp://{host}:{}", listener.local_addr().unwrap().port());
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let (mut transcript, mut is_data) = (String::new(), false);
+            let mut transcript = String::new();
+            let mut is_data = false;
             stream.write_all(b"220 here\r\n").unwrap();
             for line in BufReader::new(stream.try_clone().unwrap())
                 .lines()

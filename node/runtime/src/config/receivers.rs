@@ -117,7 +117,8 @@ impl ReceiverConfig {
                 );
             }
             let mail = Mail::new(&self.url, self.ca, (self.user, self.secret), (self.from, self.to))?;
-            let (transport, secret) = (AlertTransport::Mail(Box::new(mail)), None);
+            let transport = AlertTransport::Mail(Box::new(mail));
+            let secret = None;
             return Ok(Receiver {
                 transport,
                 format,

@@ -66,7 +66,8 @@ impl Background {
                 return Err(Failure::internal(name, "an earlier attempt is still running"));
             }
             let (sender, receiver) = oneshot::channel();
-            let (span, held) = (Span::current(), slot.clone());
+            let span = Span::current();
+            let held = slot.clone();
             let work = move || {
                 let _held = held;
                 lower_priority();

@@ -126,7 +126,8 @@ impl ComputePool {
             return Err(Overdue::not_started());
         };
         let slot = Slot::new(permit);
-        let (span, held) = (Span::current(), slot.clone());
+        let span = Span::current();
+        let held = slot.clone();
         let job = tokio::task::spawn_blocking(move || {
             let _held = held;
             span.in_scope(work)

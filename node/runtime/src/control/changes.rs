@@ -68,7 +68,8 @@ impl Copies {
 impl ControlState {
     /// Reads these keys again. Returns false, and leaves the copy incomplete, if one is of a kind that needs a full read.
     fn refresh(&mut self, view: &dyn StateReader, keys: BTreeSet<&Key>) -> Result<bool, Fault> {
-        let (mut has_access, mut has_deleted_views) = (false, false);
+        let mut has_access = false;
+        let mut has_deleted_views = false;
         for key in keys {
             match key {
                 Key::Clock => {
@@ -240,7 +241,8 @@ mod tests {
 
     #[test]
     fn holding_a_copy_across_two_changes_reuses_three_copies() {
-        let (mut fixture, mut addresses) = (Fixture::new(), BTreeSet::new());
+        let mut fixture = Fixture::new();
+        let mut addresses = BTreeSet::new();
         fixture.apply([place(1, 1)]);
         for group in 2..10 {
             let held = fixture.current();
@@ -254,7 +256,8 @@ mod tests {
 
     #[test]
     fn spares_are_bounded_and_catch_up_once_released() {
-        let (mut fixture, mut held) = (Fixture::new(), Vec::new());
+        let mut fixture = Fixture::new();
+        let mut held = Vec::new();
         for group in 1..10 {
             fixture.apply([place(group, 1)]);
             held.push(fixture.current());

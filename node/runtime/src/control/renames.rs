@@ -17,7 +17,8 @@ impl ControlState {
 
     /// Like [`Self::renamed_feature`], given the part of the name that has the role and the view.
     fn renamed_in(&self, user: &str, prefix: &str, feature: &str) -> Option<[String; 2]> {
-        let (local, project) = (prefix.rsplit("__").next()?, project_of(user));
+        let local = prefix.rsplit("__").next()?;
+        let project = project_of(user);
         let views = self.views_named(local).iter();
         let views = views.filter(|name| self.access.rules.is_view_available(name, project));
         let view = self

@@ -27,7 +27,8 @@ pub fn run_updater(
     snapshots: watch::Sender<Arc<ControlState>>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut newest, mut copies) = (0, None);
+        let mut newest = 0;
+        let mut copies = None;
         while !snapshots.is_closed() {
             // A replica stopped by a fault still exists, but no longer applies entries.
             let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();

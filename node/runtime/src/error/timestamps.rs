@@ -26,7 +26,8 @@ pub fn format_timestamps(text: &str) -> String {
     if !text.contains("us") {
         return text.to_owned();
     }
-    let (mut output, mut rest) = (String::with_capacity(text.len()), text);
+    let mut output = String::with_capacity(text.len());
+    let mut rest = text;
     while !rest.is_empty() {
         if let Some((formatted, after)) = PHRASES.iter().find_map(|phrase| format_phrase(phrase, rest)) {
             output.push_str(&formatted);

@@ -63,9 +63,12 @@ mod tests {
 
     #[test]
     fn range_is_known_to_be_empty_only_in_its_group_and_at_its_index() {
-        let (scans, group) = (EmptyScans::default(), GroupId::new(1));
-        let (jobs, sources) = (Key::Job(String::new()), Key::Source(String::new()));
-        let (named, kind): (RangePredicate, RangePredicate) = (same_named, same_kind);
+        let scans = EmptyScans::default();
+        let group = GroupId::new(1);
+        let jobs = Key::Job(String::new());
+        let sources = Key::Source(String::new());
+        let named: RangePredicate = same_named;
+        let kind: RangePredicate = same_kind;
         scans.insert(group, 7, (&jobs, named));
         assert!(scans.contains(group, 7, (&jobs, named)));
         assert!(!scans.contains(group, 7, (&jobs, kind)));

@@ -19,7 +19,8 @@ impl GroupClient {
         Box::pin(async move {
             let prefix = qualify(project, "");
             let groups: Vec<GroupId> = self.home(&prefix).roots().collect();
-            let (from, fresh) = (Key::OpenJob(prefix), Consistency::Linearizable);
+            let from = Key::OpenJob(prefix);
+            let fresh = Consistency::Linearizable;
             let open = self
                 .scan_groups(caller, &groups, &from, same_project, fresh)
                 .await?;
@@ -41,7 +42,8 @@ impl GroupClient {
         if running < limit {
             return Ok(());
         }
-        let (group, key) = (self.group_of_name(id), Key::Job(id.to_owned()));
+        let group = self.group_of_name(id);
+        let key = Key::Job(id.to_owned());
         if self
             .get(caller, group, key, Consistency::Linearizable)
             .await?

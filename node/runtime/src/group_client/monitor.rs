@@ -54,7 +54,8 @@ impl QuorumMonitor {
         let monitor = Self { groups, path };
         match monitor.read_checkpoint() {
             Ok(Some(checkpoint)) if checkpoint.owner == monitor.owner() => {
-                let (wall, now) = (monitor.groups.parts.clock.now(), Instant::now());
+                let wall = monitor.groups.parts.clock.now();
+                let now = Instant::now();
                 let mut state = monitor.groups.quorum.lock();
                 state.confirmations = Confirmations::load(&checkpoint.confirmations, wall, now);
                 state.disowned = checkpoint.disowned.map(|reason| (reason, now));
@@ -74,7 +75,8 @@ impl QuorumMonitor {
             let mut ticks = interval(CHECK_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let mut suspects = BTreeSet::new();
-            let (mut saved, mut saved_at) = (self.flags(), Instant::now());
+            let mut saved = self.flags();
+            let mut saved_at = Instant::now();
             loop {
                 ticks.tick().await;
                 let mut stale = self.find_stale_replicas().await;
@@ -84,7 +86,8 @@ impl QuorumMonitor {
                 self.publish(&stale);
                 let flags = self.flags();
                 if flags != saved || saved_at.elapsed() >= SAVE_INTERVAL {
-                    (saved, saved_at) = (flags, Instant::now());
+                    saved = flags;
+                    saved_at = Instant::now();
                     self.save().await;
                 }
             }
@@ -94,7 +97,8 @@ impl QuorumMonitor {
     /// Writes the checkpoint. If that fails, the previous one remains, which only overstates staleness.
     pub fn save(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let (path, checkpoint) = (self.path.clone(), self.checkpoint());
+            let path = self.path.clone();
+            let checkpoint = self.checkpoint();
             let write =
                 move || -> Result<(), BoxError> { Ok(replace(&path, &serde_json::to_vec(&checkpoint)?)?) };
             let written = crate::blocking::spawn(write).await;
@@ -107,7 +111,8 @@ impl QuorumMonitor {
     /// Records the confirmation of every initialized replica, and returns the staleness of the stale ones.
     async fn find_stale_replicas(&self) -> BTreeMap<GroupId, Age> {
         let catalog = self.groups.parts.control.current();
-        let (mut stale, mut led) = (BTreeMap::new(), Vec::new());
+        let mut stale = BTreeMap::new();
+        let mut led = Vec::new();
         for group in catalog.placements.keys().copied() {
             if !self.groups.hosts(group) {
                 continue;
@@ -153,8 +158,10 @@ impl QuorumMonitor {
     }
 
     fn publish(&self, stale: &BTreeMap<GroupId, Age>) {
-        let (parts, quorum) = (&self.groups.parts, &self.groups.quorum);
-        let (wall, now) = (parts.clock.now(), Instant::now());
+        let parts = &self.groups.parts;
+        let quorum = &self.groups.quorum;
+        let wall = parts.clock.now();
+        let now = Instant::now();
         let mut state = quorum.lock();
         let control_staleness = state.confirmations.control_staleness(now);
         if parts.control.is_caught_up() {

@@ -80,7 +80,8 @@ impl GroupClient {
         consistency: Consistency,
     ) -> Result<Vec<Option<Record>>, Failure> {
         if self.serves(group, consistency) {
-            let (local, local_keys) = (self.view(group, consistency, caller.deadline), keys.clone());
+            let local = self.view(group, consistency, caller.deadline);
+            let local_keys = keys.clone();
             let read = async { read_blocking(move |view| view.get_many(&local_keys), local.await?.0).await };
             match read.await {
                 Err(Failure::Storage(error)) => self.on_local_read_error(caller, group, &error),
@@ -125,13 +126,16 @@ impl GroupClient {
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
         if self.serves(group, consistency) {
-            let (from, in_range, limit) = (scan.from.clone(), scan.in_range, scan.limit);
+            let from = scan.from.clone();
+            let in_range = scan.in_range;
+            let limit = scan.limit;
             let applied = self.applied(group).map(|applied| *applied.borrow());
             let applied = applied.filter(|_| consistency == Consistency::Local && limit > 0);
             if applied.is_some_and(|applied| self.empty_scans.contains(group, applied, (&from, in_range))) {
                 return Ok(Vec::new());
             }
-            let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
+            let local = self.view(group, consistency, caller.deadline);
+            let start = from.clone();
             let read = async {
                 read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await
             };
@@ -212,7 +216,8 @@ impl GroupClient {
 }
 
 pub(super) fn list_limit_error() -> Failure {
-    let (what, limit) = ("records in one list".to_owned(), LIST_RECORDS_MAX as u64);
+    let what = "records in one list".to_owned();
+    let limit = LIST_RECORDS_MAX as u64;
     Failure::Rejected(Rejection::Limit { what, limit })
 }
 

@@ -273,7 +273,8 @@ fn group_overage_is_reported_only_for_a_configured_claim() {
 
 #[test]
 fn one_issuer_cannot_name_the_users_or_groups_of_another() {
-    let (staff, partner) = (Provider::new(), Provider::new());
+    let staff = Provider::new();
+    let partner = Provider::new();
     let prefixed = Settings {
         issuer: "https://partner.example.org".to_owned(),
         prefix: "partner:".to_owned(),

@@ -179,7 +179,8 @@ impl Budget {
                 return Ok(());
             }
         };
-        let (limit, needed) = (ByteCount(limit), ByteCount(additional));
+        let limit = ByteCount(limit);
+        let needed = ByteCount(additional);
         Err(Failure::Busy {
             what: format!("{full}, {limit}, of which {} needs {needed},", purpose.what),
             retry_after: RETRY_AFTER,

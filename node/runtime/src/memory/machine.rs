@@ -71,7 +71,8 @@ fn parse_kib_field(text: &str, name: &str) -> Option<u64> {
 fn cgroup_limit(root: &Path, membership: &str) -> Option<u64> {
     let limits = membership.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (fields.next()?, fields.next()?);
+        let controllers = fields.next()?;
+        let path = fields.next()?;
         match controllers {
             "" => smallest_limit(root, path, "memory.max"),
             named if named.split(',').any(|name| name == "memory") => {

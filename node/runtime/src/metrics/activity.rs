@@ -69,7 +69,8 @@ impl ActivitySummary {
 }
 
 fn count_call(calls: &mut BTreeMap<String, v1::CallActivity>, metric: &Metric) {
-    let (call, histogram) = (label(metric, "method"), metric.get_histogram());
+    let call = label(metric, "method");
+    let histogram = metric.get_histogram();
     let requests = histogram.get_sample_count();
     if call.starts_with(PEER_SERVICE_PREFIX) || PROBES.contains(&call) || requests == 0 {
         return;

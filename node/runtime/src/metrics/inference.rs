@@ -316,7 +316,8 @@ impl Meter {
             Some(StatisticDuration { count, ns })
         };
         let failures = self.failures.iter().map(IntCounter::get).sum();
-        let (requests, computed) = (self.success.get(), self.computed.get());
+        let requests = self.success.get();
+        let computed = self.computed.get();
         let inference_stats = InferStatistics {
             success: duration(requests, RequestPhase::Request),
             fail: Some(StatisticDuration {

@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn model_is_counted_until_dropped() {
         let metrics = ModelMetrics::new().unwrap();
-        let (one, other) = (metrics.track_loaded(), metrics.track_loaded());
+        let one = metrics.track_loaded();
+        let other = metrics.track_loaded();
         assert_eq!(metrics.loaded.get(), 2);
         drop((one, other));
         assert_eq!(metrics.loaded.get(), 0);

@@ -105,7 +105,8 @@ impl SignalMetrics {
     }
 
     pub(super) fn families(&self) -> prometheus::Result<Vec<MetricFamily>> {
-        let (published, mut families) = (self.lock(), BTreeMap::<SignalGauge, GaugeVec>::new());
+        let published = self.lock();
+        let mut families = BTreeMap::<SignalGauge, GaugeVec>::new();
         for sample in published.samples.values().flatten() {
             let family = match families.entry(sample.gauge) {
                 Entry::Occupied(known) => known.into_mut(),

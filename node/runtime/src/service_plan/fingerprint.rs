@@ -17,7 +17,8 @@ impl ServicePlan {
         for read in &self.views {
             let key = |name: &String| self.identify(name, &found);
             let keys: Vec<String> = read.keys.iter().map(|it| key(&it.name)).collect();
-            let (view, declared) = (&*read.view, &read.view.definition);
+            let view = &*read.view;
+            let declared = &read.view.definition;
             for (position, source) in (read.first..).zip(read.sources.iter()) {
                 let origin = (&declared.name, view.first_id, &keys, type_of(position));
                 found.push(match *source {

@@ -24,7 +24,8 @@ impl ServicePlan {
 
     /// This plan with the named features of `rules`, and those that they are computed from.
     pub(super) fn with_rules(self, rules: &Self, names: &BTreeSet<String>) -> Result<Self, Failure> {
-        let (added, stored) = (self.missing_features(rules, names), self.stored_count());
+        let added = self.missing_features(rules, names);
+        let stored = self.stored_count();
         let rename = |name: &str| added.get(name).map_or(name, String::as_str).to_owned();
         let is_added = |name: &String| added.contains_key(name.as_str());
         let mut plan = Self {
@@ -70,8 +71,10 @@ impl ServicePlan {
 
     /// The features of `rules` that these names need, unless this plan has them with the same name and definition.
     fn missing_features<'a>(&self, rules: &'a Self, names: &'a BTreeSet<String>) -> Added<'a> {
-        let (own, inputs) = (self.fingerprints(), self.inputs());
-        let (mut needed, mut added) = (names.iter().collect::<BTreeSet<_>>(), Added::new());
+        let own = self.fingerprints();
+        let inputs = self.inputs();
+        let mut needed = names.iter().collect::<BTreeSet<_>>();
+        let mut added = Added::new();
         for (position, (name, fingerprint)) in rules.names.iter().zip(rules.fingerprints()).enumerate().rev()
         {
             let existing = self.position(name).map(|it| own[it]);
@@ -95,7 +98,8 @@ impl ServicePlan {
 
     /// Appends the added features that `rules` reads from one view.
     fn add_read(&mut self, rules: &Self, read: &ViewPlan, added: &Added<'_>) -> Result<(), Failure> {
-        let (first, mut sources) = (self.names.len(), Vec::new());
+        let first = self.names.len();
+        let mut sources = Vec::new();
         for (position, source) in (read.first..).zip(read.sources.iter()) {
             if let Some(name) = added.get(rules.names[position].as_str()) {
                 self.names.push(name.clone());

@@ -103,7 +103,8 @@ fn unknown_feature_error_lists_known_features() {
 #[test]
 fn pruning_keeps_only_transformations_that_the_model_needs() {
     let transformation = |name: &str, expression: &str| {
-        let (name, expression) = (name.to_owned(), expression.to_owned());
+        let name = name.to_owned();
+        let expression = expression.to_owned();
         covey_proto::v1::Transformation { name, expression }
             .try_into()
             .unwrap()

@@ -25,7 +25,9 @@ where
     C: Clone + Send + Sync + 'static,
 {
     Box::new(move |supervisor| {
-        let (name, actor, arguments) = (name.clone(), make(), arguments.clone());
+        let name = name.clone();
+        let actor = make();
+        let arguments = arguments.clone();
         Box::pin(async move {
             let (actor, _) = Actor::spawn_linked(Some(name), actor, arguments, supervisor).await?;
             Ok(actor.get_id())
@@ -151,7 +153,8 @@ mod tests {
 
     #[tokio::test]
     async fn panicked_actor_is_restarted_under_the_same_name() {
-        let (starts, started) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
+        let starts = Arc::new(AtomicU32::new(0));
+        let started = Arc::new(Notify::new());
         let name = "supervisor-test-fragile".to_owned();
         let start = actor_factory(
             name.clone(),

@@ -73,7 +73,8 @@ impl ScoredRows {
 
     /// Adds the results for more rows.
     pub(super) fn append(&mut self, more: Self) {
-        let (existing, added) = (self.scores.predictions.len(), more.scores.predictions.len());
+        let existing = self.scores.predictions.len();
+        let added = more.scores.predictions.len();
         if !(self.reasons.is_empty() && more.reasons.is_empty()) {
             self.reasons.resize(existing, String::new());
             self.reasons.extend(more.reasons);

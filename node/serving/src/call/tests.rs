@@ -96,7 +96,8 @@ fn faults(loaded: &LoadedVersion, fault: &str) -> Option<String> {
 async fn batching_does_not_change_result_bits() {
     let _no_faults = FailScenario::setup();
     for file in [REGRESSION, CLASSES, LINEAR] {
-        let (batched, unbatched) = (Arc::new(load_model(file)), Arc::new(load_model(file)));
+        let batched = Arc::new(load_model(file));
+        let unbatched = Arc::new(load_model(file));
         assert!(batched.is_batchable());
         let requests: Vec<Arc<Frame>> = (0..20).map(|seed| rows(&unbatched, 1 + seed % 3, seed)).collect();
         // Some of the rows are already cached.
@@ -118,7 +119,8 @@ async fn batching_does_not_change_result_bits() {
 async fn cached_rows_are_not_recomputed() {
     let _no_faults = FailScenario::setup();
     let loaded = Arc::new(load_model(REGRESSION));
-    let (cached, new) = (rows(&loaded, 2, 1), rows(&loaded, 3, 2));
+    let cached = rows(&loaded, 2, 1);
+    let new = rows(&loaded, 3, 2);
     let first = score(&loaded, &[&cached], deadline()).await.unwrap();
     let scored = score(&loaded, &[&cached, &new], deadline()).await.unwrap();
     let found: Vec<(u32, u64)> = scored
@@ -194,7 +196,8 @@ async fn call_does_not_start_after_its_deadline() {
 
 #[tokio::test]
 async fn hung_call_blocks_only_its_own_version() {
-    let (hung, other) = (Arc::new(load_model(REGRESSION)), Arc::new(load_model(CLASSES)));
+    let hung = Arc::new(load_model(REGRESSION));
+    let other = Arc::new(load_model(CLASSES));
     let scenario = FailScenario::setup();
     fail::cfg("serving::call", "1*pause->off").unwrap();
     hung.finish_warm_up(true, slow_pace());
@@ -220,7 +223,8 @@ async fn unusually_slow_call_is_abandoned_when_another_request_misses_its_deadli
     let scenario = FailScenario::setup();
     fail::cfg("serving::call", "1*pause->off").unwrap();
     hung.finish_warm_up(true, slow_pace());
-    let (inputs, missed) = (rows(&hung, 1, 1), Notify::new());
+    let inputs = rows(&hung, 1, 1);
+    let missed = Notify::new();
     let requests = [&inputs];
     let mut call = pin!(score(
         &hung,
@@ -229,7 +233,8 @@ async fn unusually_slow_call_is_abandoned_when_another_request_misses_its_deadli
     ));
     assert!(poll!(&mut call).is_pending());
     missed.notify_waiters();
-    let (started, message) = (Instant::now(), call.await.unwrap_err().to_string());
+    let started = Instant::now();
+    let message = call.await.unwrap_err().to_string();
     assert!(message.contains("holds up other requests"), "{message}");
     assert!(started.elapsed() < Duration::from_secs(30));
     assert!(hung.is_stuck());

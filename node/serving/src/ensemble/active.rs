@@ -190,7 +190,8 @@ pub(crate) fn update_routing(
     local: &ServedDeployment,
     record: &DeploymentRecord,
 ) {
-    let (spec, primary) = (&record.spec, local.served());
+    let spec = &record.spec;
+    let primary = local.served();
     let is_unbound = crate::default_service::of(catalog, record).is_some()
         && primary
             .as_ref()

@@ -31,9 +31,11 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
         // The command itself is rejected with a hint.
         return Ok(());
     }
-    let (primary, members) = (spec.primary(), ensemble.members());
+    let primary = spec.primary();
+    let members = ensemble.members();
     let named = std::iter::once(("model".to_owned(), &primary));
-    let (mut versions, mut schemas) = (Vec::new(), Vec::new());
+    let mut versions = Vec::new();
+    let mut schemas = Vec::new();
     let members = members
         .into_iter()
         .map(|(field, member)| (format!("{field}.member"), member));
@@ -149,10 +151,8 @@ async fn check_fallback(
         );
         return Err(Failure::invalid(field, reason));
     }
-    let (needed, provided) = (
-        required_columns(context, &version)?,
-        required_columns(context, combined)?,
-    );
+    let needed = required_columns(context, &version)?;
+    let provided = required_columns(context, combined)?;
     let missing: Vec<&String> = needed.iter().filter(|name| !provided.contains(name)).collect();
     if missing.is_empty() {
         return Ok(());

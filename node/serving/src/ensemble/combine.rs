@@ -118,10 +118,8 @@ mod tests {
 
     #[test]
     fn scores_are_mapped_back_to_their_rows() {
-        let (one, two) = (
-            make_scores(&[0.1, 0.2], &[1.0, 2.0, 3.0, 4.0]),
-            make_scores(&[0.3], &[5.0, 6.0]),
-        );
+        let one = make_scores(&[0.1, 0.2], &[1.0, 2.0, 3.0, 4.0]);
+        let two = make_scores(&[0.3], &[5.0, 6.0]);
         let outputs = gather_scores(3, 2, [(&[2, 0][..], &one), (&[1][..], &two)].into_iter());
         assert_eq!(
             outputs,
@@ -131,13 +129,12 @@ mod tests {
 
     #[test]
     fn a_mean_is_weighted_and_its_class_is_the_most_probable_one() {
-        let (one, two) = (make_scores(&[0.2], &[]), make_scores(&[0.8], &[]));
+        let one = make_scores(&[0.2], &[]);
+        let two = make_scores(&[0.8], &[]);
         let mixed = mean(&[(3.0, &one), (1.0, &two)], 0, false);
         assert!((mixed.predictions[0] - 0.35).abs() < 1e-12, "{mixed:?}");
-        let (one, two) = (
-            make_scores(&[0.0], &[0.5, 0.4, 0.1]),
-            make_scores(&[2.0], &[0.1, 0.4, 0.5]),
-        );
+        let one = make_scores(&[0.0], &[0.5, 0.4, 0.1]);
+        let two = make_scores(&[2.0], &[0.1, 0.4, 0.5]);
         let mixed = mean(&[(1.0, &one), (1.0, &two)], 3, true);
         assert_eq!(
             mixed.predictions,

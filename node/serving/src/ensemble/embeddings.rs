@@ -13,7 +13,8 @@ use crate::replica_table::ServedDeployment;
 /// The vector steps that are null in responses and in the log. A vector can reveal the PII that it was computed from, and readers
 /// are checked by column name, so it is kept only under the name of a PII feature.
 pub(super) fn withheld(context: &Context, models: &LoadedEnsemble) -> Vec<String> {
-    let (catalog, combined) = (context.control.current(), &models.combined);
+    let catalog = context.control.current();
+    let combined = &models.combined;
     let is_pii = |owner: Owner<'_>, name: &str| !catalog.lineage().pii_sources(owner, name).is_empty();
     let steps = models.spec.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
     let mut names: Vec<String> = Vec::new();
@@ -57,7 +58,8 @@ pub(crate) fn count_query_vectors(
     let Some(models) = local.routing.ensemble() else {
         return;
     };
-    let (catalog, name) = (context.control.current(), models.spec.name.as_str());
+    let catalog = context.control.current();
+    let name = models.spec.name.as_str();
     let steps = models.spec.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
     for (step, member) in steps.zip(&models.members[1..]) {
         let mut inputs = models.members[0].loaded.version.spec.signature.iter();

@@ -85,7 +85,8 @@ pub(crate) fn member_reports(
     replica_table: &ReplicaTable,
     local: &ServedDeployment,
 ) -> Vec<v1::replica::Member> {
-    let (spec, active) = (local.spec(), local.routing.ensemble());
+    let spec = local.spec();
+    let active = local.routing.ensemble();
     let report = |(entry, member): (String, &Member)| {
         let Target::Alias(alias) = &member.target else {
             return None;

@@ -107,7 +107,9 @@ impl EnsembleRequest<'_> {
         caller: &Caller,
         queue_slot: QueueSlot<'_>,
     ) -> Result<Prediction, Failure> {
-        let (context, models, query) = (self.context, self.models, self.query);
+        let context = self.context;
+        let models = self.models;
+        let query = self.query;
         check_version(query, &models.combined)?;
         if !query.row_by_row {
             return self.predict(caller, queue_slot).await;
@@ -127,7 +129,8 @@ impl EnsembleRequest<'_> {
     }
 
     async fn predict(self, caller: &Caller, queue_slot: QueueSlot<'_>) -> Result<Prediction, Failure> {
-        let (context, now) = (self.context, self.context.clock.now());
+        let context = self.context;
+        let now = self.context.clock.now();
         let adapted = adapt_query_by_name(context, &self.caller, self.query, &self.models.combined).await?;
         let request = EnsembleRequest {
             query: &adapted,
@@ -200,7 +203,8 @@ impl EnsembleRequest<'_> {
     async fn fetch_features(&self, version: &ModelVersion) -> Result<FetchedFeatures<'_>, Failure> {
         let read = preparation::fetch_features(self.context, &self.caller, self.query, version).await?;
         if read.plan.is_some() {
-            let (models, service) = (self.models, version.spec.pinned_service());
+            let models = self.models;
+            let service = version.spec.pinned_service();
             let name = &models.spec.name;
             models.access.check(self.context, &self.caller, name, |catalog| {
                 let readers = models.members.iter().map(|it| &it.loaded.reader);
@@ -221,7 +225,8 @@ impl EnsembleRequest<'_> {
         features: &TableRows,
         primary_slot: &mut Option<QueueSlot<'_>>,
     ) -> Result<Vec<MemberResult>, Failure> {
-        let (steps, rows) = (self.ensemble().steps.len(), features.len());
+        let steps = self.ensemble().steps.len();
+        let rows = features.len();
         let assigned: BTreeMap<usize, Vec<usize>> = match &self.ensemble().choice {
             EnsembleStrategy::Own => [(0, (0..rows).collect())].into(),
             EnsembleStrategy::Average { others, .. } => (0..=others.len())
@@ -264,8 +269,10 @@ impl EnsembleRequest<'_> {
             }
         };
         // The ensemble may be older than the replica's current version.
-        (queue_slot.loaded, queue_slot.meter) = (Arc::clone(loaded), Arc::clone(meter));
-        let (spec, started) = (&loaded.version.spec, Instant::now());
+        queue_slot.loaded = Arc::clone(loaded);
+        queue_slot.meter = Arc::clone(meter);
+        let spec = &loaded.version.spec;
+        let started = Instant::now();
         let rows = rows.unwrap_or_else(|| (0..features.len()).collect());
         let inputs = if rows.len() == features.len() {
             inputs::frame(spec, features)?
@@ -306,7 +313,8 @@ impl EnsembleRequest<'_> {
     /// Combines the members' results into one prediction, recording which version produced it.
     fn combine(&self, finals: &[MemberResult]) -> Prediction {
         let prediction = empty_prediction(self.context, self.models);
-        let (rows, width) = (self.query.rows.len(), prediction.outputs.len());
+        let rows = self.query.rows.len();
+        let width = prediction.outputs.len();
         let cached = finals.iter().map(|answered| answered.cached);
         let prediction = Prediction {
             cached: cached.sum(),

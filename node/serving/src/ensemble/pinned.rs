@@ -207,7 +207,8 @@ impl PinnedEnsemble {
         (spec, ensemble): (&Deployment, &Ensemble),
         service: Option<&DefaultService>,
     ) -> Result<Self, Failure> {
-        let (primary, replica_table) = (spec.primary(), crate::replica_table(context).await?);
+        let primary = spec.primary();
+        let replica_table = crate::replica_table(context).await?;
         let mut wanted = vec![primary.clone()];
         wanted.extend(ensemble.members().into_iter().map(|(_, member)| member.clone()));
         let mut members: Vec<Arc<LoadedVersion>> = Vec::with_capacity(wanted.len());
@@ -268,7 +269,8 @@ impl PinnedEnsemble {
         )?;
         let read = preparation::fetch_features(context, caller, query, &self.combined).await?;
         self.authorize(context, caller, query)?;
-        let (mut features, mut reasons) = (read.features.into_owned(), vec![String::new(); rows]);
+        let mut features = read.features.into_owned();
+        let mut reasons = vec![String::new(); rows];
         for (index, step) in self.ensemble.steps.iter().enumerate() {
             let model = &self.members[index + 1];
             let scored = score(model, &features, is_awaited).await?;
@@ -307,7 +309,8 @@ impl PinnedEnsemble {
             prediction.reasons = reasons;
         }
         if let Some(outputs) = &self.outputs {
-            let (request, read) = ((query, context.clock.now()), (read.plan.as_deref(), &features));
+            let request = (query, context.clock.now());
+            let read = (read.plan.as_deref(), &features);
             outputs.apply(context, caller, request, read, &mut prediction)?;
         }
         Ok(prediction)

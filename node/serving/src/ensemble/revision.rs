@@ -13,7 +13,8 @@ pub(super) fn shared_revision<'a>(
     name: &'a str,
     versions: &[&ModelVersion],
 ) -> Result<ServiceRef<'a>, Failure> {
-    let (mut candidates, mut required) = (Vec::new(), Vec::new());
+    let mut candidates = Vec::new();
+    let mut required = Vec::new();
     for version in versions {
         if let Some(pinned) = version.spec.pinned_service().filter(|pinned| pinned.name == name) {
             candidates.push(version.spec.service_revision);

@@ -107,7 +107,8 @@ impl SignatureBuilder<'_> {
         for SignatureField { name, kind } in &version.spec.signature {
             let reject =
                 |reason: String| Err(Failure::invalid(field, format!("{model} reads `{name}`{reason}")));
-            let (feature, mut steps) = (component::feature(name), self.step_outputs.iter_mut());
+            let feature = component::feature(name);
+            let mut steps = self.step_outputs.iter_mut();
             if let Some((_, is_read)) = steps.find(|(output, _)| *output == feature) {
                 if *kind == FeatureKind::Categorical {
                     return reject(" as a string, but a step's output is a number".to_owned());

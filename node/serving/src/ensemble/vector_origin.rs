@@ -63,15 +63,14 @@ async fn writers(
     let Some((name, version)) = &reader.spec.lineage.dataset else {
         return Ok(Vec::new());
     };
-    let (group, key) = (
-        context.groups.group_of_name(name),
-        Key::Dataset(name.clone(), *version),
-    );
+    let group = context.groups.group_of_name(name);
+    let key = Key::Dataset(name.clone(), *version);
     let record = context.groups.get(caller, group, key, Consistency::Linearizable);
     let Some(manifest) = record.await?.and_then(|it| DatasetManifest::try_from(it).ok()) else {
         return Ok(Vec::new());
     };
-    let (catalog, mut found) = (context.control.current(), Vec::new());
+    let catalog = context.control.current();
+    let mut found = Vec::new();
     for pipeline in catalog.pipelines.values() {
         let is_own = project_of(&pipeline.name) == project_of(name);
         let Some(predict) = pipeline.predict.as_ref().filter(|_| is_own) else {
@@ -118,7 +117,8 @@ async fn last_writer(
     let Some((_, id)) = last else {
         return Ok(None);
     };
-    let (group, key) = (context.groups.group_of_name(&id), Key::Job(id));
+    let group = context.groups.group_of_name(&id);
+    let key = Key::Job(id);
     let record = context.groups.get(caller, group, key, Consistency::Linearizable);
     let Some(Record::Job(job)) = record.await? else {
         return Ok(None);

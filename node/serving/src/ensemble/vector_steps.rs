@@ -17,7 +17,8 @@ pub(super) fn check(
 ) -> Result<(), Failure> {
     for (index, step) in ensemble.steps.iter().enumerate() {
         let reject = |reason: String| Failure::invalid(format!("ensemble.steps[{index}].member"), reason);
-        let (member, version) = (&step.member, versions[index + 1]);
+        let member = &step.member;
+        let version = versions[index + 1];
         if !version.spec.has_score() {
             return Err(reject(format!(
                 "{member} returns no score; register it with `score`"
@@ -52,7 +53,8 @@ fn mismatch(
     dimension: Option<u16>,
     reader: &ModelVersion,
 ) -> Option<String> {
-    let (input, signature) = (&step.input, &reader.spec.signature);
+    let input = &step.input;
+    let signature = &reader.spec.signature;
     if !signature.iter().any(|field| field.feature() == input.as_str()) {
         return None;
     }

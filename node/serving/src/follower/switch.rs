@@ -15,7 +15,8 @@ use crate::{default_service, ensemble, health, incarnation, loaded, outputs, rol
 impl FollowerState {
     /// Whether the target reverted to the serving version while another one was loading.
     async fn has_reverted(&mut self, loading: &VersionId) -> bool {
-        let (spec, serving) = (self.args.local.spec(), self.args.local.loaded());
+        let spec = self.args.local.spec();
+        let serving = self.args.local.loaded();
         let caller = resolving_caller();
         let target = self
             .alias
@@ -39,7 +40,8 @@ impl FollowerState {
         (next, mismatch): (&ModelVersion, Option<&String>),
     ) -> Result<bool, Failure> {
         let context = &self.args.context;
-        let (catalog, name) = (context.control.current(), ensemble::deployment_of(&spec.name));
+        let catalog = context.control.current();
+        let name = ensemble::deployment_of(&spec.name);
         let progress = catalog.deployments.get(name).and_then(|it| it.progress.as_ref());
         // A rollout candidate has its own entry, and is checked against the requests of the deployment itself.
         let primary = self.args.replica_table.local(name).filter(|primary| {
@@ -115,7 +117,8 @@ impl FollowerState {
 
     /// Binds the default service. A rollout candidate is checked here, because it replaces no version of its entry.
     fn bind(&self, spec: &Deployment, version: ModelVersion) -> Result<ModelVersion, Failure> {
-        let (catalog, service) = (self.args.context.control.current(), self.service.as_ref());
+        let catalog = self.args.context.control.current();
+        let service = self.service.as_ref();
         let record = catalog.deployments.get(ensemble::deployment_of(&spec.name));
         if record.and_then(|it| it.candidate()) == Some(spec.primary()) {
             default_service::check_current(&catalog, service, &version)?;

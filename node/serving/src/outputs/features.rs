@@ -45,7 +45,8 @@ impl Available {
     }
 
     fn of_reader(catalog: &ControlState, spec: &Deployment, reader: ModelVersion) -> Result<Self, Failure> {
-        let (mut types, mut renamed) = (BTreeMap::new(), BTreeMap::new());
+        let mut types = BTreeMap::new();
+        let mut renamed = BTreeMap::new();
         if let Some(service) = reader.spec.pinned_service() {
             let plan = ServicePlan::from_catalog(catalog, service)?;
             let inputs = plan.inputs();
@@ -63,7 +64,8 @@ impl Available {
                 }
             }
         } else if reader.spec.rules.is_some() {
-            let (model, number) = (&reader.model, reader.number);
+            let model = &reader.model;
+            let number = reader.number;
             let reason = format!(
                 "version {number} of model `{model}` has no feature service; set the deployment's `service` too"
             );
@@ -120,10 +122,13 @@ pub(super) fn unpinned_input(
         .filter(|_| spec.rules_service.is_none())?;
     let [pinned, current] =
         [service, ServiceRef::current(service.name)].map(|it| ServicePlan::from_catalog(catalog, it).ok());
-    let (pinned, current) = (pinned?.names, current?.names);
+    let pinned = pinned?.names;
+    let current = current?.names;
     spec.outputs.iter().enumerate().find_map(|(at, output)| {
         let is_new = |name: &&str| current.iter().any(|it| it == name) && pinned.iter().all(|it| it != name);
-        let (name, model, number) = (output.inputs().find(is_new)?, &version.model, version.number);
+        let name = output.inputs().find(is_new)?;
+        let model = &version.model;
+        let number = version.number;
         let reason = format!(
             "`{name}` is not in the revision of service `{}` that version {number} of model `{model}` is served with; set the \
              deployment's `rules_service` to that service to read its current features",

@@ -100,7 +100,8 @@ fn choose_service<'a>(
         None => declared.or(own),
     };
     service.ok_or_else(|| {
-        let (model, number) = (&version.model, version.number);
+        let model = &version.model;
+        let number = version.number;
         let reason = format!(
             "version {number} of model `{model}` has no feature service; set the deployment's `service`"
         );
@@ -139,7 +140,8 @@ fn check_service(
     service: ServiceRef<'_>,
 ) -> Result<(), Failure> {
     let plan = ServicePlan::from_catalog(catalog, service.with_rules(spec.rule_features().as_ref()))?;
-    let (retrieval, steps) = (&in_plan(retrieval, &plan), &step_names(spec));
+    let retrieval = &in_plan(retrieval, &plan);
+    let steps = &step_names(spec);
     let plan = RetrievalPlan::new(&plan, retrieval, steps)?;
     for search in retrieval.searches() {
         let invalid = |reason: String| Failure::invalid("retrieval.sources", reason);
@@ -147,7 +149,8 @@ fn check_service(
         let view = view.ok_or_else(|| invalid(format!("view `{}` does not exist", search.view)))?;
         plan.check_view(view, &retrieval.item)?;
         let expected = check_search(view, search)?;
-        let (query, column) = (search.query.as_str(), &search.column);
+        let query = search.query.as_str();
+        let column = &search.column;
         if !steps.contains(&query) {
             let found = plan.query_dimension(query)?;
             if found != expected {

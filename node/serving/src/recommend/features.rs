@@ -53,8 +53,10 @@ impl Features {
         plan: &Arc<ServicePlan>,
         items: Vec<Value>,
     ) -> Result<(), Failure> {
-        let (item, count) = (&request.retrieval.item, items.len());
-        let (mut names, mut columns) = (vec![item.clone()], vec![items]);
+        let item = &request.retrieval.item;
+        let count = items.len();
+        let mut names = vec![item.clone()];
+        let mut columns = vec![items];
         for name in plan.inputs() {
             if let Some(column) = self.repeated(request, name, count)? {
                 names.push(name.to_owned());
@@ -145,7 +147,9 @@ impl Features {
 
     /// A model's inputs for the eligible candidates. Their columns are moved into a table and back instead of being copied.
     pub(super) fn frame(&mut self, request: RankRequest<'_>, spec: &VersionSpec) -> Result<Frame, Failure> {
-        let (mut known, mut names, mut columns) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut known = BTreeSet::new();
+        let mut names = Vec::new();
+        let mut columns = Vec::new();
         let constant = |field: &SignatureField| {
             let is_shared_number = field.kind == FeatureKind::Numeric
                 && field.feature() == field.name

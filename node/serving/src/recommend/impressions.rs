@@ -37,7 +37,8 @@ pub(super) fn ids(request_id: &str, items: &[Value]) -> Vec<String> {
 /// The prediction request that is equivalent to a served one: for a recommendation, one row per returned item.
 pub(crate) fn as_served(query: &PredictQuery, result: Option<&Prediction>) -> PredictQuery {
     let per_item = |features: &TableRows| {
-        let (item, items) = (features.names().first()?, features.columns().first()?);
+        let item = features.names().first()?;
+        let items = features.columns().first()?;
         let wire = v1::PredictRequest {
             rows: None,
             ranking: None,
@@ -81,7 +82,8 @@ pub(super) fn record(
     } else {
         (Vec::new(), LoggedColumns::default())
     };
-    let (catalog, name) = (context.control.current(), query.deployment.as_str());
+    let catalog = context.control.current();
+    let name = query.deployment.as_str();
     let version = loaded.version.number.to_string();
     let predictions = &context.metrics.serving.predictions;
     predictions

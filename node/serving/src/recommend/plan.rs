@@ -65,7 +65,9 @@ impl RetrievalPlan {
 
     /// Rejects a view whose entities are not items. The service's joins decide that, or else the name of the view's join key.
     pub(super) fn check_view(&self, view: &InstalledView, item: &str) -> Result<(), Failure> {
-        let (name, entity, item_type) = (&view.definition.name, &view.definition.entity, self.item_type);
+        let name = &view.definition.name;
+        let entity = &view.definition.entity;
+        let item_type = self.item_type;
         let joins = self.shared.views.iter().chain(&self.per_item.views);
         let mut joins = joins.filter(|it| it.view.definition.entity == *entity).peekable();
         let is_item = |key: &JoinKey| key.name == item;
@@ -87,7 +89,8 @@ impl RetrievalPlan {
     }
 
     fn check_list(&self, field: &str, name: &str) -> Result<(), Failure> {
-        let (found, expected) = (self.shared_type(field, name)?, self.item_type);
+        let found = self.shared_type(field, name)?;
+        let expected = self.item_type;
         match found {
             DataType::List(element) if holds_items(element.data_type(), expected) => Ok(()),
             _ => {
@@ -217,7 +220,8 @@ fn subset(plan: &ServicePlan, selected: &[bool], last: Option<Arc<Formula>>) -> 
             ..view.clone()
         });
     }
-    let (stored, first_computed) = (plan.stored_count(), plan.names.len() - plan.computed.len());
+    let stored = plan.stored_count();
+    let first_computed = plan.names.len() - plan.computed.len();
     let computed = plan.computed.iter().zip(&selected[first_computed..]);
     let computed = computed.filter(|(_, is_selected)| **is_selected);
     let formulas: Vec<&Arc<Formula>> = computed.map(|(it, _)| &it.formula).chain(&last).collect();
@@ -228,7 +232,8 @@ fn subset(plan: &ServicePlan, selected: &[bool], last: Option<Arc<Formula>>) -> 
             formulas.iter().any(|formula| formula.inputs.contains(name))
         };
         if is_request {
-            let (name, data_type) = (name.clone(), plan.data_types[position]);
+            let name = name.clone();
+            let data_type = plan.data_types[position];
             part.names.push(name.clone());
             part.data_types.push(data_type);
             part.request.push(RequestFeature {

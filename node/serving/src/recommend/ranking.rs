@@ -70,7 +70,9 @@ pub(crate) fn serve<'a>(
     slot: QueueSlot<'a>,
 ) -> BoxFuture<'a, Result<Prediction, Failure>> {
     Box::pin(async move {
-        let (catalog, now, attempt) = (context.control.current(), context.clock.now(), caller.attempt());
+        let catalog = context.control.current();
+        let now = context.clock.now();
+        let attempt = caller.attempt();
         let (record, retrieval) = declared(context, &catalog, &query.deployment)?;
         let request = RankRequest {
             context,
@@ -79,10 +81,8 @@ pub(crate) fn serve<'a>(
             record,
             retrieval,
         };
-        let (loaded, replica) = (
-            Arc::clone(&slot.loaded),
-            Arc::clone(&slot.reservation.replica_slot),
-        );
+        let loaded = Arc::clone(&slot.loaded);
+        let replica = Arc::clone(&slot.reservation.replica_slot);
         let ranked = request.rank(slot).await?;
         // A caller that no longer waits has retried on another replica.
         if Instant::now() < caller.deadline && !ranked.items.is_empty() {
@@ -144,7 +144,8 @@ pub(crate) fn shadow<'a>(
 
 impl RankRequest<'_> {
     async fn rank(self, slot: QueueSlot<'_>) -> Result<Ranked, Failure> {
-        let (loaded, rules) = (Arc::clone(&slot.loaded), self.record.spec.rule_features());
+        let loaded = Arc::clone(&slot.loaded);
+        let rules = self.record.spec.rule_features();
         let service = service_of(self.record, &loaded.version)?.with_rules(rules.as_ref());
         let mut renamed = None;
         if rules.is_some() {
@@ -156,13 +157,15 @@ impl RankRequest<'_> {
     }
 
     async fn rank_with(self, service: ServiceRef<'_>, slot: QueueSlot<'_>) -> Result<Ranked, Failure> {
-        let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
+        let started = Instant::now();
+        let loaded = Arc::clone(&slot.loaded);
         check_output(&loaded)?;
         let steps = step_names(&self.record.spec);
         let row = self.row_with_steps(&steps).await?;
         let compiled = self.plan(service, &loaded, &steps, &row).await?;
         self.authorize(&loaded, &steps)?;
-        let (plan, split) = (Arc::clone(&compiled.pruned), &compiled.split);
+        let plan = Arc::clone(&compiled.pruned);
+        let split = &compiled.split;
         let mut features = Features::read_shared(self, &split.shared, &row).await?;
         // A step's output replaces a stored feature of the same name.
         for step in &steps {

@@ -33,7 +33,8 @@ fn version_is_freed_after_its_last_request() {
     let table = ReplicaTable::new(Tallies::default());
     let local = table.open(live(), None);
     let metrics = Metrics::new().unwrap().inference;
-    let (first, second) = (Arc::new(load_model(REGRESSION)), Arc::new(load_model(REGRESSION)));
+    let first = Arc::new(load_model(REGRESSION));
+    let second = Arc::new(load_model(REGRESSION));
     let weak = [Arc::downgrade(&first), Arc::downgrade(&second)];
     local.switch(first, metrics.meter("live", 3));
     let in_flight = local.loaded();
@@ -61,7 +62,8 @@ fn open(table: &ReplicaTable, name: &str) -> Arc<ServedDeployment> {
 #[test]
 fn switches_and_requests_mark_only_their_deployment() {
     let table = ReplicaTable::new(Tallies::default());
-    let (member, _idle) = (open(&table, "live/m/3"), open(&table, "idle"));
+    let member = open(&table, "live/m/3");
+    let _idle = open(&table, "idle");
     let marked = || Vec::from_iter(table.take_marked());
     assert!(marked().is_empty());
     let meter = Metrics::new().unwrap().inference.meter("live", 3);

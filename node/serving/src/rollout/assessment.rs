@@ -191,9 +191,11 @@ mod tests {
 
     #[test]
     fn a_decision_waits_for_a_comparison_that_began_after_it_became_due() {
-        let (start, mut entry) = (Instant::now(), Entry::new());
+        let start = Instant::now();
+        let mut entry = Entry::new();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
-        let (latest, comparisons) = (entry.latest.clone(), [Comparison::unavailable("auc", 1, "")]);
+        let latest = entry.latest.clone();
+        let comparisons = [Comparison::unavailable("auc", 1, "")];
         let refresh_at = |seconds: u64| {
             latest.send_replace(Some(Assessment {
                 comparisons: comparisons.to_vec(),
@@ -201,7 +203,8 @@ mod tests {
                 fresh_until: at(1_000),
             }));
         };
-        let (due, changed) = (Some(comparisons.as_slice()), Progress::default());
+        let due = Some(comparisons.as_slice());
+        let changed = Progress::default();
         refresh_at(0);
         assert!(!entry.confirm(None, due, at(1)));
         refresh_at(2);

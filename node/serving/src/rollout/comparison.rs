@@ -74,7 +74,8 @@ impl ServedPart {
         side: Side,
         query: &PredictQuery,
     ) -> (Result<Prediction, Failure>, Self) {
-        let (started, timeout) = (Instant::now(), request.caller.remaining().min(SHADOW_TIMEOUT));
+        let started = Instant::now();
+        let timeout = request.caller.remaining().min(SHADOW_TIMEOUT);
         let result = request.predict_with(side, &query.with_features()).await;
         let outcome = Outcome {
             predictions: result
@@ -110,14 +111,17 @@ impl ShadowComparison {
 
     /// Runs the other version on each part in the background, so that the caller does not wait for it.
     pub(super) fn finish(self, request: RolloutRequest<'_>, parts: Vec<ServedPart>) {
-        let (context, local) = (request.context.clone(), Arc::clone(request.local));
+        let context = request.context.clone();
+        let local = Arc::clone(request.local);
         tokio::spawn(async move {
-            let (now, request) = (context.clock.now(), rand::random::<u64>());
+            let now = context.clock.now();
+            let request = rand::random::<u64>();
             let mut pairs = Pairs::new();
             let version = context.control.current().version();
             let stores_entities = self.stores_pairs && version.supports(ClusterFeature::ClusteredComparisons);
             for part in parts {
-                let (times, ids) = (part.query.event_times(now), part.query.ids.clone());
+                let times = part.query.event_times(now);
+                let ids = part.query.ids.clone();
                 let entities = if stores_entities { self.split.entities(&part.query) } else { Vec::new() };
                 let scores = self.compare(&context, &local, part).await.unwrap_or_default();
                 for (row, (id, (stable, candidate))) in ids.into_iter().zip(scores).enumerate() {
@@ -162,12 +166,11 @@ impl ShadowComparison {
         // Skip the comparison if the queue is full.
         let slot = QueueSlot::acquire_shadow(context, entry)?;
         let caller = Caller::internal("rollout").with_deadline(Instant::now() + timeout);
-        let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
+        let started = Instant::now();
+        let loaded = Arc::clone(&slot.loaded);
         // Equal names mean equal values only within one service revision.
-        let (own, served) = (
-            loaded.version.spec.pinned_service(),
-            self.split.entry_for(side, local).1.loaded(),
-        );
+        let own = loaded.version.spec.pinned_service();
+        let served = self.split.entry_for(side, local).1.loaded();
         let features = features.filter(|_| served.is_some_and(|it| it.version.spec.pinned_service() == own));
         let second = score_shadow(context, &caller, &query, features, slot).await;
         let second = Outcome {
@@ -258,7 +261,9 @@ impl ComparisonCounts {
             .iter()
             .zip(baseline)
             .filter(|(_, baseline)| !baseline.is_nan());
-        let (mut rows, mut sum, mut has_failed) = (0, 0, candidate.predictions.is_none());
+        let mut rows = 0;
+        let mut sum = 0;
+        let mut has_failed = candidate.predictions.is_none();
         for (candidate, baseline) in pairs {
             if candidate.is_nan() {
                 has_failed = true;

@@ -126,7 +126,8 @@ async fn next_change(
     caller: &Caller,
     record: &DeploymentRecord,
 ) -> Result<Option<RolloutChange>, Failure> {
-    let (spec, empty) = (&record.spec, Progress::default());
+    let spec = &record.spec;
+    let empty = Progress::default();
     let progress = record.progress.as_ref().unwrap_or(&empty);
     let target = match &spec.target {
         Target::Version(version) => Some(*version),
@@ -142,7 +143,8 @@ async fn next_change(
     let began = Instant::now();
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
     let evidence = gather(context, record, &reports).await?;
-    let (version, now) = (context.control.current().version(), context.clock.now());
+    let version = context.control.current().version();
+    let now = context.clock.now();
     if current.plan.limits.needs_labels() {
         let due = depends_on_labels(current, &evidence, now).then_some(evidence.comparisons.as_slice());
         let replica_table = crate::replica_table(context).await?;
@@ -154,7 +156,8 @@ async fn next_change(
     let Some((change, reason)) = decide(progress.number, current, evidence, version, now) else {
         return Ok(None);
     };
-    let (version, step) = (current.version, current.step);
+    let version = current.version;
+    let step = current.step;
     tracing::info!(
         deployment = spec.name,
         version,

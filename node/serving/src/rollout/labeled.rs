@@ -104,7 +104,8 @@ pub(super) async fn paired(
         is_paired: true,
         ..Labeled::default()
     };
-    let (group, key) = (context.groups.group_of_name(name), Key::PairSet(name.clone()));
+    let group = context.groups.group_of_name(name);
+    let key = Key::PairSet(name.clone());
     let set = context
         .groups
         .get(caller, group, key, Consistency::Linearizable)
@@ -114,17 +115,16 @@ pub(super) async fn paired(
     }
     let mut from = Some(Key::ScorePair(name.clone(), String::new()));
     while let Some(first) = from.take() {
-        let (mut predictions, mut pairs) = (Vec::<(String, Timestamp)>::new(), Vec::<ScorePair>::new());
+        let mut predictions = Vec::<(String, Timestamp)>::new();
+        let mut pairs = Vec::<ScorePair>::new();
         for (key, record) in page(context, caller, group, first).await? {
             if let (Key::ScorePair(_, id), Record::ScorePair(pair)) = (key, record) {
                 predictions.push((id, pair.at));
                 pairs.push(pair);
             }
         }
-        let (model, versions) = (
-            subject.spec.model.as_str(),
-            [subject.stable, subject.current.version],
-        );
+        let model = subject.spec.model.as_str();
+        let versions = [subject.stable, subject.current.version];
         let is_expected =
             |row: usize, logged: &ServedPrediction| is_same_row(logged, &pairs[row], model, versions);
         let labels = covey_drift::mature_labels(context, caller, name, &predictions, is_expected).await?;
@@ -165,15 +165,18 @@ pub(super) async fn served(
     subject: &RolloutSubject,
     encoding: &LabelEncoding,
 ) -> Result<Labeled, Failure> {
-    let (name, versions) = (&subject.spec.name, [subject.current.version, subject.stable]);
-    let (mut labeled, mut windows) = (Labeled::default(), BTreeMap::<Timestamp, [Scored; 2]>::new());
+    let name = &subject.spec.name;
+    let versions = [subject.current.version, subject.stable];
+    let mut labeled = Labeled::default();
+    let mut windows = BTreeMap::<Timestamp, [Scored; 2]>::new();
     let mut unread = Vec::new();
     let layout = covey_features::prediction_log::fresh_layout(context, caller, name).await?;
     for group in layout.all() {
         unread.push((group, Key::Outcome(name.clone(), Timestamp::MIN, String::new())));
     }
     while let Some((group, first)) = unread.pop() {
-        let (records, mut from) = (page(context, caller, group, first).await?, None);
+        let records = page(context, caller, group, first).await?;
+        let mut from = None;
         let is_full = records.len() == PAGE_RECORDS;
         for (key, record) in records {
             let (Key::Outcome(owner, start, id), Record::Outcome(outcome)) = (key, record) else {
@@ -209,7 +212,8 @@ async fn page(
     group: GroupId,
     from: Key,
 ) -> Result<Vec<(Key, Record)>, Failure> {
-    let (groups, fresh) = (&context.groups, Consistency::Linearizable);
+    let groups = &context.groups;
+    let fresh = Consistency::Linearizable;
     groups
         .scan(caller, group, from, same_named, PAGE_RECORDS, fresh)
         .await

@@ -141,7 +141,8 @@ impl Actor for PairFlusher {
         _message: FlushPairs,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        let (context, rollouts) = (&state.0, state.1.rollouts());
+        let context = &state.0;
+        let rollouts = state.1.rollouts();
         rollouts.assessments.forget_ended(&context.control.current());
         let flushes = rollouts.pairs.take().into_iter();
         let flushes = flushes.map(|(rollout, pairs)| flush_or_warn(context, &rollouts.pairs, rollout, pairs));
@@ -159,7 +160,8 @@ async fn flush_or_warn(context: &Context, buffer: &PairBuffer, rollout: RolloutK
     if !failure.is_transient() {
         buffer.lock().remove(&rollout);
     }
-    let (deployment, error) = (rollout.0, chain(&failure));
+    let deployment = rollout.0;
+    let error = chain(&failure);
     tracing::warn!(deployment, error, "cannot write the score pairs of a rollout");
 }
 
@@ -211,7 +213,8 @@ mod tests {
 
     #[test]
     fn the_buffer_is_bounded_and_drops_pairs_that_cannot_be_stored() {
-        let (buffer, rollout) = (PairBuffer::default(), ("live".to_owned(), Timestamp::MIN));
+        let buffer = PairBuffer::default();
+        let rollout = ("live".to_owned(), Timestamp::MIN);
         let long = "x".repeat(TEXT_BYTES_MAX + 1);
         buffer.add(
             &rollout,

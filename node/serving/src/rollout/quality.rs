@@ -106,7 +106,8 @@ fn compare(
         looks: Looks::Repeated,
         days_min: days_min.unwrap_or(0),
     };
-    let (candidate, stable) = (sample(candidate, model), sample(stable, model));
+    let candidate = sample(candidate, model);
+    let stable = sample(stable, model);
     let waiting = |cause: &str| Comparison {
         coverage: coverage(&criterion, &candidate).map(Box::new),
         ..Comparison::unavailable(name, rows, cause)

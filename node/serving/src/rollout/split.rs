@@ -123,7 +123,8 @@ impl TrafficSplit {
         if let Some(existing) = existing.filter(is_same) {
             return Some(Arc::clone(existing));
         }
-        let (by, keys) = (&current.plan.by, join_keys(catalog, primary));
+        let by = &current.plan.by;
+        let keys = join_keys(catalog, primary);
         let entity_columns = entity_columns(by.iter().chain(&keys).cloned());
         let key_columns = if by.is_empty() { keys } else { by.clone() };
         let pair_sink = (current.step.is_some() && current.plan.limits.needs_labels()).then(|| {
@@ -251,7 +252,8 @@ impl TrafficSplit {
 
     fn is_due(&self, due: &AtomicU64) -> bool {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let (now, next) = (micros(self.started_at.elapsed()), due.load(Ordering::Relaxed));
+        let now = micros(self.started_at.elapsed());
+        let next = due.load(Ordering::Relaxed);
         let after = now.saturating_add(micros(COMPARISON_INTERVAL));
         let claim = || due.compare_exchange(next, after, Ordering::Relaxed, Ordering::Relaxed);
         now >= next && claim().is_ok()

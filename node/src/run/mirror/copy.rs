@@ -41,7 +41,8 @@ pub(super) async fn group(
         .map_err(status_error)?
         .into_inner();
     let mut incoming = IncomingSnapshot::new(group, staging.to_owned(), stores.statedb.encryption().clone());
-    let (mut referenced, mut children) = (Vec::new(), Vec::new());
+    let mut referenced = Vec::new();
+    let mut children = Vec::new();
     let manifest = loop {
         let part = parts
             .message()

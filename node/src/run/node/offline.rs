@@ -25,7 +25,8 @@ pub(in crate::run) async fn run<T>(
     stores: NodeStores,
     work: impl AsyncFnOnce(&Context) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let (config, metrics) = (Arc::new(config.clone()), Arc::new(Metrics::new()?));
+    let config = Arc::new(config.clone());
+    let metrics = Arc::new(Metrics::new()?);
     let clock = Clock::new(identity.node_id, config.max_clock_skew);
     // There are no other clocks to compare with.
     clock.mark_compared();

@@ -16,7 +16,8 @@ impl Interrupt {
     pub(super) fn listen() -> anyhow::Result<Self> {
         let token = CancellationToken::new();
         for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
-            let (mut signals, token) = (signal(kind)?, token.clone());
+            let mut signals = signal(kind)?;
+            let token = token.clone();
             tokio::spawn(async move {
                 signals.recv().await;
                 token.cancel();

@@ -35,13 +35,12 @@ pub(super) async fn copy(
         })?;
         anyhow::Ok(records)
     };
-    let (versions, aliases) = (
-        list(Key::ModelVersion(String::new(), 0))?,
-        list(Key::Alias(String::new(), String::new()))?,
-    );
+    let versions = list(Key::ModelVersion(String::new(), 0))?;
+    let aliases = list(Key::Alias(String::new(), String::new()))?;
     for (_, record) in list(Key::Model(String::new()))? {
         let model = Model::try_from(record)?;
-        let (name, mut registry) = (origin.local(&model.name), target.client.registry());
+        let name = origin.local(&model.name);
+        let mut registry = target.client.registry();
         let request = v1::CreateModelRequest {
             name: name.clone(),
             description: model.description,
@@ -119,7 +118,8 @@ async fn copy_version(
     version: ModelVersion,
 ) -> anyhow::Result<Result<u64, String>> {
     let mut spec = v1::VersionSpec::from(version.spec);
-    (spec.service, spec.service_revision) = (origin.local(&spec.service), 0);
+    spec.service = origin.local(&spec.service);
+    spec.service_revision = 0;
     if let Some(lineage) = &mut spec.lineage {
         // As for a copy from another cluster, a slash keeps these apart from the new project's own jobs and training sets.
         for name in [&mut lineage.job, &mut lineage.dataset]
@@ -145,11 +145,10 @@ async fn copy_version(
         else {
             return Ok(Err(format!("the backup lacks its file `{}`", file.name)));
         };
-        let ((mut sender, parts), mut registry) = (mpsc::channel(1), target.client.registry());
-        let (chunks, name) = (
-            FileChunks::open(backup, &file.sha256, CHUNK_BYTES)?,
-            file.name.clone(),
-        );
+        let (mut sender, parts) = mpsc::channel(1);
+        let mut registry = target.client.registry();
+        let chunks = FileChunks::open(backup, &file.sha256, CHUNK_BYTES)?;
+        let name = file.name.clone();
         let send = async move {
             sender
                 .send(v1::UploadArtifactRequest {

@@ -47,7 +47,8 @@ pub(super) async fn copy(
         last: None,
         pushed: 0,
     };
-    let (empty, oldest) = (|| EntityKey(Vec::new()), view.stored_since(at));
+    let empty = || EntityKey(Vec::new());
+    let oldest = view.stored_since(at);
     let mut from = if view.definition.event_key.is_empty() {
         Key::Latest(empty(), view.id)
     } else {
@@ -129,7 +130,8 @@ impl Pusher<'_> {
         latest: &Row,
         oldest: Timestamp,
     ) -> anyhow::Result<()> {
-        (self.last, self.round) = (None, 0);
+        self.last = None;
+        self.round = 0;
         let mut rows = Vec::new();
         let newest = RowVersion::newest_at(Timestamp::MAX);
         history::rows(group, (entity, self.view.id), newest, Columns::All, &mut |row| {
@@ -158,7 +160,8 @@ impl Pusher<'_> {
                     kept: Vec::new(),
                 })
             });
-            let (event_time, created_time) = (version.event_time, version.created_time);
+            let event_time = version.event_time;
+            let created_time = version.created_time;
             rows.push(Row {
                 event_time,
                 created_time,
@@ -174,8 +177,10 @@ impl Pusher<'_> {
 
     /// Adds the versions of an entity's events. Those of one event differ in their created times, so they stay in order.
     async fn add_versions(&mut self) -> anyhow::Result<()> {
-        (self.last, self.round) = (None, 0);
-        let (entity, mut versions) = (self.entity.clone(), std::mem::take(&mut self.versions));
+        self.last = None;
+        self.round = 0;
+        let entity = self.entity.clone();
+        let mut versions = std::mem::take(&mut self.versions);
         versions.sort_by_key(|(row, _)| (row.created_time, row.version()));
         for (row, is_deletion) in versions {
             self.add(&entity, &row, is_deletion).await?;
@@ -192,7 +197,9 @@ impl Pusher<'_> {
         event: &Event,
         oldest: Timestamp,
     ) -> anyhow::Result<()> {
-        let (id, versions, mut was_deleted) = (self.view.id, event.versions(), false);
+        let id = self.view.id;
+        let versions = event.versions();
+        let mut was_deleted = false;
         if !event.is_retained(oldest) {
             return Ok(());
         }
@@ -229,7 +236,8 @@ impl Pusher<'_> {
 
     /// Adds the current rows whose events have expired.
     async fn add_expired_events(&mut self, group: &GroupView, oldest: Timestamp) -> anyhow::Result<()> {
-        let (id, positions) = (self.view.id, self.view.stored().event_positions());
+        let id = self.view.id;
+        let positions = self.view.stored().event_positions();
         let mut from = (oldest > Timestamp::MIN).then(|| Key::Latest(EntityKey(Vec::new()), id));
         while let Some(first) = from {
             let mut page = collect(group, &first, same_kind, PAGE_KEYS + 1)?;
@@ -318,7 +326,8 @@ impl Pusher<'_> {
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        (self.size, self.round) = ((0, 0), 0);
+        self.size = (0, 0);
+        self.round = 0;
         for ((_, written), mut table) in std::mem::take(&mut self.pending) {
             let mut names: Vec<String> = self.view.join_keys.iter().map(|key| key.name.clone()).collect();
             names.extend(["event_time", "created_time"].map(str::to_owned));

@@ -103,13 +103,12 @@ impl<'a> Target<'a> {
         project: v1::Project,
         origins: Vec<ProjectOrigin>,
     ) -> anyhow::Result<()> {
-        let (name, listed) = (
-            project.name.clone(),
-            self.cluster
-                .projects()
-                .list_projects(v1::ListProjectsRequest::default())
-                .await?,
-        );
+        let name = project.name.clone();
+        let listed = self
+            .cluster
+            .projects()
+            .list_projects(v1::ListProjectsRequest::default())
+            .await?;
         if listed.into_inner().projects.iter().any(|it| it.name == name) {
             bail!("project `{name}` exists: choose another name with --as");
         }
@@ -176,7 +175,8 @@ impl<'a> Target<'a> {
         // A partial row may be older than a condition, and lack the columns that it needs.
         lenient.aggregates.retain(|it| it.condition.is_empty());
         for column in &mut lenient.columns {
-            (column.nullable, column.rules) = (!view.event_key.contains(&column.name), Vec::new());
+            column.nullable = !view.event_key.contains(&column.name);
+            column.rules = Vec::new();
         }
         lenient.columns.extend(super::rows::placeholder(original));
         // A view remembers the start of an earlier retention.
@@ -272,9 +272,8 @@ impl<'a> Target<'a> {
     }
 
     async fn delete(&self, object: &Created) -> Result<(), Status> {
-        let (mut definitions, named) = (self.client.definitions(), |name: &String| v1::DeleteRequest {
-            name: name.clone(),
-        });
+        let mut definitions = self.client.definitions();
+        let named = |name: &String| v1::DeleteRequest { name: name.clone() };
         match object {
             Created::Project(name) => {
                 let request = v1::DeleteProjectRequest { name: name.clone() };

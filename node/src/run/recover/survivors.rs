@@ -25,7 +25,9 @@ pub(super) struct Survivors {
 impl Survivors {
     /// Opens the directory of `config` and the others, which need the same disk key.
     pub(super) async fn open(config: &Config, others: &[PathBuf]) -> anyhow::Result<Self> {
-        let (mut nodes, mut newest, mut cluster) = (Vec::new(), BTreeMap::new(), None);
+        let mut nodes = Vec::new();
+        let mut newest = BTreeMap::new();
+        let mut cluster = None;
         for (position, path) in [&config.data_dir].into_iter().chain(others).enumerate() {
             // Locking a directory would create it.
             fs::metadata(path).with_context(|| format!("cannot read `{}`", path.display()))?;
@@ -34,7 +36,8 @@ impl Survivors {
             let identity = data
                 .identity()?
                 .with_context(|| format!("`{}` does not belong to a node", path.display()))?;
-            let (id, expected) = (identity.cluster_id, *cluster.get_or_insert(identity.cluster_id));
+            let id = identity.cluster_id;
+            let expected = *cluster.get_or_insert(identity.cluster_id);
             ensure!(
                 id == expected,
                 "`{}` belongs to cluster {id}, not {expected}",
@@ -95,7 +98,8 @@ impl Survivors {
         if self.best.get(&group).is_none_or(|position| *position == 0) {
             return Ok(());
         }
-        let (from, (_, to)) = (&self.best(group).statedb, self.own());
+        let from = &self.best(group).statedb;
+        let (_, to) = self.own();
         covey_cluster::restore::erase(&to.raftdb, &to.statedb, group)?;
         let exported = staging.with_extension("exported");
         for leftover in [staging, &exported].into_iter().filter(|it| it.exists()) {
@@ -116,7 +120,8 @@ impl Survivors {
 
     /// Copies the chunks that this node's state of a group refers to and lacks, if another directory has them intact.
     pub(super) fn copy_artifacts(&self, group: GroupId) -> anyhow::Result<()> {
-        let ((_, own), mut missing) = (self.own(), Vec::new());
+        let (_, own) = self.own();
+        let mut missing = Vec::new();
         if self.nodes.len() == 1 {
             return Ok(());
         }

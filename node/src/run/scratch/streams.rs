@@ -29,7 +29,8 @@ pub(in crate::run) fn erase_listed_events(
     catalog: &ControlState,
     list: &ListFile,
 ) -> anyhow::Result<EventIds> {
-    let (mut ids, mut erasures) = (EventIds::new(), Vec::new());
+    let mut ids = EventIds::new();
+    let mut erasures = Vec::new();
     for stream in covey_features::stream::stored(catalog).filter(|_| !list.entries.is_empty()) {
         let mut keys = stream.entity_keys(catalog.entities.values(), catalog.views.values());
         keys.push(stream.join_keys.iter().map(|key| key.name.clone()).collect());
@@ -43,7 +44,8 @@ pub(in crate::run) fn erase_listed_events(
                 else {
                     return;
                 };
-                let (view, parts) = (*view, id.0.iter().map(Value::from).collect::<Vec<_>>());
+                let view = *view;
+                let parts = id.0.iter().map(Value::from).collect::<Vec<_>>();
                 let mut cutoffs = keys.iter().filter_map(|(names, fields)| {
                     let values: Vec<Value> = fields
                         .iter()
@@ -85,7 +87,8 @@ pub(in crate::run) fn erase_derived(
     view: &InstalledView,
     erased: &ErasedEvents,
 ) -> anyhow::Result<()> {
-    let (mut whole, mut batch) = (Vec::new(), state.batch());
+    let mut whole = Vec::new();
+    let mut batch = state.batch();
     let first = Key::Event(EntityKey(Vec::new()), ViewId::new(0), EntityKey(Vec::new()));
     scan_kind(&state.read(), &first, &mut |key, record| {
         let (Key::Event(entity, id, event), Record::Event(stored)) = (&key, record) else {

@@ -119,12 +119,14 @@ impl TrackedRun {
     }
 
     fn from_pipeline_run(run: &PipelineRun) -> Self {
-        let (pipeline, name) = (&run.pipeline, format!("{}/{}", run.pipeline.name, run.number));
+        let pipeline = &run.pipeline;
+        let name = format!("{}/{}", run.pipeline.name, run.number);
         let mut tags = BTreeMap::from([
             ("covey.pipeline".to_owned(), local_name(&pipeline.name).to_owned()),
             ("covey.trigger".to_owned(), run.trigger.clone()),
         ]);
-        let (mut points, mut status) = (Vec::new(), RunStatus::Finished);
+        let mut points = Vec::new();
+        let mut status = RunStatus::Finished;
         match &run.stage {
             Stage::Dataset
             | Stage::Training { .. }
@@ -180,7 +182,8 @@ impl TrackedRun {
 
     /// The same run in the home of the job or pipeline with this name.
     pub(super) fn in_home_of(mut self, context: &Context, name: &str) -> Self {
-        let (groups, home) = (&context.groups, context.groups.home(name));
+        let groups = &context.groups;
+        let home = context.groups.home(name);
         self.id = groups.run_id_in(home, &self.id);
         self.child = self.child.map(|child| groups.run_id_in(home, &child));
         self
@@ -193,10 +196,8 @@ impl TrackedRun {
 
     /// The stored run, if it exists.
     pub(super) async fn fetch_run(&self, context: &Context, caller: &Caller) -> Result<Option<Run>, Failure> {
-        let (group, key) = (
-            context.groups.group_of_run(&self.id),
-            Key::Run(self.id.clone(), RunPart::Head),
-        );
+        let group = context.groups.group_of_run(&self.id);
+        let key = Key::Run(self.id.clone(), RunPart::Head);
         match context
             .groups
             .get(caller, group, key, Consistency::Linearizable)

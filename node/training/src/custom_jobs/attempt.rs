@@ -41,9 +41,12 @@ enum AttemptOutcome {
 
 /// Runs a claimed job until its process exits or the lease is lost.
 pub(super) async fn execute(claim: Claim) {
-    let (secret, id, epoch) = (Secret::new(rand::random()), claim.job.id.clone(), claim.job.epoch);
+    let secret = Secret::new(rand::random());
+    let id = claim.job.id.clone();
+    let epoch = claim.job.epoch;
     let log = Log::new(claim.job.checkpoint.clone(), &secret);
-    let (ended, lost) = (CancellationToken::new(), CancellationToken::new());
+    let ended = CancellationToken::new();
+    let lost = CancellationToken::new();
     let work = async {
         let outcome = match run(&claim, &secret, &log, &lost).await {
             Ok(outcome) => outcome,
@@ -67,7 +70,8 @@ pub(super) async fn execute(claim: Claim) {
     let (outcome, ()) = tokio::join!(work, lease);
     let recorded = match outcome {
         Ok(AttemptOutcome::Succeeded) => {
-            let (metrics, output) = (BTreeMap::new(), Vec::new());
+            let metrics = BTreeMap::new();
+            let output = Vec::new();
             claim
                 .propose(Command::FinishJob {
                     id,
@@ -97,7 +101,8 @@ async fn run(
     log: &Log,
     lost: &CancellationToken,
 ) -> Result<AttemptOutcome, Failure> {
-    let (context, job) = (&claim.context, &claim.job);
+    let context = &claim.context;
+    let job = &claim.job;
     let program = job.spec.run.as_deref();
     let program = program.ok_or_else(|| Failure::invalid("job", "it has no program"))?;
     if job.epoch > ATTEMPTS_MAX {
@@ -119,7 +124,8 @@ async fn run(
     tracing::info!(job = job.id, by = job.submitted_by, "starting the job's process");
     let parent = context.config.store_path(EXTERNAL_DIR);
     let (mut process, output) = JobProcess::start(&parent, program, access.as_ref()).await?;
-    let (time, stopped) = (program.resources.time_micros, CancellationToken::new());
+    let time = program.resources.time_micros;
+    let stopped = CancellationToken::new();
     let watch = async {
         let ended = timeout(Duration::from_micros(time.unsigned_abs()), process.wait());
         let exited = async {
@@ -179,12 +185,15 @@ async fn create_api_access(
 
 /// Renews the lease and stores the log, with a final renewal when `wait` is cancelled. An error means that the lease is lost.
 async fn renew_lease(claim: &Claim, log: &Log, ended: &CancellationToken) -> Result<(), Failure> {
-    let (mut stored, mut step) = (claim.job.checkpoint.clone(), claim.job.step);
-    let (mut deadline, mut ticks) = (Instant::now() + RENEW_TIMEOUT, interval(RENEW_INTERVAL));
+    let mut stored = claim.job.checkpoint.clone();
+    let mut step = claim.job.step;
+    let mut deadline = Instant::now() + RENEW_TIMEOUT;
+    let mut ticks = interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let is_last = ended.run_until_cancelled(ticks.tick()).await.is_none();
-        let (text, sent_at) = (log.text(), Instant::now());
+        let text = log.text();
+        let sent_at = Instant::now();
         let kept = if text.starts_with(&stored) { stored.len() } else { 0 };
         let renew = Command::AdvanceJob {
             id: claim.job.id.clone(),

@@ -48,7 +48,8 @@ impl Log {
 
     /// Appends a stream's output until it ends.
     pub(super) async fn follow(&self, mut output: impl AsyncRead + Unpin) {
-        let (mut chunk, mut ticks) = (vec![0; READ_BYTES_MAX], interval(READ_INTERVAL));
+        let mut chunk = vec![0; READ_BYTES_MAX];
+        let mut ticks = interval(READ_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while let Ok(read @ 1..) = output.read(&mut chunk).await {
             self.append(&chunk[..read]);
@@ -69,7 +70,8 @@ mod tests {
     #[test]
     fn tail_is_kept_and_secret_is_redacted_across_chunks() {
         let secret = Secret::new([7; 32]);
-        let (log, text) = (Log::new(vec![b'a'; LOG_BYTES_MAX], &secret), secret.reveal());
+        let log = Log::new(vec![b'a'; LOG_BYTES_MAX], &secret);
+        let text = secret.reveal();
         for chunk in [&text[..9], &text[9..], &text[..], "end"] {
             log.append(chunk.as_bytes());
         }

@@ -52,7 +52,8 @@ pub(super) async fn create(
 
 /// Revokes the tokens of a job's attempts up to the current one.
 pub async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failure> {
-    let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
+    let groups = &context.groups;
+    let caller = Caller::internal(RUNNER);
     let keys = (1..=job.epoch)
         .map(|epoch| Key::Token(name(&job.id, epoch)))
         .collect();
@@ -72,10 +73,8 @@ pub async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failure> {
 
 /// Commits a change and waits until the nodes have applied it.
 async fn commit_change(context: &Context, job: &Job, command: AccessCommand) -> Result<(), Failure> {
-    let (groups, caller) = (
-        &context.groups,
-        Caller::internal(RUNNER).owned_by(job.owner.as_ref()),
-    );
+    let groups = &context.groups;
+    let caller = Caller::internal(RUNNER).owned_by(job.owner.as_ref());
     let applied = groups
         .propose_unique(&caller, GroupId::CONTROL, Command::Access(command))
         .await?;

@@ -28,7 +28,8 @@ pub fn predictable_failures(
     let mut found = Vec::new();
     let holdout = pipeline.holdout_micros;
     if let Some(lookback) = pipeline.lookback_micros.filter(|lookback| *lookback <= holdout) {
-        let (lookback, holdout) = (format_time_span(lookback), format_time_span(holdout));
+        let lookback = format_time_span(lookback);
+        let holdout = format_time_span(holdout);
         let reason = format!("{lookback} leaves no data to train on before the holdout of {holdout}");
         found.push(Failure::invalid("lookback", reason));
     }

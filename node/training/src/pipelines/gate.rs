@@ -57,16 +57,14 @@ pub(super) fn decide(
     } else {
         candidate.queries.as_slice()
     };
-    let (new, old) = (
-        Sample {
-            queries,
-            ..candidate.sample()
-        },
-        Sample {
-            queries,
-            ..champion.sample()
-        },
-    );
+    let new = Sample {
+        queries,
+        ..candidate.sample()
+    };
+    let old = Sample {
+        queries,
+        ..champion.sample()
+    };
     let criterion = Criterion {
         metric,
         tolerance: -pipeline.gate_margin,
@@ -82,7 +80,8 @@ pub(super) fn decide(
 
 /// Why the gate's outcome does not depend on the models, if that is so.
 pub fn ineffective_margin(pipeline: &Pipeline) -> Option<String> {
-    let (name, margin) = (&pipeline.gate_metric, pipeline.gate_margin);
+    let name = &pipeline.gate_metric;
+    let margin = pipeline.gate_margin;
     let (lowest, highest) = name.parse::<Metric>().ok()?.range();
     let outcome = if margin > 0.0 { "no" } else { "every" };
     (margin.abs() >= highest - lowest).then(|| {
@@ -166,7 +165,8 @@ pub(super) mod tests {
         let binary = ["auc", "log_loss", "macro_f1", "recall_at_0.8"].map(|name| (Output::Probability, name));
         let numeric = ["rmse", "r2", "pinball_at_0.9", "ndcg"].map(|name| (Output::Number, name));
         for (output, metric) in binary.into_iter().chain(numeric) {
-            let (good, bad) = (scored(output, 2_000, 20), scored(output, 2_000, 4));
+            let good = scored(output, 2_000, 20);
+            let bad = scored(output, 2_000, 4);
             assert_eq!(outcome(metric, 0.01, &good, &bad), Outcome::Pass, "{metric}");
             assert_eq!(outcome(metric, 0.0, &bad, &good), Outcome::Fail, "{metric}");
         }

@@ -18,7 +18,8 @@ pub(super) fn training(
     deployment_maturity: i64,
 ) -> Result<DatasetSpec, Failure> {
     let maturity = deployment_maturity.max(pipeline.label_maturity_micros.unwrap_or(0));
-    let (end, (first, _)) = (as_of.plus_micros(-maturity), range(newest)?);
+    let end = as_of.plus_micros(-maturity);
+    let (first, _) = range(newest)?;
     let from = pipeline
         .lookback_micros
         .map_or(first, |lookback| end.plus_micros(-lookback));
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn only_the_training_set_is_sampled() {
-        let (pipeline, mut sampled) = (pipeline("auc", 0.0), newest(7, 400));
+        let pipeline = pipeline("auc", 0.0);
+        let mut sampled = newest(7, 400);
         sampled.sampling = Some(covey_state::jobs::dataset::NegativeSampling::new(0.1, 0).unwrap());
         let first = training(&pipeline, &sampled, Timestamp::from_micros(1_000), 0).unwrap();
         assert_eq!(first.sampling, sampled.sampling);

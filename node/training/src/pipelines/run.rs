@@ -47,7 +47,8 @@ enum Step {
 impl RunExecutor {
     /// Advances the run until it ends, fails temporarily, or another node leads its group.
     pub(crate) async fn run(self) {
-        let (pipeline, run) = (&self.pipeline, self.number);
+        let pipeline = &self.pipeline;
+        let run = self.number;
         loop {
             match self.advance().await {
                 // sleep: the job of the current stage may be in another group.
@@ -137,7 +138,9 @@ impl RunExecutor {
         mut result: Option<GateResult>,
     ) -> Result<bool, Failure> {
         let continues = !stage.is_final();
-        let (name, number, from) = (self.pipeline.clone(), self.number, run.stage.rank());
+        let name = self.pipeline.clone();
+        let number = self.number;
+        let from = run.stage.rank();
         let groups = &self.context.groups;
         let version = self.context.control.current().version();
         if let Some(result) = &mut result

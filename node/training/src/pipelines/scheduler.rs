@@ -46,7 +46,8 @@ pub fn run(context: Context) -> BoxFuture<'static, ()> {
 impl Scheduler {
     /// Starts a pipeline that is due, if this node leads its group.
     async fn start_if_due(&mut self, pipeline: &Pipeline) {
-        let (name, groups) = (&pipeline.name, &self.context.groups);
+        let name = &pipeline.name;
+        let groups = &self.context.groups;
         let Some(schedule) = pipeline.schedule.as_ref().filter(|_| !pipeline.paused) else {
             return;
         };

@@ -8,7 +8,8 @@ use crate::v1;
 
 /// A request of project `risk` with stored names.
 fn resolved(name: &str, message: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let (fields, mut out) = (&call(name).unwrap().request_names, Vec::new());
+    let fields = &call(name).unwrap().request_names;
+    let mut out = Vec::new();
     fields.resolve(&Scope::new("risk"), message, &mut out, |_, _| {})?;
     Ok(out)
 }
@@ -74,7 +75,8 @@ fn response_shows_local_names_in_map_keys_and_labels() {
         };
         version.encode_to_vec()
     };
-    let (stored, mut shown) = (version(["risk.fraud", "risk.run.2", "users"]), Vec::new());
+    let stored = version(["risk.fraud", "risk.run.2", "users"]);
+    let mut shown = Vec::new();
     let fields = &call("covey.v1.Registry/GetVersion").unwrap().response_names;
     fields.display(&Scope::new("risk"), &stored, &mut shown).unwrap();
     assert_eq!(shown, version(["fraud", "run.2", "default.users"]));

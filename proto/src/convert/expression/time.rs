@@ -29,7 +29,8 @@ pub(super) fn add_interval(
         (count, Some(field)) => vec![(count, unit(&field.to_string())?)],
         (_, None) => return Err("an interval needs a unit, as in `interval 3 days`".to_owned()),
     };
-    let (mut months, mut micros) = (integer(0), integer(0));
+    let mut months = integer(0);
+    let mut micros = integer(0);
     for (count, unit) in terms {
         let (total, size) = match unit {
             TimeUnit::Months(size) => (&mut months, size),

@@ -97,7 +97,8 @@ fn column_data(column: &v1::output_values::Column, values: Vec<Value>) -> Option
     if column.shape.is_empty() {
         return elements(element_datatype(column.data_type()), &values);
     }
-    let (mut datatype, mut items) = (Datatype::Bytes, Vec::new());
+    let mut datatype = Datatype::Bytes;
+    let mut items = Vec::new();
     for value in &values {
         let Value::List(list) = value else { return None };
         datatype = element_datatype(list.element().data_type().into());

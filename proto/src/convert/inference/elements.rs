@@ -234,7 +234,8 @@ fn text(bytes: &[u8]) -> Result<Value, Reason> {
 
 /// Decodes an IEEE 754 half-precision float: 1 sign, 5 exponent and 10 fraction bits.
 fn decode_f16(bits: u16) -> f64 {
-    let (exponent, fraction) = (i32::from(bits >> 10 & 0x1f), f64::from(bits & 0x3ff) / 1024.0);
+    let exponent = i32::from(bits >> 10 & 0x1f);
+    let fraction = f64::from(bits & 0x3ff) / 1024.0;
     let magnitude = match exponent {
         0 => fraction * 2f64.powi(-14),
         0x1f if fraction == 0.0 => f64::INFINITY,

@@ -127,8 +127,10 @@ pub fn select(
 
 /// Returns the named output, or `None` if the model lacks it.
 fn output(reply: &PredictReply, name: &str) -> Option<Output> {
-    let (rows, width) = (reply.predictions.len(), reply.outputs.len());
-    let (has_classes, has_values) = (width > 0 && reply.classes, width > 0 && !reply.classes);
+    let rows = reply.predictions.len();
+    let width = reply.outputs.len();
+    let has_classes = width > 0 && reply.classes;
+    let has_values = width > 0 && !reply.classes;
     let (name, shape, data) = match name {
         PREDICTION => (
             PREDICTION,

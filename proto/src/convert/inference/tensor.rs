@@ -70,7 +70,8 @@ fn dimensions(shape: &[i64]) -> Option<(usize, usize)> {
     let (rows, sizes) = shape.split_first().filter(|_| shape.len() <= DIMENSIONS_MAX)?;
     let product = |width: i64, size: &i64| width.checked_mul(*size).filter(|_| *size > 0);
     let width = sizes.iter().try_fold(1, product)?;
-    let (rows, width) = (usize::try_from(*rows).ok()?, usize::try_from(width).ok()?);
+    let rows = usize::try_from(*rows).ok()?;
+    let width = usize::try_from(width).ok()?;
     rows.checked_mul(width).map(|_| (rows, width))
 }
 

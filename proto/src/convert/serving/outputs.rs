@@ -25,7 +25,8 @@ impl TryFrom<v1::DeploymentOutput> for Output {
             return Transformation::try_from(v1::Transformation { name, expression }).map(Self::Expression);
         }
         let rule = |(position, rule): (usize, Rule)| {
-            let (name, expression) = (rule.code, rule.when);
+            let name = rule.code;
+            let expression = rule.when;
             Transformation::try_from(v1::Transformation { name, expression })
                 .map_err(|error| InvalidField::new(format!("rules[{position}].when"), error.reason))
         };

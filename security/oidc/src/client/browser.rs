@@ -100,7 +100,8 @@ impl Client {
     /// token when it is used.
     fn check_id_token(&self, token: &str, nonce: &str) -> Result<(), String> {
         let content = Unverified::decode(token).ok_or("it is not a JSON Web Token")?;
-        let (issuer, client_id) = (self.provider.issuer().as_str(), &self.registration.client_id);
+        let issuer = self.provider.issuer().as_str();
+        let client_id = &self.registration.client_id;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if content.issuer() != Some(issuer) {
             Err(format!("its claim `iss` is not `{issuer}`"))

@@ -242,7 +242,8 @@ fn contents(draft: &Draft<'_>, project: &str) -> Result<Vec<String>, Fault> {
         let view = InstalledView::try_from(record)?;
         let columns = view.stored().columns.iter();
         for column in columns.filter(|it| it.model_readers.iter().any(|reader| reader == project)) {
-            let (column, view) = (column.last_name(), &view.definition.name);
+            let column = column.last_name();
+            let view = &view.definition.name;
             found.push(format!("the grant of column `{column}` of view `{view}`"));
         }
     }
@@ -268,7 +269,8 @@ fn contents(draft: &Draft<'_>, project: &str) -> Result<Vec<String>, Fault> {
 /// The records of one kind whose names have a project's qualifier.
 fn owned(draft: &Draft<'_>, project: &str, key_of: KeyOf) -> Result<Vec<(Key, Record)>, Fault> {
     let prefix = qualify(project, "");
-    let (from, mut records) = (key_of(prefix.clone()), Vec::new());
+    let from = key_of(prefix.clone());
+    let mut records = Vec::new();
     draft.scan(&from, &mut |key, record| {
         let has_prefix = key.name().is_some_and(|name| name.starts_with(&prefix));
         if discriminant(&key) != discriminant(&from) || !has_prefix {

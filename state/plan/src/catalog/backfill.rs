@@ -27,7 +27,8 @@ pub(crate) fn begin(
     previous: &InstalledView,
     next: &InstalledView,
 ) -> Result<(), Fault> {
-    let (before, after) = (previous.stored(), next.stored());
+    let before = previous.stored();
+    let after = next.stored();
     let mut new_hops = after.hops();
     let is_converted = is_converted(draft, next.id)?;
     new_hops.retain(|hop| !is_converted && !before.hops().contains(hop));

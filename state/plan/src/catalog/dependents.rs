@@ -9,7 +9,8 @@ use crate::draft::Draft;
 
 /// The services that read a view.
 pub(super) fn services(draft: &Draft<'_>, view: &str) -> Result<Vec<FeatureService>, Fault> {
-    let (from, mut found) = (Key::Service(String::new()), Vec::new());
+    let from = Key::Service(String::new());
+    let mut found = Vec::new();
     draft.view().scan_mentions(&from, &[view], &mut |record| {
         if let Record::Service(service) = record
             && service.views.iter().any(|selection| selection.view == view)
@@ -23,7 +24,8 @@ pub(super) fn services(draft: &Draft<'_>, view: &str) -> Result<Vec<FeatureServi
 /// The stored views whose name or stream is the name or stream of `view`.
 pub(super) fn views(draft: &Draft<'_>, view: &FeatureView) -> Result<Vec<InstalledView>, Fault> {
     let names: Vec<&str> = name_and_stream(view).collect();
-    let (from, mut found) = (Key::View(String::new()), Vec::new());
+    let from = Key::View(String::new());
+    let mut found = Vec::new();
     draft.view().scan_mentions(&from, &names, &mut |record| {
         let Record::View(other) = record else { return };
         if name_and_stream(&other.definition).any(|name| names.contains(&name)) {

@@ -147,7 +147,9 @@ fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<
             continue;
         };
         let earlier = &before.columns[position];
-        let (name, from, to) = (&column.name, earlier.data_type, column.data_type);
+        let name = &column.name;
+        let from = earlier.data_type;
+        let to = column.data_type;
         ensure(
             can_become(from, to),
             &format!("columns[{index}].data_type"),

@@ -207,7 +207,8 @@ fn check_unique(names: &mut BTreeSet<String>, field: &str, name: String) -> Resu
 
 /// Checks that the bounds admit at least one value.
 fn check_bounds(field: &str, column: &Column) -> Result<(), Rejection> {
-    let (mut min, mut max) = (f64::NEG_INFINITY, f64::INFINITY);
+    let mut min = f64::NEG_INFINITY;
+    let mut max = f64::INFINITY;
     for rule in &column.rules {
         match rule {
             Rule::Min(bound) => min = min.max(*bound),
@@ -305,7 +306,8 @@ fn check_aggregate(
 
 /// Checks that the quantile parameter is set for quantile aggregates only.
 fn check_quantile(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
-    let (function, permille) = (aggregate.function, aggregate.quantile_permille);
+    let function = aggregate.function;
+    let permille = aggregate.quantile_permille;
     match function {
         Function::Quantile => ensure((1..1_000).contains(&permille), field, || {
             format!("{permille} thousandths are no quantile: give one from 0.001 to 0.999")
@@ -318,7 +320,8 @@ fn check_quantile(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
 
 /// Checks that the count parameter is set for list aggregates only.
 fn check_count(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
-    let (function, count) = (aggregate.function, aggregate.count);
+    let function = aggregate.function;
+    let count = aggregate.count;
     if function.yields_list() {
         ensure((1..=LIST_LENGTH_MAX).contains(&count), field, || {
             format!("a {function} yields 1 to {LIST_LENGTH_MAX} values, not {count}")
@@ -350,19 +353,22 @@ fn check_conditions(field: &str, view: &FeatureView, aggregate: &Aggregate) -> R
 
 /// Checks that tiles and rows can support the window's length, step and offset.
 fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> Result<(), Rejection> {
-    let (window, hop) = (aggregate.window_micros, aggregate.hop().micros());
+    let window = aggregate.window_micros;
+    let hop = aggregate.hop().micros();
     let shortest = aggregate.step_micros.unwrap_or(WINDOW_MICROS_MIN);
     if let Some(step) = aggregate.step_micros {
         let divides = (STEP_MICROS_MIN..=hop).contains(&step) && hop % step == 0;
         ensure(divides, &format!("{field}.step_micros"), || {
-            let (finest, hop) = (format_time_span(STEP_MICROS_MIN), format_time_span(hop));
+            let finest = format_time_span(STEP_MICROS_MIN);
+            let hop = format_time_span(hop);
             format!(
                 "{} is not a step from {finest} that divides {hop}, the width of its tiles",
                 format_time_span(step)
             )
         })?;
     }
-    let (offset, step) = (aggregate.offset_micros, aggregate.step());
+    let offset = aggregate.offset_micros;
+    let step = aggregate.step();
     let is_valid = (0..=LONG_WINDOW_MICROS_MAX).contains(&offset) && offset % step == 0;
     ensure(is_valid, &format!("{field}.offset_micros"), || {
         let [offset, step, longest] = [offset, step, LONG_WINDOW_MICROS_MAX].map(format_time_span);
@@ -378,7 +384,8 @@ fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> 
         (shortest..=longest).contains(&window) || aggregate.is_lifetime(),
         &field,
         || {
-            let (shortest, longest) = (format_time_span(shortest), format_time_span(longest));
+            let shortest = format_time_span(shortest);
+            let longest = format_time_span(longest);
             format!(
                 "{} is not a window from {shortest} to {longest}",
                 format_time_span(window)

@@ -52,7 +52,8 @@ fn find_problem(
     if service.views.iter().all(|it| it.lookup_keys().next().is_none()) {
         return Ok(None);
     }
-    let (mut features, mut join_keys) = (Features::new(), Vec::new());
+    let mut features = Features::new();
+    let mut join_keys = Vec::new();
     for (position, selection) in service.views.iter().enumerate() {
         let name = &selection.view;
         let installed: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
@@ -110,7 +111,8 @@ fn find_problem(
 
 /// Whether the selection `from` is `target`, or needs one of its features through any number of lookups.
 fn depends_on(selections: &[ViewSelection], features: &Features, from: usize, target: usize) -> bool {
-    let (mut pending, mut seen) = (vec![from], BTreeSet::new());
+    let mut pending = vec![from];
+    let mut seen = BTreeSet::new();
     while let Some(position) = pending.pop() {
         if seen.insert(position) {
             let suppliers = selections[position]

@@ -64,7 +64,8 @@ pub(super) fn check_declaration(
     keys: &[JoinKey],
     view: &FeatureView,
 ) -> Result<(), PlanError> {
-    let (name, all) = (&view.name, dependents::views(draft, view)?);
+    let name = &view.name;
+    let all = dependents::views(draft, view)?;
     let existing = all.iter().find(|it| it.definition.name == *name);
     let previous = existing.and_then(|it| it.definition.stream.as_ref());
     if existing.is_some_and(|it| it.is_derived() || it.definition.stores_stream()) {
@@ -144,8 +145,10 @@ pub(crate) fn check_agreement(draft: &Draft<'_>, view: &InstalledView) -> Result
 }
 
 fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Rejection> {
-    let (source, declared) = (&stream.definition, &view.definition);
-    let (stream_name, name) = (&source.name, &declared.name);
+    let source = &stream.definition;
+    let declared = &view.definition;
+    let stream_name = &source.name;
+    let name = &declared.name;
     ensure(declared.event_key == source.event_key, "event_key", || {
         format!(
             "it is [{}] in view `{name}`, but [{}] in its stream `{stream_name}`",
@@ -166,7 +169,8 @@ fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Reject
         )?;
     }
     for key in &view.join_keys {
-        let (field, data_type) = (&key.name, key.data_type);
+        let field = &key.name;
+        let data_type = key.data_type;
         ensure(
             stream.field(field).is_some_and(|(_, it)| it == data_type),
             "entity",
@@ -187,7 +191,8 @@ fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Reject
 
 /// Rejects a view that would show a PII column of its stream as a join key, or keeps its values in an unmarked dropped column.
 fn check_masked(stream: &InstalledView, view: &InstalledView) -> Result<(), Rejection> {
-    let (stream_name, name) = (&stream.definition.name, &view.definition.name);
+    let stream_name = &stream.definition.name;
+    let name = &view.definition.name;
     let is_pii = |field: &str| stream.column(field).is_some_and(|(_, column)| column.pii);
     if let Some(key) = view.join_keys.iter().find(|key| is_pii(&key.name)) {
         return Err(invalid(
@@ -221,10 +226,8 @@ pub(super) fn check_sources(draft: &Draft<'_>, next: &InstalledView) -> Result<(
     };
     let stream_after = if next.is_derived() { stream_before } else { next };
     for before in derived(&all, stream).filter(|it| !next.is_derived() || it.id == next.id) {
-        let (old, new) = (
-            sources(stream_before, before),
-            sources(stream_after, if next.is_derived() { next } else { before }),
-        );
+        let old = sources(stream_before, before);
+        let new = sources(stream_after, if next.is_derived() { next } else { before });
         if let Some((_, column, _)) = old
             .iter()
             .find(|(target, _, field)| new.iter().any(|(other, _, now)| other == target && now != field))

@@ -50,7 +50,8 @@ pub(super) fn check(
 
 /// An event is decoded once, and a correction or deletion must mean the same to every view.
 fn check_fields(keys: &[JoinKey], view: &FeatureView, other: &InstalledView) -> Result<(), Rejection> {
-    let (name, theirs) = (&other.definition.name, &other.definition.event_key);
+    let name = &other.definition.name;
+    let theirs = &other.definition.event_key;
     ensure(view.event_key == *theirs, "event_key", || {
         format!(
             "it is [{}], but [{}] in view `{name}`; the views of a stream need the same one",

@@ -53,7 +53,8 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
     let (mut types, keys) = resolve_inputs(draft, service, None)?;
     let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (position, transformation) in declared.iter().enumerate() {
-        let (field, name) = (format!("transformations[{position}]"), &transformation.name);
+        let field = format!("transformations[{position}]");
+        let name = &transformation.name;
         check_column_name(draft.version, &format!("{field}.name"), name)?;
         let is_new = !types.contains_key(name) && !keys.contains(name);
         ensure(is_new, &format!("{field}.name"), || {
@@ -90,7 +91,8 @@ pub(super) fn check_view_change(
         for transformation in &service.transformations {
             let formula = Formula::new(transformation, &|name| types.get(name).copied());
             let formula = formula.map_err(|reason| {
-                let (name, service) = (&transformation.name, &service.name);
+                let name = &transformation.name;
+                let service = &service.name;
                 let reason =
                     format!("transformation `{name}` of feature service `{service}` would break: {reason}");
                 super::breaks_service(draft, reason)

@@ -13,7 +13,8 @@ pub(super) fn check(view: &FeatureView) -> Result<(), Rejection> {
     check_limit(view.indexes.len(), INDEXES_MAX, "indexes of a feature view")?;
     for (position, index) in view.indexes.iter().enumerate() {
         let field = format!("indexes[{position}]");
-        let (column, name) = (format!("{field}.column"), &index.column);
+        let column = format!("{field}.column");
+        let name = &index.column;
         let data_type = type_of(view, &column, name)?;
         ensure(matches!(data_type, DataType::Vector(_)), &column, || {
             format!("`{name}` is {data_type}; only a vector column can be indexed")

@@ -178,7 +178,9 @@ fn rewrite(draft: &mut Draft<'_>, name: &str, versions: &[DatasetManifest]) -> R
         "dataset versions that are rewritten at once",
     )?;
     let key = |version: u64| Key::Dataset(name.to_owned(), version);
-    let (mut successors, mut originals, mut previous) = (Vec::new(), Vec::new(), 0);
+    let mut successors = Vec::new();
+    let mut originals = Vec::new();
+    let mut previous = 0;
     for manifest in versions {
         crate::jobs::dataset::check(manifest, draft.version)?;
         let from = manifest.rewritten.map_or(0, |rewrite| rewrite.from);
@@ -205,17 +207,16 @@ fn rewrite(draft: &mut Draft<'_>, name: &str, versions: &[DatasetManifest]) -> R
         });
         successors.push(*newest);
     }
-    let (first, now, count) = (
-        crate::jobs::dataset::last_version(draft, name)? + 1,
-        draft.now,
-        originals.len(),
-    );
+    let first = crate::jobs::dataset::last_version(draft, name)? + 1;
+    let now = draft.now;
+    let count = originals.len();
     for mut original in originals {
         original.erased_at = Some(now);
         draft.put(key(original.version), original);
     }
     for (version, mut successor) in (first..).zip(successors) {
-        (successor.version, successor.created_at) = (version, now);
+        successor.version = version;
+        successor.created_at = now;
         draft.put(key(version), successor);
     }
     Ok(count)

@@ -38,7 +38,9 @@ pub(crate) fn rows(
     let refilled = refill(draft, entity, view, &stored_events, until, sealer.oldest)?;
     // A changed row may be anywhere in history, and in any tile.
     let rewritten_until = if refilled.is_empty() { until } else { Timestamp::MAX };
-    let (newest, mut kept, mut erased) = (RowVersion::newest_at(rewritten_until), Vec::new(), 0);
+    let newest = RowVersion::newest_at(rewritten_until);
+    let mut kept = Vec::new();
+    let mut erased = 0;
     // The first of these entries may be a block that also has later rows.
     history::entries(draft.view(), (entity, view), newest, &mut |_, entry| {
         for row in entry.rows()? {
@@ -70,7 +72,8 @@ pub(crate) fn rows(
     }
     // Rows are stored newest first.
     let next = ViewId::new(view.get().saturating_add(1));
-    let (from, end) = (Reverse(newest), Reverse(RowVersion::newest_at(Timestamp::MAX)));
+    let from = Reverse(newest);
+    let end = Reverse(RowVersion::newest_at(Timestamp::MAX));
     draft.delete_range(
         Key::History(entity.clone(), view, from),
         Key::History(entity.clone(), next, end),
@@ -121,7 +124,8 @@ fn refill(
     until: Timestamp,
     oldest: Timestamp,
 ) -> Result<BTreeMap<RowVersion, Row>, Fault> {
-    let (mut current, mut changed) = (BTreeMap::new(), BTreeMap::new());
+    let mut current = BTreeMap::new();
+    let mut changed = BTreeMap::new();
     if !events.is_empty() {
         let newest = RowVersion::newest_at(Timestamp::MAX);
         history::entries(draft.view(), (entity, view), newest, &mut |_, entry| {

@@ -44,7 +44,8 @@ fn check_expected_version(draft: &Draft<'_>, declared: &Declarations) -> Result<
         let name = &view.name;
         let stored: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
         if stored.schema_version != expected {
-            let (expected, found) = (expected.to_string(), stored.schema_version.to_string());
+            let expected = expected.to_string();
+            let found = stored.schema_version.to_string();
             return Err(conflict("schema version of feature view", name, expected, found).into());
         }
         if stored.loads.open.is_some() && stored.definition != *view {

@@ -11,8 +11,10 @@ use super::ensure;
 
 /// Every score pair is counted in its deployment's pair set, which is scheduled for deletion.
 pub(super) fn score_pairs_are_counted_and_expire(view: &MemoryState) -> Result<(), String> {
-    let (mut stored, mut counted) = (BTreeMap::<&String, u64>::new(), BTreeMap::new());
-    let (mut expiring, mut due) = (BTreeSet::new(), BTreeSet::new());
+    let mut stored = BTreeMap::<&String, u64>::new();
+    let mut counted = BTreeMap::new();
+    let mut expiring = BTreeSet::new();
+    let mut due = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::ScorePair(deployment, _), _) => *stored.entry(deployment).or_default() += 1,

@@ -14,7 +14,8 @@ use crate::invariants::ensure;
 /// those that the reports of their windows list.
 pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
     let mut windows = BTreeMap::new();
-    let (mut listed, mut stored) = (BTreeSet::new(), BTreeSet::new());
+    let mut listed = BTreeSet::new();
+    let mut stored = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::DriftWindow(deployment, start, version), Record::DriftWindow(window)) => {
@@ -48,7 +49,8 @@ pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
 
 /// The windows with unscored rows are exactly those in the index of open windows.
 pub(super) fn open_windows_are_indexed(view: &MemoryState) -> Result<(), String> {
-    let (mut open, mut indexed) = (BTreeSet::new(), BTreeSet::new());
+    let mut open = BTreeSet::new();
+    let mut indexed = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::DriftWindow(deployment, start, version), Record::DriftWindow(window))
@@ -115,7 +117,8 @@ const fn is_logged(stored: &PredictionRecord) -> bool {
 
 /// The age index contains exactly the predictions outside the prediction log.
 pub(super) fn predictions_are_indexed_by_age(view: &MemoryState) -> Result<(), String> {
-    let (mut stored, mut indexed) = (BTreeSet::new(), BTreeSet::new());
+    let mut stored = BTreeSet::new();
+    let mut indexed = BTreeSet::new();
     for (key, record) in view.entries() {
         if let (Key::Prediction(deployment, id), Record::Prediction(prediction)) = (key, record)
             && !is_logged(prediction)
@@ -136,8 +139,10 @@ pub(super) fn predictions_are_indexed_by_age(view: &MemoryState) -> Result<(), S
 /// Every logged prediction is stored once by id and once by flush. Logged predictions and pending labels are scheduled for
 /// deletion.
 pub(super) fn prediction_log_is_complete_and_expires(view: &MemoryState) -> Result<(), String> {
-    let (mut by_id, mut by_flush) = (BTreeSet::new(), BTreeSet::new());
-    let (mut stored, mut due) = (BTreeSet::new(), BTreeSet::new());
+    let mut by_id = BTreeSet::new();
+    let mut by_flush = BTreeSet::new();
+    let mut stored = BTreeSet::new();
+    let mut due = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::Prediction(deployment, id), Record::Prediction(prediction)) if is_logged(prediction) => {

@@ -43,7 +43,8 @@ fn history(view: &MemoryState) -> Result<Vec<(&EntityKey, ViewId, Row)>, String>
 /// An entity's current row in a view is the newest of its history, merged with the rows whose values it keeps. Every entity with
 /// history has a current row.
 pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String> {
-    let (history, mut latest) = (history(view)?, BTreeMap::new());
+    let history = history(view)?;
+    let mut latest = BTreeMap::new();
     let mut newest: BTreeMap<(&EntityKey, ViewId), Row> = BTreeMap::new();
     for (key, record) in view.entries() {
         if let (Key::Latest(entity, id), Record::Row(row)) = (key, record) {

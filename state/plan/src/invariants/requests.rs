@@ -12,8 +12,10 @@ use crate::invariants::ensure;
 
 /// Every request has at most one cached response, which is scheduled for deletion.
 pub(super) fn one_response_per_request(view: &MemoryState) -> Result<(), String> {
-    let (mut responses, mut due) = (BTreeMap::new(), BTreeMap::new());
-    let (mut spans, mut due_spans) = (BTreeSet::new(), BTreeSet::new());
+    let mut responses = BTreeMap::new();
+    let mut due = BTreeMap::new();
+    let mut spans = BTreeSet::new();
+    let mut due_spans = BTreeSet::new();
     let mut seen = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {

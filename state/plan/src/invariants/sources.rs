@@ -12,7 +12,8 @@ use crate::invariants::ensure;
 
 /// A view's counts equal the number and size of its dead letters since cluster version 3.
 pub(super) fn letter_counts_match_dead_letters(view: &MemoryState) -> Result<(), String> {
-    let (mut found, mut counted) = (BTreeMap::<ViewId, (u64, u64)>::new(), BTreeMap::new());
+    let mut found = BTreeMap::<ViewId, (u64, u64)>::new();
+    let mut counted = BTreeMap::new();
     for entry in view.entries() {
         match entry {
             (Key::DeadLetter(id, ..), Record::DeadLetter(letter)) if letter.detail.is_some() => {

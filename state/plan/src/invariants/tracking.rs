@@ -11,7 +11,8 @@ use crate::invariants::ensure;
 
 /// Every experiment except the default is indexed by name, and no index entry dangles.
 pub(super) fn experiments_are_indexed_by_name(view: &MemoryState) -> Result<(), String> {
-    let (mut named, mut names) = (BTreeMap::new(), BTreeMap::new());
+    let mut named = BTreeMap::new();
+    let mut names = BTreeMap::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::Experiment(id), Record::Experiment(experiment)) if *id != Experiment::DEFAULT => {
@@ -74,7 +75,8 @@ fn counter_for(key: &Key) -> Option<(&String, Count)> {
 
 /// The search index matches the runs' parts exactly.
 pub(super) fn run_index_matches_parts(view: &MemoryState) -> Result<(), String> {
-    let (mut parts, mut index) = (BTreeSet::new(), BTreeSet::new());
+    let mut parts = BTreeSet::new();
+    let mut index = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::Run(id, _), Record::Run(run)) => {

@@ -56,7 +56,8 @@ pub(super) fn one_open_pipeline_run(view: &MemoryState) -> Result<(), String> {
 
 /// The open work indexes contain exactly the unfinished jobs and runs.
 pub(super) fn open_work_is_indexed(view: &MemoryState) -> Result<(), String> {
-    let (mut open, mut indexed) = (BTreeSet::new(), BTreeSet::new());
+    let mut open = BTreeSet::new();
+    let mut indexed = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::Job(id), Record::Job(job)) if !job.state.is_final() => {

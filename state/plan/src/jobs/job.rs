@@ -100,10 +100,8 @@ pub(crate) fn advance(
 ) -> PlanResult {
     let mut job = require_epoch(draft, id, epoch)?;
     if step != job.step + 1 {
-        let (expected, found) = (
-            format!("step {step} to be next"),
-            format!("step {} done", job.step),
-        );
+        let expected = format!("step {step} to be next");
+        let found = format!("step {} done", job.step);
         return Err(conflict("job", id, expected, found).into());
     }
     // A custom job's steps only renew its lease and accumulate no state.

@@ -45,7 +45,8 @@ pub(crate) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
         predict::check_views(draft, predict)?;
     }
     let key = Key::Pipeline(pipeline.name.clone());
-    let (existing, mut pipeline) = (draft.get::<Pipeline>(&key)?, pipeline.clone());
+    let existing = draft.get::<Pipeline>(&key)?;
+    let mut pipeline = pipeline.clone();
     pipeline.owner = match (&pipeline.predict, &existing) {
         // Its owner is part of `predict`.
         (Some(_), _) => None,
@@ -134,7 +135,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>, run: (&str, u64), from: u8, stage: 
 
 /// Ends a run with the result of its gate.
 pub(crate) fn finish_gate(draft: &mut Draft<'_>, command: &FinishGate) -> PlanResult {
-    let (stage, outcome) = (&command.stage, command.result.comparison.outcome);
+    let stage = &command.stage;
+    let outcome = command.result.comparison.outcome;
     comparison::check("result.comparison", &command.result.comparison)?;
     let is_consistent = match outcome {
         Outcome::Pass => matches!(stage, Stage::Promoted { .. }),
@@ -171,7 +173,8 @@ fn enter(
         .into());
     }
     if run.stage.rank() != from {
-        let (expected, found) = (format!("stage {from}"), format!("stage {}", run.stage.rank()));
+        let expected = format!("stage {from}");
+        let found = format!("stage {}", run.stage.rank());
         return Err(conflict("pipeline run", &full_name, expected, found).into());
     }
     ensure(stage.rank() > from, "stage", || {

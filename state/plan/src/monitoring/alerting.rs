@@ -118,7 +118,9 @@ fn check(rule: &AlertRule, version: ClusterVersion) -> Result<(), Rejection> {
             format!("it needs `watch: quality`, not `{}`", rule.watch.name())
         })?;
     }
-    let (limit, pending, repeat) = (rule.limit, rule.lasts_micros, rule.repeat_micros);
+    let limit = rule.limit;
+    let pending = rule.lasts_micros;
+    let repeat = rule.repeat_micros;
     ensure(
         limit.is_finite() && (limit >= 0.0 || rule.quality.is_some()),
         "limit",

@@ -11,7 +11,8 @@ use crate::registry::tracking::check_length;
 
 /// Sets and removes notes on a model (version 0) or on one of its versions.
 pub(crate) fn update(draft: &mut Draft<'_>, change: &NotesChange) -> PlanResult {
-    let (model, number) = (&change.model, change.version);
+    let model = &change.model;
+    let number = change.version;
     if number == 0 {
         draft.require::<Model>(&Key::Model(model.clone()), "model", model)?;
     } else {

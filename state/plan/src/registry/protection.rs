@@ -17,7 +17,8 @@ const PROTECTED_MAX: usize = 100;
 
 /// Protects or unprotects an alias, or records an approval, replacing any previous one.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> PlanResult {
-    let (name, alias) = (&command.model, &command.alias);
+    let name = &command.model;
+    let alias = &command.alias;
     let mut model: Model = draft.require(&Key::Model(name.clone()), "model", name)?;
     check_name("alias", alias)?;
     match command.step {
@@ -62,7 +63,8 @@ pub(crate) fn consume_approval(
     let Some(Protection { approval }) = model.protected.get_mut(alias) else {
         return Ok(None);
     };
-    let (name, pending) = (&model.name, approval.take().filter(|it| it.version == version));
+    let name = &model.name;
+    let pending = approval.take().filter(|it| it.version == version);
     let is_valid = |pending: &Approval| {
         if counts_creators(name) {
             draft.is_second_person(&pending.by, &pending.creators)

@@ -82,7 +82,8 @@ impl Producers {
         name: &str,
         sequence: u64,
     ) -> Result<(), Fault> {
-        let (now, bucket) = (self.now, response_bucket(self.now));
+        let now = self.now;
+        let bucket = response_bucket(self.now);
         let producer = self.get_or_insert(draft, name)?;
         producer.responded_at = now;
         match producer.recent.last_mut() {

@@ -39,7 +39,8 @@ const STEP_PAGES: usize = 8;
 
 /// Performs one step of about `rows` rows. Returns the number read, or `Done` if the view needs no backfill.
 pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
-    let (key, is_converted) = (Key::Backfill(id), is_converted(draft, id)?);
+    let key = Key::Backfill(id);
+    let is_converted = is_converted(draft, id)?;
     let head = newest_schema(draft, id, draft.get(&Key::SchemaHead(id))?)?;
     let is_retired = draft.view().get(&Key::Retired(id))?.is_some();
     let cursor = draft.get::<BackfillCursor>(&key)?;
@@ -56,7 +57,8 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
         rows: 0,
         rows_max: rows.max(1),
     };
-    let (next, rows) = (step.run(draft)?, step.rows);
+    let next = step.run(draft)?;
+    let rows = step.rows;
     let needs_second_pass = !is_converted || !step.cleared.is_empty();
     if view.cleared_in() == Some(view.schema_version) {
         draft.mark_deletion(CLEARED_ROW_BYTES * rows);
@@ -87,7 +89,8 @@ pub(crate) fn report(draft: &mut Draft<'_>, name: &str, version: u32, rows: u64,
         && let Some(storage) = &mut view.storage
         && let Some(progress) = &mut storage.backfill
     {
-        (progress.rows, progress.groups) = (rows, groups);
+        progress.rows = rows;
+        progress.groups = groups;
         storage.backfill.take_if(|_| groups >= view.span.groups);
         draft.put(key, view);
     }
@@ -146,7 +149,9 @@ impl Step<'_> {
         } else {
             Key::Latest(first.clone(), id)
         };
-        let (mut entities, mut next, mut scanned) = (Vec::new(), None, 0);
+        let mut entities = Vec::new();
+        let mut next = None;
+        let mut scanned = 0;
         draft.view().scan_borrowed(&from, &mut |key, _| {
             let (Key::Latest(entity, view) | Key::Replacement(entity, view)) = key else {
                 return ControlFlow::Break(());
@@ -169,7 +174,8 @@ impl Step<'_> {
         entity: &EntityKey,
         newest: Timestamp,
     ) -> Result<(Vec<Row>, Range<Timestamp>), Fault> {
-        let (mut rows, mut from) = (Vec::<Row>::new(), self.sealer.oldest);
+        let mut rows = Vec::<Row>::new();
+        let mut from = self.sealer.oldest;
         let columns = Columns::Only(&self.builder.columns);
         draft
             .view()
@@ -201,7 +207,8 @@ impl Step<'_> {
     ) -> Result<(), Fault> {
         let layout = &self.builder.layout;
         for hop in Hop::WIDEST_FIRST {
-            let (start_of, mut tiles) = (|at: Timestamp| at.floor_to(hop.micros()), BTreeMap::new());
+            let start_of = |at: Timestamp| at.floor_to(hop.micros());
+            let mut tiles = BTreeMap::new();
             let last = start_of(times.end);
             if times.contains(&last) && times.end < Timestamp::MAX {
                 let later = (entity, times.end..last.plus_micros(hop.micros()));
@@ -219,7 +226,8 @@ impl Step<'_> {
                 }
             }
             tiles.retain(|_, tile| tile.rows >= TILE_ROWS_MIN as u64);
-            let (key, mut obsolete) = (|start| Key::Tile(entity.clone(), self.id, hop, start), Vec::new());
+            let key = |start| Key::Tile(entity.clone(), self.id, hop, start);
+            let mut obsolete = Vec::new();
             draft
                 .view()
                 .tiles((entity, self.id, hop), times.clone(), &mut |start, _| {

@@ -29,10 +29,8 @@ pub(crate) fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
         Record::Revision(revision) => Some(&**revision),
         _ => None,
     });
-    let (dropped, is_filled) = (
-        Dropped::of(&view, revisions),
-        crate::catalog::stored_stream::check_filled(&view),
-    );
+    let dropped = Dropped::of(&view, revisions);
+    let is_filled = crate::catalog::stored_stream::check_filled(&view);
     let Some(storage) = view.storage.as_mut().filter(|_| dropped.count() > 0) else {
         return Ok(CommandOutput::Number(0));
     };
@@ -46,7 +44,8 @@ pub(crate) fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
         )
         .into());
     }
-    (view.schema_version, view.phase) = (view.schema_version + 1, Phase::Installing);
+    view.schema_version = view.schema_version + 1;
+    view.phase = Phase::Installing;
     storage.cleared_in = Some(view.schema_version);
     storage.cleared_columns.extend(&dropped.columns);
     for position in &dropped.aggregates {

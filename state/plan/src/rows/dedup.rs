@@ -130,7 +130,9 @@ impl Simultaneous {
             _ => identity.compare(&self.stored[index], row),
         };
         let is_recorded = |row: &Row| row.producer == Some(ProducerId::RECORDED);
-        let (mut matched, mut missing, mut duplicates) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut matched = BTreeSet::new();
+        let mut missing = Vec::new();
+        let mut duplicates = Vec::new();
         for row in pushed {
             let mut same = (0..self.stored.len()).filter(|index| relation(*index, &row) == Relation::Same);
             let found = if is_recorded(&row) {

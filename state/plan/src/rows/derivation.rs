@@ -132,8 +132,11 @@ pub(crate) fn erase_events(
     let mut entities: Vec<EntityKey> = events.iter().map(|(entity, _)| entity.clone()).collect();
     entities.dedup();
     let keys: Vec<Key> = entities.iter().map(|it| Key::Latest(it.clone(), view)).collect();
-    let (current, positions) = (draft.get_many::<Row>(&keys)?, head.stored().event_positions());
-    let (oldest, mut changes, mut erased) = (head.stored_since(draft.now), EventChanges::default(), 0);
+    let current = draft.get_many::<Row>(&keys)?;
+    let positions = head.stored().event_positions();
+    let oldest = head.stored_since(draft.now);
+    let mut changes = EventChanges::default();
+    let mut erased = 0;
     for (entity, event) in events {
         let index = entities.partition_point(|it| it < entity);
         let key = Key::Event(entity.clone(), view, event.clone());
@@ -184,7 +187,8 @@ pub(crate) fn erase_versions(
         ERASURE_BATCH_MAX,
         "events that are erased at once",
     )?;
-    let (oldest, mut events) = (require_head(draft, view)?.stored_since(draft.now), Vec::new());
+    let oldest = require_head(draft, view)?.stored_since(draft.now);
+    let mut events = Vec::new();
     check_owned(draft, versions.keys())?;
     for (id, erased) in versions {
         let key = Key::Event(id.clone(), view, EntityKey(Vec::new()));
@@ -212,7 +216,8 @@ pub(crate) fn erase_versions(
 }
 
 fn derive(draft: &mut Draft<'_>, request: &RequestId, derived: &DerivedRows) -> Result<(), PlanError> {
-    let (head, unpacked) = (require_head(draft, derived.view)?, derived.rows.unpack());
+    let head = require_head(draft, derived.view)?;
+    let unpacked = derived.rows.unpack();
     let (rows, _) = unpacked.map_err(|_| invalid("rows", "the columns are malformed or too large"))?;
     ensure(
         head.is_derived() && derived.states.len() == rows.len(),
@@ -275,7 +280,8 @@ fn check_rows(
     deleted: &BTreeSet<u32>,
 ) -> (Batch, Vec<RefusedRow>) {
     let checker = RowChecker::new(head, head.stored(), draft.now, draft.version).at_any_time();
-    let (mut batch, mut rejected) = (Batch::default(), Vec::new());
+    let mut batch = Batch::default();
+    let mut rejected = Vec::new();
     let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
     batch.rows.reserve(rows.len());
     for (ordinal, row) in (0u32..).zip(rows) {

@@ -53,7 +53,8 @@ impl EventChanges {
     /// Adds a warning about the row at this position.
     pub(super) fn warn(&mut self, warning: RowWarning, ordinal: u32) {
         let (count, first) = self.warnings.entry(warning).or_insert((0, ordinal));
-        (*count, *first) = (*count + 1, ordinal.min(*first));
+        *count = *count + 1;
+        *first = ordinal.min(*first);
     }
 }
 
@@ -129,10 +130,12 @@ pub(super) fn resolve_versions(
     let mut upload = (!is_ordered && draft.version.supports(ClusterFeature::EventIdentity))
         .then(|| UploadPart::new(&pending, batch, incoming, identity, &positions));
     for valid in std::mem::take(&mut batch.rows) {
-        let (id, row) = (event_id(&valid, &positions), valid.row);
+        let id = event_id(&valid, &positions);
+        let row = valid.row;
         let pending = pending.get_mut(&id).expect("every row's event was looked up");
         let is_deletion = incoming.deleted.contains(&row.ordinal);
-        let (ordinal, created_time) = (row.ordinal, row.created_time);
+        let ordinal = row.ordinal;
+        let created_time = row.created_time;
         let has_created_time = incoming.marks.has_created_time(&row);
         let is_reported = reports_known && pending.event.current().is_some();
         let is_added = match upload.as_mut() {
@@ -226,13 +229,15 @@ fn load_events<'a>(
     positions: &[usize],
     is_ordered: bool,
 ) -> Result<Vec<EventUpdate>, PlanError> {
-    let (view, oldest) = (head.id, oldest(draft, head));
+    let view = head.id;
+    let oldest = oldest(draft, head);
     let key = |(entity, event): &EventId| Key::Event(batch.entities[*entity].clone(), view, event.clone());
     let keys: Vec<Key> = ids.clone().map(key).collect();
     let stored = draft.get_many::<Event>(&keys)?;
     let mut updates = Vec::with_capacity(keys.len());
     for ((id, key), stored) in ids.zip(keys).zip(stored) {
-        let (entity, event) = (id.0, &id.1);
+        let entity = id.0;
+        let event = &id.1;
         let stored = stored.filter(|it| it.is_retained(oldest)).unwrap_or_default();
         let is_expired =
             |row: &&Row| row.event_time < oldest && event_of(row, Some(positions)).as_ref() == Some(event);
@@ -409,7 +414,8 @@ impl EventUpdate {
         batch: &mut Batch,
         changes: &mut EventChanges,
     ) -> Option<Replacement> {
-        let (index, entity) = (self.entity, &batch.entities[self.entity]);
+        let index = self.entity;
+        let entity = &batch.entities[self.entity];
         let current = self.event.current().expect("a version was just added").row;
         let version = |row: &Row| {
             self.event
@@ -425,10 +431,8 @@ impl EventUpdate {
             changes.removed.entry(index).or_default().insert(expired);
         }
         for row in self.stored {
-            let (was_current, is_retained) = (
-                Some(row.version()) == self.previous_current,
-                version(&row).is_some(),
-            );
+            let was_current = Some(row.version()) == self.previous_current;
+            let is_retained = version(&row).is_some();
             if !is_retained {
                 changes.dropped.push((entity.clone(), row.values.clone()));
             }

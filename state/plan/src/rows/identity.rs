@@ -48,7 +48,8 @@ impl RowIdentity {
     ) -> Result<Self, Fault> {
         let columns = &schema.stored().columns;
         let mut original_columns = columns.len();
-        let (key, mut omissions) = (Key::Omissions(schema.id), BTreeMap::new());
+        let key = Key::Omissions(schema.id);
+        let mut omissions = BTreeMap::new();
         if schema.schema_version > 1 {
             omissions = draft.get(&key)?.unwrap_or_default();
             draft.scan(&Key::Schema(schema.id, 0), &mut |_, record| {

@@ -55,8 +55,10 @@ fn put_read(
     rejected: &[RefusedRow],
     receipts: &mut BTreeMap<Digest, Receipt>,
 ) -> Result<bool, Fault> {
-    let (view, index) = (schema.id, draft.position.index);
-    let (mut letters, is_partition) = (Vec::new(), read.unit.is_partition());
+    let view = schema.id;
+    let index = draft.position.index;
+    let mut letters = Vec::new();
+    let is_partition = read.unit.is_partition();
     for row in rejected {
         let origin = LetterOrigin {
             unit: read.unit.clone(),
@@ -143,7 +145,8 @@ pub(crate) fn remove_letters(
     positions: &BTreeSet<LetterPosition>,
 ) -> Result<usize, Fault> {
     let before = stored_counts(draft, view)?;
-    let (mut counts, mut removed) = (before, 0);
+    let mut counts = before;
+    let mut removed = 0;
     for position in positions {
         let key = letter_key(view, *position);
         if let Some(letter) = draft.get::<DeadLetter>(&key)? {

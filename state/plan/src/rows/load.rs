@@ -75,7 +75,8 @@ fn update_loads(draft: &mut Draft<'_>, name: &str, change: impl FnOnce(&mut Load
 }
 
 fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
-    let (mut cluster, mut view) = (draft.cluster()?, require_view(draft, name)?);
+    let mut cluster = draft.cluster()?;
+    let mut view = require_view(draft, name)?;
     if view.phase != Phase::Active {
         return Err(wrong_state("feature view", name, "being installed", "try again in a moment").into());
     }
@@ -138,7 +139,8 @@ fn estimate_bytes(draft: &Draft<'_>, id: ViewId, entities: &[EntityKey]) -> Resu
         .map(estimated_bytes)
         .sum();
     for entity in entities {
-        let (newest, mut entries) = (RowVersion::newest_at(Timestamp::MAX), 0);
+        let newest = RowVersion::newest_at(Timestamp::MAX);
+        let mut entries = 0;
         history::entries(draft.view(), (entity, id), newest, &mut |_, entry| {
             if entry.newest_time() < oldest || entries == MEASURED_ENTRIES_MAX {
                 return Ok(ControlFlow::Break(()));

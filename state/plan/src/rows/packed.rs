@@ -75,7 +75,9 @@ fn valid_rows(
     packed: &PackedRows,
 ) -> Option<(Batch, Vec<u32>)> {
     let checker = RowChecker::new(schema, head.stored(), draft.now, draft.version);
-    let (producer, mut batch, mut entity) = (incoming.producer(draft), Batch::default(), 0);
+    let producer = incoming.producer(draft);
+    let mut batch = Batch::default();
+    let mut entity = 0;
     let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
     batch.rows.reserve(packed.count().ok()?);
     let visited = packed.visit(|new_key, (event_time, created_time), mut values| {

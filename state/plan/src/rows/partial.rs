@@ -44,7 +44,8 @@ pub(super) fn mark(
         found: vec![None; batch.entities.len()],
     };
     for mut valid in std::mem::take(&mut batch.rows) {
-        let (ordinal, entity) = (valid.row.ordinal, &batch.entities[valid.entity]);
+        let ordinal = valid.row.ordinal;
+        let entity = &batch.entities[valid.entity];
         if incoming.deleted.contains(&ordinal) {
             earlier.deleted.insert((valid.entity, earlier.event(&valid.row)));
             batch.rows.push(valid);
@@ -100,7 +101,8 @@ impl EarlierRows<'_, '_> {
 
     /// Whether the entity has an earlier row.
     fn has_row(&mut self, entity: &EntityKey, valid: &ValidRow) -> Result<bool, Fault> {
-        let (found, version) = (&mut self.found[valid.entity], valid.row.version());
+        let found = &mut self.found[valid.entity];
+        let version = valid.row.version();
         if found.is_none_or(|found| found > version) {
             let scope = (entity, self.schema.id);
             *found = None;
@@ -125,7 +127,8 @@ impl EarlierRows<'_, '_> {
         valid: &ValidRow,
         current: Option<&Row>,
     ) -> Result<bool, Fault> {
-        let (row, event) = (&valid.row, self.event(&valid.row));
+        let row = &valid.row;
+        let event = self.event(&valid.row);
         if self.deleted.contains(&(valid.entity, event.clone())) {
             return Ok(false);
         }

@@ -65,7 +65,8 @@ pub(super) fn filter(
     (replayed, copies): (&[ReplayedRow], &[u32]),
 ) -> Result<Skipped, Fault> {
     let positions = schema.stored().event_positions();
-    let (mut replay, mut skipped) = (Replay::default(), Skipped::default());
+    let mut replay = Replay::default();
+    let mut skipped = Skipped::default();
     for mut valid in std::mem::take(&mut batch.rows) {
         let ordinal = valid.row.ordinal;
         let origin = &replayed[ordinal as usize];

@@ -112,7 +112,9 @@ impl Sealer {
         top: RowVersion,
         pending: &mut Pending,
     ) -> Result<Rewrite, Fault> {
-        let (mut rewrite, mut removed, mut is_first) = (Rewrite::default(), BTreeSet::new(), true);
+        let mut rewrite = Rewrite::default();
+        let mut removed = BTreeSet::new();
+        let mut is_first = true;
         let is_retained = top.event_time >= self.oldest;
         history::entries(view, (entity, self.view), top, &mut |oldest, entry| {
             if is_retained && entry.newest_time() < self.oldest {
@@ -174,7 +176,8 @@ impl Sealer {
         cleared: &ClearedColumns,
     ) -> Result<(), Fault> {
         let newest = RowVersion::newest_at(times.end.plus_micros(-1));
-        let (mut rewrites, mut is_open) = (Vec::<Rewrite>::new(), false);
+        let mut rewrites = Vec::<Rewrite>::new();
+        let mut is_open = false;
         history::entries(draft.view(), (entity, self.view), newest, &mut |oldest, entry| {
             // A block belongs to the range of its oldest row, or to the last range if that row has expired.
             if entry.newest_time() < self.oldest || oldest.event_time.max(self.oldest) < times.start {

@@ -32,7 +32,8 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SourceCommand) -> PlanResu
 
 fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
     check(source, draft.version)?;
-    let (key, index) = (Key::Source(source.name.clone()), draft.position.index);
+    let key = Key::Source(source.name.clone());
+    let index = draft.position.index;
     let mut state = match draft.get::<SourceRecord>(&key)? {
         Some(existing) if existing.source == *source => return Ok(CommandOutput::Done),
         Some(existing) => {
@@ -57,7 +58,8 @@ fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
         },
     };
     if draft.version.supports(ClusterFeature::SourceOptions) {
-        (state.status.declared_index, state.status.declared_at) = (index, Some(draft.now));
+        state.status.declared_index = index;
+        state.status.declared_at = Some(draft.now);
         state.status.warnings.clear();
     }
     draft.put(key, state);
@@ -83,7 +85,8 @@ fn check(source: &Source, version: ClusterVersion) -> Result<(), Rejection> {
 /// Rejects changes that would invalidate the stored offsets.
 fn check_compatible(existing: &Source, next: &Source, version: ClusterVersion) -> Result<(), Rejection> {
     let is_v3 = version.supports(ClusterFeature::SourceOptions);
-    let (old, new) = (&existing.options, &next.options);
+    let old = &existing.options;
+    let new = &next.options;
     let [old_table, new_table] = [old, new].map(|it| it.catalog.as_ref().map(|catalog| &catalog.table));
     let fixed = [
         ("view", existing.view == next.view),
@@ -136,7 +139,8 @@ fn report(draft: &mut Draft<'_>, name: &str, revision: u64, progress: &SourceRep
     let key = Key::Source(name.to_owned());
     let mut state: SourceRecord = draft.require(&key, "source", name)?;
     if state.revision != revision {
-        let (expected, found) = (revision.to_string(), state.revision.to_string());
+        let expected = revision.to_string();
+        let found = state.revision.to_string();
         return Err(conflict("revision of source", name, expected, found).into());
     }
     for (partition, mark) in &progress.marks {

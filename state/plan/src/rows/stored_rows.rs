@@ -119,7 +119,8 @@ pub(crate) fn release(
 
 /// Deletes a view's counts up to the day `last`.
 pub(crate) fn delete_view_counts(draft: &mut Draft<'_>, view: ViewId, last: Timestamp) -> Result<(), Fault> {
-    let (mut keys, last) = (Vec::new(), row_count_key(view, last));
+    let mut keys = Vec::new();
+    let last = row_count_key(view, last);
     draft.scan(&row_count_key(view, Timestamp::MIN), &mut |key, _| {
         if key > last {
             return ControlFlow::Break(());

@@ -19,7 +19,8 @@ use crate::draft::{Draft, PlanError, PlanResult};
 /// Handles a command, and returns the number of changed entries.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> PlanResult {
     let mut list = SuppressionList::read(draft.view())?.unwrap_or_default();
-    let (now, revision) = (draft.now, draft.now.max(list.revision.plus_micros(1)));
+    let now = draft.now;
+    let revision = draft.now.max(list.revision.plus_micros(1));
     let (changed, reached) = match command {
         SuppressionCommand::CreateKey(key) => {
             if list.keys.is_empty() {

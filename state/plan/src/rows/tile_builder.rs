@@ -42,7 +42,8 @@ impl<'a> TileBuilder<'a> {
         tiling: Tiling,
         removed: &BTreeSet<RowVersion>,
     ) -> Result<Tile, Fault> {
-        let (scope, mut sum) = ((entity, self.id), Tile::empty(&self.layout));
+        let scope = (entity, self.id);
+        let mut sum = Tile::empty(&self.layout);
         let whole = Segment {
             from: times.start,
             until: times.end,
@@ -80,7 +81,8 @@ impl<'a> TileBuilder<'a> {
         times: &Range<Timestamp>,
         count: usize,
     ) -> Result<bool, Fault> {
-        let (newest, mut missing) = (times.end.plus_micros(-1), count);
+        let newest = times.end.plus_micros(-1);
+        let mut missing = count;
         self.view
             .history((entity, self.id), newest, Columns::Only(&[]), &mut |row| {
                 if missing == 0 || row.event_time < times.start {

@@ -200,10 +200,8 @@ impl<'a> Updater<'a> {
         if range.is_empty {
             return Ok(Some(Tile::empty(&self.builder.layout)));
         }
-        let (entity, missing) = (
-            range.changes.entity,
-            TILE_ROWS_MIN.saturating_sub(range.rows.len()),
-        );
+        let entity = range.changes.entity;
+        let missing = TILE_ROWS_MIN.saturating_sub(range.rows.len());
         if missing > 0 {
             let is_quiet = |hop: Hop| {
                 self.quiet

@@ -26,7 +26,8 @@ const HORIZON_MULTIPLE: u64 = 4;
 
 /// Adds or discards score pairs. Returns how many the rollout has afterwards.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult {
-    let (name, rollout) = (command.deployment.as_str(), command.rollout);
+    let name = command.deployment.as_str();
+    let rollout = command.rollout;
     check_object_name(draft.version, "deployment", name)?;
     let mut stored = draft.get::<PairSet>(&Key::PairSet(name.to_owned()))?;
     if stored.is_some_and(|set| set.rollout > rollout) {
@@ -53,10 +54,8 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult
         until: draft.now.plus_micros(*retention_micros),
     });
     add(draft, name, &mut set, pairs, *days_min)?;
-    let (until, expiry) = (
-        draft.now.plus_micros(*retention_micros),
-        Expiry::ScorePairs(name.to_owned()),
-    );
+    let until = draft.now.plus_micros(*retention_micros);
+    let expiry = Expiry::ScorePairs(name.to_owned());
     match stored {
         None => draft.schedule_deletion(*retention_micros, expiry),
         // A full set is not renewed, so collection restarts once its predictions have expired.
@@ -129,7 +128,8 @@ fn add(
         _ => draft.get_many::<ScorePair>(&keys(Key::ScorePair))?,
     };
     let predictions = draft.get_many::<PredictionRecord>(&keys(Key::Prediction))?;
-    let (mut seen, mut admitted) = (BTreeSet::new(), None);
+    let mut seen = BTreeSet::new();
+    let mut admitted = None;
     for (((id, pair), existing), prediction) in pairs.iter().zip(existing).zip(predictions) {
         check_text("pairs.id", id)?;
         check_finite("pairs.stable", pair.stable)?;

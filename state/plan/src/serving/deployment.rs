@@ -129,10 +129,8 @@ pub(crate) fn place(draft: &mut Draft<'_>, name: &str, expected: u64, placement:
     let key = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
     if record.revision != expected {
-        let (expected, found) = (
-            format!("revision {expected}"),
-            format!("revision {}", record.revision),
-        );
+        let expected = format!("revision {expected}");
+        let found = format!("revision {}", record.revision);
         return Err(conflict("deployment", name, expected, found).into());
     }
     check_limit(placement.len(), record.replicas() as usize, "placed replicas")?;

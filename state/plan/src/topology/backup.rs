@@ -116,7 +116,8 @@ fn check(spec: &BackupSchedule) -> Result<(), Rejection> {
 /// Cancels the delay after a failure.
 fn retry_now(state: &mut ScheduleState) {
     if state.failures > 0 {
-        (state.failures, state.not_before) = (0, Timestamp::MIN);
+        state.failures = 0;
+        state.not_before = Timestamp::MIN;
     }
 }
 

@@ -82,7 +82,8 @@ pub(crate) fn put(
         },
         None => {
             let span = allocate_groups(draft, cluster, policy, &regions, groups.unwrap_or(1))?;
-            let (name, policy) = (name.to_owned(), policy.clone());
+            let name = name.to_owned();
+            let policy = policy.clone();
             Namespace {
                 name,
                 span,

@@ -25,7 +25,8 @@ use crate::topology::{namespace, regions};
 pub(crate) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placement: &Placement) -> PlanResult {
     let current = existing(draft, group)?;
     if current.revision != expected {
-        let (name, found) = (group.to_string(), current.revision.to_string());
+        let name = group.to_string();
+        let found = current.revision.to_string();
         return Err(conflict("placement", &name, expected.to_string(), found).into());
     }
     check_consistent(draft, group, placement)?;

@@ -24,7 +24,8 @@ pub(crate) fn check_regions(
     if regions.is_anywhere() {
         return Ok(());
     }
-    let (names, nodes) = (regions.names(), topology::nodes(draft)?);
+    let names = regions.names();
+    let nodes = topology::nodes(draft)?;
     check_limit(names.len(), REGIONS_MAX, "regions of a namespace")?;
     names.iter().try_for_each(|name| check_token("regions", name))?;
     if let Some(home) = policy.home() {

@@ -82,7 +82,8 @@ pub(crate) fn remove_policy(draft: &mut Draft<'_>, span: Span) -> Result<(), Fau
 }
 
 fn set_target(draft: &mut Draft<'_>, first: GroupId, groups: u64) -> PlanResult {
-    let (span, mut table) = (span_of(draft, first)?, table(draft)?);
+    let span = span_of(draft, first)?;
+    let mut table = table(draft)?;
     let current = table.groups(span).len() as u64;
     ensure(groups >= current, "groups", || {
         format!("{groups} is fewer than the namespace's {current}, and groups never merge")
@@ -131,7 +132,8 @@ fn span_of(draft: &Draft<'_>, first: GroupId) -> Result<Span, PlanError> {
 }
 
 fn reserve(draft: &mut Draft<'_>, parent: GroupId, expected: Shard) -> PlanResult {
-    let (cluster, mut table) = (draft.cluster()?, table(draft)?);
+    let cluster = draft.cluster()?;
+    let mut table = table(draft)?;
     check_shard(parent, expected, listed_shard(draft, &table, parent)?)?;
     if let Some(child) = table.pending.get(&parent) {
         return Ok(CommandOutput::Number(child.get()));
@@ -170,10 +172,8 @@ fn begin(draft: &mut Draft<'_>, child: GroupId, shard: Shard) -> PlanResult {
         return Ok(CommandOutput::Done);
     }
     if let Some(other) = state.pending {
-        let (state, hint) = (
-            format!("being split into {other}"),
-            "wait until that has finished",
-        );
+        let state = format!("being split into {other}");
+        let hint = "wait until that has finished";
         return Err(wrong_state("group", &parent.to_string(), state, hint).into());
     }
     check_shard(parent, shard, state.shard)?;
@@ -183,7 +183,8 @@ fn begin(draft: &mut Draft<'_>, child: GroupId, shard: Shard) -> PlanResult {
 }
 
 fn cut(draft: &mut Draft<'_>, child: GroupId) -> PlanResult {
-    let (parent, index) = (draft.position.group, draft.position.index);
+    let parent = draft.position.group;
+    let index = draft.position.index;
     let not_begun = || invalid("child", format!("no split of {parent} into {child} has begun"));
     let mut state = ShardState::read(draft.view())?.ok_or_else(not_begun)?;
     if let Some(earlier) = state.children.iter().find(|cut| cut.child == child) {
@@ -191,7 +192,8 @@ fn cut(draft: &mut Draft<'_>, child: GroupId) -> PlanResult {
     }
     let halves = state.shard.halves().filter(|_| state.pending == Some(child));
     let (kept, shard) = halves.ok_or_else(not_begun)?;
-    (state.shard, state.pending) = (kept, None);
+    state.shard = kept;
+    state.pending = None;
     state.children.push(Cut {
         parent,
         child,
@@ -203,7 +205,8 @@ fn cut(draft: &mut Draft<'_>, child: GroupId) -> PlanResult {
 }
 
 fn publish(draft: &mut Draft<'_>, cut: Cut) -> PlanResult {
-    let (Cut { parent, child, .. }, mut table) = (cut, table(draft)?);
+    let Cut { parent, child, .. } = cut;
+    let mut table = table(draft)?;
     if table.cuts_of(parent).contains(&cut) {
         return Ok(CommandOutput::Number(table.epoch));
     }

@@ -237,7 +237,8 @@ fn recovery_point_never_moves_back_or_into_the_future() {
 #[test]
 fn rule_of_a_project_applies_only_to_its_own_objects() {
     let applies = |name: &str, of: &str, object: &str| {
-        let (name, of) = (name.to_owned(), of.to_owned());
+        let name = name.to_owned();
+        let of = of.to_owned();
         AlertRule { name, of, ..rule() }.applies_to(object)
     };
     assert!(applies("risk.slow", "", "risk.fraud") && applies("risk.slow", "fr*", "risk.fraud"));

@@ -229,7 +229,8 @@ fn commands_name_their_operation_and_object() {
         ),
     ] {
         let effect = command.effect().expect("users send it");
-        let (Operation { name, detail }, object) = (effect.operation, effect.object.expect("it is named"));
+        let Operation { name, detail } = effect.operation;
+        let object = effect.object.expect("it is named");
         assert_eq!(format!("{name}|{object}|{detail}"), expected);
     }
     assert_eq!(

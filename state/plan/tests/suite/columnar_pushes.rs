@@ -40,7 +40,8 @@ fn columns_have_the_same_effect_as_rows() {
     let mut rows: Vec<_> = (0..200).map(payment).collect();
     rows[8].values[0] = Value::Bool(true);
     rows[9].key[0] = Value::Null;
-    let (mut by_column, mut by_row) = (group(), group());
+    let mut by_column = group();
+    let mut by_row = group();
     let request = by_column.request(columnar(PackedRows::new(&rows, &[]).unwrap()));
     assert_eq!(Request::decode(&request.encode()).unwrap(), request);
     let found = by_column.apply(&request).outcome;

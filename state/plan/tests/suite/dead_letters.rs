@@ -220,7 +220,8 @@ enum Fate {
 
 /// Reads one batch of versions. The amount of each is its offset.
 fn read_versions(batch: &[(u32, Fate)]) -> Command {
-    let (mut rows, mut keyless) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut keyless = Vec::new();
     for &(offset, fate) in batch {
         match fate {
             Fate::Stored => rows.push((offset, f64::from(offset))),

@@ -90,7 +90,8 @@ fn counts(pushes: &[(u32, Option<&str>)]) -> Vec<usize> {
 
 #[test]
 fn equal_rows_of_different_producers_are_separate_events_since_version_3() {
-    let (north, south) = (Some("north"), Some("south"));
+    let north = Some("north");
+    let south = Some("south");
     assert_eq!(
         counts(&[(3, north), (3, south), (3, north), (3, south)]),
         [1, 2, 2, 2]

@@ -2,9 +2,11 @@
 
 /// The lines that differ, after stripping the common prefix and suffix.
 pub(crate) fn differences(golden: &str, trace: &str) -> String {
-    let (old, new): (Vec<&str>, Vec<&str>) = (golden.lines().collect(), trace.lines().collect());
+    let old: Vec<&str> = golden.lines().collect();
+    let new: Vec<&str> = trace.lines().collect();
     let begin = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[begin..], &new[begin..]);
+    let old = &old[begin..];
+    let new = &new[begin..];
     let end = old
         .iter()
         .rev()

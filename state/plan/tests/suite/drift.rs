@@ -243,7 +243,8 @@ pub(crate) fn flush_entities(node: u32) -> Command {
 
 /// A report and an alert with all results of cluster version 4.
 pub(crate) fn report_fault() -> Command {
-    let (mut report, faults) = (report_with(&[]), vec!["amount".to_owned()]);
+    let mut report = report_with(&[]);
+    let faults = vec!["amount".to_owned()];
     report.scores[0].evidence = Some(ScoreEvidence {
         p_value: 0.0,
         excess_psi: 1.0,
@@ -369,7 +370,8 @@ fn invalid_segments_and_references_are_rejected() {
         ..samples::monitor()
     };
     let previous = |offset_micros| with(DriftReference::Previous { offset_micros });
-    let (from, until) = (Timestamp::from_micros(1), Timestamp::from_micros(2 * HOUR - 1));
+    let from = Timestamp::from_micros(1);
+    let until = Timestamp::from_micros(2 * HOUR - 1);
     let mut world = TestGroup::at_version(ClusterVersion::V3, []);
     for (monitor, expected) in [
         (by(&["a", "a"]), "`a` is listed twice"),

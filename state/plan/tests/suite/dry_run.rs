@@ -11,7 +11,8 @@ proptest! {
     #[test]
     fn dry_run_matches_the_log(log in generated::log(80), done in 0usize..40) {
         let (before, after) = log.split_at(done.min(log.len()));
-        let (mut still, mut moving) = (TestGroup::default(), TestGroup::default());
+        let mut still = TestGroup::default();
+        let mut moving = TestGroup::default();
         for request in before {
             still.apply(request);
             moving.apply(request);

@@ -146,7 +146,8 @@ impl ReferenceModel {
         reached: &mut Option<Rank>,
         is_repeat: bool,
     ) -> bool {
-        let (row, versions) = (row(report), self.0.entry(report.payment).or_default());
+        let row = row(report);
+        let versions = self.0.entry(report.payment).or_default();
         let equal = versions.iter().filter(|it| {
             it.deleted == report.deleted
                 && (it.deleted || (it.event_time, it.amount) == (row.event_time, report.amount))
@@ -259,7 +260,8 @@ proptest! {
         for part in tellings.chunks(per_command) {
             let index = world.index + 1;
             let rows: Vec<IncomingRow> = part.iter().map(row).collect();
-            let (mut present, mut superseded) = (0, BTreeMap::new());
+            let mut present = 0;
+            let mut superseded = BTreeMap::new();
             let mut reached: BTreeMap<i64, Option<Rank>> = BTreeMap::new();
             let repeats: Vec<bool> = part.iter().enumerate().map(|(at, it)| account.repeats_deletion(it, &part[at..])).collect();
             for ((ordinal, is_repeat), (telling, row)) in (0..).zip(&repeats).zip(part.iter().zip(&rows)) {

@@ -87,17 +87,16 @@ impl Store {
 
     /// Pushes the rows that are missing. Returns the numbers of accepted and present rows, and the warnings.
     fn push(&mut self, mut rows: Vec<IncomingRow>, deleted: &[u32]) -> (u32, u32, Vec<RowWarning>) {
-        let (head, given) = (self.head(), rows[0].values.len());
+        let head = self.head();
+        let given = rows[0].values.len();
         let omitted: BTreeSet<usize> = (given..head.stored().columns.len()).collect();
         rows.iter_mut()
             .for_each(|row| row.values.resize(given + omitted.len(), Value::Null));
         let copy = |index: usize| {
             u32::try_from(rows[..=index].iter().filter(|it| **it == rows[index]).count()).unwrap()
         };
-        let (copies, deleted) = (
-            (0..rows.len()).map(copy).collect(),
-            deleted.iter().copied().collect(),
-        );
+        let copies = (0..rows.len()).map(copy).collect();
+        let deleted = deleted.iter().copied().collect();
         match self.0.execute(Command::PushRows {
             view: VIEW,
             schema_version: head.schema_version,
@@ -212,7 +211,8 @@ fn a_value_counts_as_one_distinct_value_before_and_after_widening() {
 
 #[test]
 fn columns_keep_their_values_and_pii_marks_when_renamed_dropped_and_restored() {
-    let (mut original, mut changed) = (view(&["x", "y"]), view(&["z"]));
+    let mut original = view(&["x", "y"]);
+    let mut changed = view(&["z"]);
     original.columns[0].pii = true;
     (changed.columns[0].renamed_from, changed.columns[0].pii) = (Some("y".to_owned()), true);
     let mut store = Store::new(&original);

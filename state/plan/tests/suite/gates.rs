@@ -35,7 +35,9 @@ fn insufficient_evidence_is_recorded_and_cannot_promote() {
             result: result.clone(),
         })
     };
-    let (candidate, champion, evidence) = (2, Some(1), (0.9, 0.8));
+    let candidate = 2;
+    let champion = Some(1);
+    let evidence = (0.9, 0.8);
     let error = world.rejection(finish(Stage::Promoted {
         candidate,
         champion,

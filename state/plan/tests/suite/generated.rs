@@ -174,10 +174,8 @@ fn topology() -> impl Strategy<Value = Command> {
             .map(str::to_owned)
             .into_iter()
             .flat_map(|home| {
-                let (zone, region) = (
-                    Policy::SurviveZone { home: home.clone() },
-                    Policy::SurviveRegion { home },
-                );
+                let zone = Policy::SurviveZone { home: home.clone() };
+                let region = Policy::SurviveRegion { home };
                 [Policy::Anywhere, zone, region]
             })
             .collect::<Vec<_>>(),

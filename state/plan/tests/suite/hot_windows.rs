@@ -97,7 +97,8 @@ impl Replica {
 
     fn apply(&mut self, command: Command) {
         self.index += 1;
-        let (group, index) = (self.group.id(), self.index);
+        let group = self.group.id();
+        let index = self.index;
         let request = Request {
             id: RequestId::Unique(u128::from(index), 0),
             at: at(HOUR),
@@ -197,7 +198,9 @@ fn an_erased_entity_leaves_no_sums() {
 fn historical_read_keeps_current_sums() {
     let mut replica = Replica::new();
     replica.push(1, (-2 * DAY, -2 * DAY), Some(1));
-    let (view, payments, card) = (replica.group.read(), payments(), EntityKey::integer(1));
+    let view = replica.group.read();
+    let payments = payments();
+    let card = EntityKey::integer(1);
     read(&view, &[1], MINUTE);
     let session = view.session();
     let present = session.window_sums((&card, VIEW)).unwrap().unwrap();

@@ -114,7 +114,8 @@ fn last_label_change(world: &TestGroup) -> u64 {
 #[test]
 fn correction_replaces_the_label_and_earlier_reads_keep_theirs() {
     let mut world = TestGroup::after([flush(true), first("q0", 0.0), first("q0", 1.0)]);
-    let (before, change) = (world.index, last_label_change(&world));
+    let before = world.index;
+    let change = last_label_change(&world);
     assert_eq!(submit(&mut world, batch(&[("q0", 1.0)])), [0, 0, 0, 1]);
     assert_eq!(label(&world, "q0", u64::MAX), Some((1.0, LabelSource::Corrected)));
     assert_eq!(label(&world, "q0", before), Some((0.0, LabelSource::Reported)));

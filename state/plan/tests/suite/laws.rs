@@ -77,7 +77,8 @@ proptest! {
     fn a_decision_touches_no_key_twice(log in generated::log(60)) {
         let mut world = TestGroup::default();
         for request in &log {
-            let (mut touched, mut ranges) = (BTreeSet::new(), Vec::new());
+            let mut touched = BTreeSet::new();
+            let mut ranges = Vec::new();
             for change in world.apply(request).changes {
                 match change {
                     Change::Put(key, _) | Change::Delete(key) => {

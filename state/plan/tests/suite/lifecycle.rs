@@ -19,7 +19,8 @@ fn delete(object: Deletion) -> Command {
 #[test]
 fn only_a_change_to_a_selected_feature_creates_a_revision() {
     let mut group = TestGroup::after(samples::catalog());
-    let (mut unrelated, mut changed) = (payments(), payments());
+    let mut unrelated = payments();
+    let mut changed = payments();
     unrelated.aggregates.pop();
     changed.ttl_micros = None;
     for (view, revision) in [(payments(), 1), (unrelated, 1), (changed, 2), (payments(), 1)] {
@@ -75,7 +76,8 @@ fn a_rejected_deletion_names_the_dependents() {
 
 #[test]
 fn deleted_version_numbers_are_not_reused() {
-    let (dataset, model) = (samples::dataset().spec.name, samples::version_id(1).model);
+    let dataset = samples::dataset().spec.name;
+    let model = samples::version_id(1).model;
     let build = || Command::PutDataset(samples::dataset());
     let mut group = TestGroup::after([build(), build(), build()]);
     for (version, next) in [(Some(3), 4), (Some(1), 5), (None, 6)] {

@@ -66,7 +66,8 @@ impl Records {
 
 /// The sample catalog, with these columns of `payments` marked.
 fn marked(columns: &[&str]) -> TestGroup {
-    let (mut group, mut view) = (TestGroup::after(samples::catalog()), samples::payments());
+    let mut group = TestGroup::after(samples::catalog());
+    let mut view = samples::payments();
     for column in &mut view.columns {
         column.pii = columns.contains(&column.name.as_str());
     }
@@ -197,7 +198,8 @@ fn a_request_feature_has_the_mark_of_its_spine_column_except_in_responses() {
     let mut declared = service("fraud", &[("x", "country")]);
     declared.request[0].name = "country".to_owned();
     let uploaded = pinned(&mut group, &declared);
-    let (records, spec) = (Records::of(&group), samples::dataset().spec);
+    let records = Records::of(&group);
+    let spec = samples::dataset().spec;
     let built = Provenance::of_dataset(&spec, Some(1));
     for column in ["country", "x"] {
         assert_eq!(
@@ -253,7 +255,8 @@ fn features_of_a_deleted_view_stay_masked_without_their_revision() {
 #[test]
 fn a_log_keeps_the_lineage_of_former_and_deleted_models() {
     let mut group = marked(&["present"]);
-    let (mut spec, dataset) = (samples::version(), samples::dataset());
+    let mut spec = samples::version();
+    let dataset = samples::dataset();
     let training = TrainingLineage::new(&dataset, Provenance::of_dataset(&dataset.spec, Some(1)), &spec);
     spec.lineage.training = Some(Box::new(training));
     let model = "fraud".to_owned();

@@ -107,7 +107,8 @@ fn clearing_requires_a_closed_id_and_preserves_other_ids() {
         view, schema_version, ..
     } = &mut loaded
     {
-        (*view, *schema_version) = (LOAD, 2);
+        *view = LOAD;
+        *schema_version = 2;
     }
     world.execute(loaded).unwrap();
     let row_keys = |world: &TestGroup| -> Vec<Key> {

@@ -12,7 +12,8 @@ use crate::suite::{generated, samples};
 proptest! {
     #[test]
     fn every_file_in_a_record_was_listed_by_a_command(log in generated::log(80)) {
-        let (mut world, mut named) = (TestGroup::default(), BTreeSet::new());
+        let mut world = TestGroup::default();
+        let mut named = BTreeSet::new();
         for request in &log {
             named.extend(request.command.stores().files().into_iter().map(|file| file.digest));
             for change in world.apply(request).changes {

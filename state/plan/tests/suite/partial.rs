@@ -111,7 +111,8 @@ impl Card {
     }
 
     fn read(&self, at: Timestamp) -> Option<[Option<i64>; 3]> {
-        let (entity, read_time) = (EntityKey::text("c1"), ReadTime::Before(at));
+        let entity = EntityKey::text("c1");
+        let read_time = ReadTime::Before(at);
         let as_of = AsOf {
             read_time,
             through: None,
@@ -216,7 +217,8 @@ fn the_current_row_keeps_its_values_beyond_the_retention() {
             ..view(has_event_key)
         });
         card.push(0, [1, 2, 3]);
-        let (later, cells) = (40 * 24 * 60, [None, Some(Some(7)), None]);
+        let later = 40 * 24 * 60;
+        let cells = [None, Some(Some(7)), None];
         let mut request = card
             .0
             .request(push(vec![incoming(later, later, 1, cells)], cells, []));

@@ -95,7 +95,8 @@ proptest! {
         let mut placements = place(&problem, &Placements::new());
         for _ in 0..joins {
             let costs = costs(&problem, &placements);
-            let (least, most) = (costs.values().min().copied(), costs.values().max().copied());
+            let least = costs.values().min().copied();
+            let most = costs.values().max().copied();
             prop_assert!(most <= least.map(|least| least + properties::BASE), "{costs:?}");
             problem = with_extra_node(problem);
             placements = place(&problem, &placements);

@@ -273,7 +273,8 @@ const FLUSH: u64 = 1 << 50;
 
 /// One group's part of a flush, with these numbers for ids.
 fn append(flush: u64, ids: impl IntoIterator<Item = u8>) -> Command {
-    let (rows, group) = (rows(ids, START), GroupId::new(1));
+    let rows = rows(ids, START);
+    let group = GroupId::new(1);
     let groups = vec![group; rows.len()];
     let rows = rows.scatter(&groups).remove(&group).expect("there is a row");
     Command::Log(LogCommand::Append(LogBatch {

@@ -173,7 +173,8 @@ fn references_to_other_projects_are_rejected_whether_or_not_the_object_exists() 
 fn commands_for_data_groups_are_checked_against_the_rules() {
     let mut world = cluster();
     let check = |world: &TestGroup, command: &Command| {
-        let (rules, definitions) = (rules(world), command.stores().qualified_definitions());
+        let rules = rules(world);
+        let definitions = command.stores().qualified_definitions();
         definitions
             .iter()
             .all(|definition| definition.check(&rules).is_ok())
@@ -192,7 +193,8 @@ fn commands_for_data_groups_are_checked_against_the_rules() {
     );
 
     let mut manifest = samples::dataset();
-    (manifest.spec.name, manifest.spec.service) = ("ads.set".to_owned(), "ads.offers".to_owned());
+    manifest.spec.name = "ads.set".to_owned();
+    manifest.spec.service = "ads.offers".to_owned();
     manifest.spec.spine = Spine::View {
         view: "risk.payments".to_owned(),
         timestamp: None,

@@ -10,7 +10,8 @@ use crate::suite::samples;
 use crate::suite::world::TestGroup;
 
 pub(crate) fn step(step: ProtectionStep) -> Command {
-    let (model, alias) = ("fraud".to_owned(), "champion".to_owned());
+    let model = "fraud".to_owned();
+    let alias = "champion".to_owned();
     Command::Protect(ProtectionCommand { model, alias, step })
 }
 
@@ -39,7 +40,8 @@ fn protected() -> TestGroup {
 
 #[test]
 fn approval_allows_one_move_to_one_version_by_another_user() {
-    let (mut world, to) = (protected(), |version| samples::set_alias(version, None));
+    let mut world = protected();
+    let to = |version| samples::set_alias(version, None);
     assert!(!succeeds_as(&mut world, "bob", to(Some(1))));
     assert!(!succeeds_as(
         &mut world,

@@ -283,7 +283,8 @@ fn shadow_with_auc_limit(version: ClusterVersion) -> TestGroup {
     let mut plan = plan();
     (plan.steps[0].hold_micros, plan.limits.auc_loss) = (Some(0), Some(20_000));
     let declaration = put_with_rollout(|deployment| {
-        (deployment.rollout, deployment.log_predictions) = (Some(plan), true);
+        deployment.rollout = Some(plan);
+        deployment.log_predictions = true;
     });
     let commands = [
         samples::init(),
@@ -315,7 +316,8 @@ fn the_outcome_of_a_quality_limit_decides_the_step() {
             }],
             ..Evidence::default()
         };
-        let (number, step) = (1, Some(0));
+        let number = 1;
+        let step = Some(0);
         world
             .execute(change(RolloutChange::Judge {
                 number,

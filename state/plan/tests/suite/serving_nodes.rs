@@ -14,7 +14,8 @@ fn serving_only_node_holds_no_data_and_can_always_leave() {
     };
     let joins = (2..=5).map(|number| Command::RegisterNode(serving(number)));
     let mut world = TestGroup::after([samples::init()].into_iter().chain(joins));
-    let (first, second) = (NodeId::new(1), NodeId::new(2));
+    let first = NodeId::new(1);
+    let second = NodeId::new(2);
     assert!(
         world
             .execute(Command::UpdateNode(second, samples::node(2)))

@@ -279,7 +279,8 @@ fn database_source_needs_version_4_and_either_a_cursor_or_follow_mode() {
     let declare = |cursor: Option<&str>, mode: Option<TableMode>| {
         put_with("lake", "postgresql://db/shop", |source| {
             let sql = source.options.sql.get_or_insert_default();
-            (sql.table, sql.cursor) = (Some("orders".to_owned()), cursor.map(str::to_owned));
+            sql.table = Some("orders".to_owned());
+            sql.cursor = cursor.map(str::to_owned);
             source.options.mode = mode;
         })
     };

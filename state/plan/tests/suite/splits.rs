@@ -87,14 +87,16 @@ impl World {
     }
 
     fn split(&mut self, parent: GroupId) {
-        let (child, mut table) = (GroupId::new(self.groups.len() as u64 + 1), self.table());
+        let child = GroupId::new(self.groups.len() as u64 + 1);
+        let mut table = self.table();
         let shard = table.shard(SPAN, parent).unwrap();
         self.apply(parent, None, Command::Split(SplitCommand::Begin(child, shard)))
             .unwrap();
         self.apply(parent, None, Command::Split(SplitCommand::Cut(child)))
             .unwrap();
         let state = self.groups.get_mut(&parent).unwrap();
-        let (map, index) = (divide(&mut state.map).unwrap(), state.index);
+        let map = divide(&mut state.map).unwrap();
+        let index = state.index;
         self.groups.insert(
             child,
             TestGroup {
@@ -114,14 +116,17 @@ impl World {
     }
 
     fn send(&mut self, part: usize, fragment: &Fragment) -> Result<CommandOutput, Rejection> {
-        let (all, id) = (rows(part), RequestId::Producer("bank".to_owned(), part as u64, 0));
+        let all = rows(part);
+        let id = RequestId::Producer("bank".to_owned(), part as u64, 0);
         let selected = fragment.rows.iter().map(|row| all[*row].clone()).collect();
         self.apply(fragment.group, Some(id), push(selected))
     }
 
     /// What a gateway does, starting with an old table. Returns the number of accepted rows and the rejected rows.
     fn complete(&mut self, part: usize, first_table: usize) -> (usize, Vec<usize>) {
-        let (mut fragments, mut total, mut rejected) = (fragments(part), 0, Vec::new());
+        let mut fragments = fragments(part);
+        let mut total = 0;
+        let mut rejected = Vec::new();
         for table in self.tables.clone().split_off(first_table) {
             for fragment in fragments.remaining(&table) {
                 let output = match self.send(part, &fragment) {
@@ -183,7 +188,9 @@ proptest! {
             let counts = world.complete(part, first_table % world.tables.len());
             prop_assert_eq!(counts, (valid, INVALID_ROWS.to_vec()));
         }
-        let (table, mut stored, mut letters) = (world.table(), 0, 0);
+        let table = world.table();
+        let mut stored = 0;
+        let mut letters = 0;
         for (group, state) in &world.groups {
             prop_assert_eq!(violations(&state.map), Vec::new());
             for (entity, _) in state.history() {
@@ -204,7 +211,8 @@ proptest! {
 #[test]
 fn position_from_before_a_split_applies_to_the_descendants() {
     let mut world = World::new();
-    let (child, grandchild) = (GroupId::new(2), GroupId::new(3));
+    let child = GroupId::new(2);
+    let grandchild = GroupId::new(3);
     world.split(ROOT);
     world.split(child);
     let position = |pins: &[(GroupId, u64)]| {
@@ -224,9 +232,12 @@ fn position_from_before_a_split_applies_to_the_descendants() {
 
 #[test]
 fn control_group_reserves_and_publishes_a_split_once() {
-    let (parent, child, node) = (GroupId::new(2), GroupId::new(3), NodeId::new(1));
+    let parent = GroupId::new(2);
+    let child = GroupId::new(3);
+    let node = NodeId::new(1);
     let mut control = TestGroup::after([init(), Command::FoundGroup { group: parent, node }]);
-    let (before, shard) = (Shard { bits: 1, residue: 1 }, Shard { bits: 2, residue: 3 });
+    let before = Shard { bits: 1, residue: 1 };
+    let shard = Shard { bits: 2, residue: 3 };
     let reserve = |group| Command::Split(SplitCommand::Reserve(group, before));
     let publish = |shard| {
         Command::Split(SplitCommand::Publish(Cut {
@@ -263,7 +274,8 @@ fn control_group_reserves_and_publishes_a_split_once() {
 
 #[test]
 fn group_cuts_only_the_split_that_has_begun() {
-    let (child, other) = (GroupId::new(2), GroupId::new(3));
+    let child = GroupId::new(2);
+    let other = GroupId::new(3);
     let begin = |child| Command::Split(SplitCommand::Begin(child, Shard::ALL));
     let cut = |child| Command::Split(SplitCommand::Cut(child));
     let mut group = TestGroup::after([begin(child), begin(child)]);
@@ -285,7 +297,9 @@ fn group_cuts_only_the_split_that_has_begun() {
 
 /// A control group that has reserved the split of g2, the cut, and g2's record before and after it.
 fn reserved_split() -> (TestGroup, Cut, [ShardState; 2]) {
-    let (parent, child, node) = (GroupId::new(2), GroupId::new(3), NodeId::new(1));
+    let parent = GroupId::new(2);
+    let child = GroupId::new(3);
+    let node = NodeId::new(1);
     let shard = Shard { bits: 1, residue: 1 };
     let control = TestGroup::after([
         init(),
@@ -332,7 +346,8 @@ fn restore_follows_the_parent_whether_the_control_group_is_older_or_newer() {
     ]);
     for start in [unaware.map, reserved, control.map] {
         for state in [&begun, &after] {
-            let (mut map, shards) = (start.clone(), [(cut.parent, state.clone())].into());
+            let mut map = start.clone();
+            let shards = [(cut.parent, state.clone())].into();
             for change in reconcile_splits(&map, &shards).unwrap() {
                 map.apply(change);
             }
@@ -357,7 +372,8 @@ fn fenced_control_group_publishes_a_cut() {
 
 #[test]
 fn invalid_split_settings_are_rejected() {
-    let (mut control, first) = (TestGroup::after([init()]), GroupId::new(1));
+    let mut control = TestGroup::after([init()]);
+    let first = GroupId::new(1);
     let auto = |bytes, groups_max| {
         SplitCommand::SetAuto(
             first,

@@ -194,7 +194,9 @@ fn entry_of_another_project_does_not_match() {
 #[test]
 fn removal_survives_a_late_copy_and_an_older_list() {
     let mut control = control(SuppressionLevel::Pushes);
-    let (mut group, stale, older) = (data_group(&control), replicate(&control), list(&control));
+    let mut group = data_group(&control);
+    let stale = replicate(&control);
+    let older = list(&control);
     for expected in [1, 0] {
         let removed = control.execute(set("default", "c1", SuppressionLevel::Removed));
         assert_eq!(removed, Ok(CommandOutput::Number(expected)));
@@ -210,13 +212,15 @@ fn removal_survives_a_late_copy_and_an_older_list() {
 fn removed_entry_is_pending_only_where_its_erasure_was_not_finished() {
     let erased = || control(SuppressionLevel::Sources);
     let entry = |group: &TestGroup| list(group).entries[&hash("default", "c1")];
-    let (mut origin, mut finished) = (erased(), erased());
+    let mut origin = erased();
+    let mut finished = erased();
     origin
         .execute(set("default", "c1", SuppressionLevel::Removed))
         .unwrap();
     let complete = SuppressionCommand::Complete([hash("default", "c1")].into());
     finished.execute(Command::Suppress(complete)).unwrap();
-    let (exported, at) = (list(&origin), entry(&finished).at.plus_micros(1));
+    let exported = list(&origin);
+    let at = entry(&finished).at.plus_micros(1);
     let import = Command::Suppress(SuppressionCommand::Import(exported.keys, exported.entries));
     let own = Command::Suppress(SuppressionCommand::CreateKey(HashKey::new([8; 32])));
     for (mut group, is_pending) in [
@@ -265,7 +269,8 @@ fn partial_erasure_keeps_later_rows_and_other_entities() {
         group.execute(samples::push(rows.collect())).unwrap();
     }
     let times = |group: &TestGroup, card: &str| -> Vec<Timestamp> {
-        let (history, entity) = (group.history().into_iter(), EntityKey::text(card));
+        let history = group.history().into_iter();
+        let entity = EntityKey::text(card);
         let own = history.filter(|(owner, _)| **owner == entity);
         own.map(|(_, row)| row.event_time).collect()
     };

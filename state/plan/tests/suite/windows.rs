@@ -246,7 +246,8 @@ proptest! {
         let one = ingest(&every_window(), &facts, &in_order, 7, 0);
         let other = ingest(&every_window(), &facts, &order, per_command, 0);
         let view = samples::installed(every_window(), 1);
-        let (card, as_of) = (EntityKey::text("c1"), AsOf { through: None, ..as_of });
+        let card = EntityKey::text("c1");
+        let as_of = AsOf { through: None, ..as_of };
         let expected = read(&one, &view, &card, as_of);
         assert_same_bits(&read(&other, &view, &card, as_of), &expected, &view.definition)?;
     }

@@ -131,7 +131,8 @@ impl DescendingScan {
 
     fn read(&mut self, view: &dyn StateReader, scope: Scope) -> Result<Vec<IndexEntry>, Fault> {
         let value = |bits| IndexValue::Metric(self.metric.clone(), MetricValue::from_bits(bits));
-        let (mut low, mut start) = (0, self.top.saturating_sub(self.width));
+        let mut low = 0;
+        let mut start = self.top.saturating_sub(self.width);
         while self.top > 0 {
             let limit = match start {
                 // A single value cannot be bisected.

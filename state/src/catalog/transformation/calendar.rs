@@ -71,7 +71,8 @@ impl TimeUnit {
 
 /// The calendar field that `function` extracts, if any.
 pub(super) fn part(function: F, at: Timestamp) -> Option<i64> {
-    let (days, time) = (days(at), at.micros().rem_euclid(DAY));
+    let days = days(at);
+    let time = at.micros().rem_euclid(DAY);
     // An ISO week belongs to the year of its Thursday.
     let thursday = days - days_since_monday(days) + 3;
     let day_of_year = |days: i64| days - days_of(date(days).0, 1, 1) + 1;
@@ -166,21 +167,21 @@ fn first_of_month(number: i64) -> Option<Timestamp> {
 /// Year, month and day, by Hinnant's method: years begin in March, so that the leap day is their last.
 fn date(days: i64) -> (i64, i64, i64) {
     let days = days + DAYS_BEFORE_1970;
-    let (era, day_of_era) = (days.div_euclid(ERA_DAYS), days.rem_euclid(ERA_DAYS));
+    let era = days.div_euclid(ERA_DAYS);
+    let day_of_era = days.rem_euclid(ERA_DAYS);
     let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
     let since_march = (5 * day_of_year + 2) / 153;
-    let (month, day) = (
-        (since_march + 2) % 12 + 1,
-        day_of_year - (153 * since_march + 2) / 5 + 1,
-    );
+    let month = (since_march + 2) % 12 + 1;
+    let day = day_of_year - (153 * since_march + 2) / 5 + 1;
     (400 * era + year + i64::from(month <= 2), month, day)
 }
 
 /// The inverse of [`date`].
 fn days_of(year: i64, month: i64, day: i64) -> i64 {
     let year = year - i64::from(month <= 2);
-    let (era, year) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let year = year.rem_euclid(400);
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     era * ERA_DAYS + 365 * year + year / 4 - year / 100 + day_of_year - DAYS_BEFORE_1970
 }

@@ -88,12 +88,15 @@ fn logic<'a>(function: Function, mut values: impl Iterator<Item = Cow<'a, Value>
             short_circuit(true, values.map(|right| equal(&first, &right)))
         }
         F::Between => {
-            let (value, low, high) = (values.next()?, values.next()?, values.next()?);
+            let value = values.next()?;
+            let low = values.next()?;
+            let high = values.next()?;
             let bounds = [order(&low, &value), order(&value, &high)];
             short_circuit(false, bounds.into_iter().map(|order| order.map(Ordering::is_le)))
         }
         _ => {
-            let (left, right) = (values.next()?, values.next()?);
+            let left = values.next()?;
+            let right = values.next()?;
             Some(equal(&left, &right).map_or(left.is_null() != right.is_null(), |equal| !equal))
         }
     }

@@ -79,7 +79,8 @@ impl Float32Features {
                 | Aggregation::TimeSinceFirst
                 | Aggregation::DistinctCount => continue,
             };
-            let (name, position) = (aggregate.name(), view.stored().column_position(&aggregate.column));
+            let name = aggregate.name();
+            let position = view.stored().column_position(&aggregate.column);
             if is_selected(&name) && position.is_some_and(|position| view.holds_float32(position)) {
                 features.insert(selection.name_of(&name));
             }

@@ -31,7 +31,8 @@ pub(super) const fn widened(data_type: DataType) -> DataType {
 pub(super) fn resolve(function: Function, actual: &[Type]) -> Option<Signature> {
     use Function as F;
     let fixed = |parameters: &[DataType], result| exactly(actual, parameters, result);
-    let (count, common) = (actual.len(), common(actual.iter()));
+    let count = actual.len();
+    let common = common(actual.iter());
     let uniform = |result: Type| {
         let parameters = vec![common?; count];
         Some(Signature { parameters, result })

@@ -86,7 +86,9 @@ pub(super) fn position(text: &str, part: &str) -> usize {
 pub(super) fn like(text: &str, pattern: &str) -> Option<bool> {
     let (text, pattern) = characters(text, pattern)?;
     // Where to continue after a mismatch: the last `%` absorbs one more character.
-    let (mut at, mut next, mut retry) = (0, 0, None);
+    let mut at = 0;
+    let mut next = 0;
+    let mut retry = None;
     while at < text.len() {
         match (pattern.get(next), retry) {
             (Some('%'), _) => (next, retry) = (next + 1, Some((at + 1, next + 1))),
@@ -116,6 +118,7 @@ pub(super) fn levenshtein(one: &str, other: &str) -> Option<usize> {
 }
 
 fn characters(one: &str, other: &str) -> Option<(Vec<char>, Vec<char>)> {
-    let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
+    let one: Vec<char> = one.chars().collect();
+    let other: Vec<char> = other.chars().collect();
     (one.len().saturating_mul(other.len()) <= COMPARISONS_MAX).then_some((one, other))
 }

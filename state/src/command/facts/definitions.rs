@@ -58,7 +58,8 @@ pub(super) fn model(name: &str) -> Facts<'_> {
 #[rustfmt::skip]
 pub(super) fn version<'a>(model: &'a str, spec: &'a VersionSpec) -> Facts<'a> {
     let VersionSpec { artifacts, .. } = spec;
-    let (definition, flows) = (references::version(model, spec), flow::of_version(model, spec));
+    let definition = references::version(model, spec);
+    let flows = flow::of_version(model, spec);
     let stores = Object { name: model, definition, flows, files: artifacts.iter().collect() };
     facts(spec.required_version(), write("create version").on(ObjectKind::Model, model), stores)
 }
@@ -85,7 +86,8 @@ pub(super) fn monitor(monitor: &Monitor) -> Facts<'_> {
 pub(super) fn dataset(manifest: &DatasetManifest) -> Facts<'_> {
     let DatasetManifest { spec, service_revision, .. } = manifest;
     let DatasetSpec { name, .. } = spec;
-    let (definition, flows) = (references::dataset(spec), Flow::of_dataset(spec, *service_revision));
+    let definition = references::dataset(spec);
+    let flows = Flow::of_dataset(spec, *service_revision);
     let stores = Object { name, definition, flows, files: dataset_files(manifest) };
     facts(manifest.required_version(), write("register dataset").on(ObjectKind::Dataset, name), stores)
 }

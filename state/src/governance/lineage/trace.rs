@@ -93,7 +93,9 @@ impl<'a> Trace<'a> {
     /// Traces a name through an object's services, and matches it by name if they may not be all that defined it.
     fn derived(&mut self, provenance: &Provenance, name: &str, holder: Holder) {
         let spines = (holder != Holder::Response).then_some(&provenance.spines);
-        let (mut is_defined, mut is_key, mut is_lost) = (false, false, provenance.is_unknown);
+        let mut is_defined = false;
+        let mut is_key = false;
+        let mut is_lost = provenance.is_unknown;
         for (service, revision) in &provenance.services {
             let definitions = self.catalog.definitions(service, *revision);
             // A revision is deleted with any of its views.
@@ -140,7 +142,8 @@ impl<'a> Trace<'a> {
         let Some(first) = computed(name) else {
             return self.input(service, name, spines);
         };
-        let (mut pending, mut seen) = (vec![first], BTreeSet::new());
+        let mut pending = vec![first];
+        let mut seen = BTreeSet::new();
         while let Some(position) = pending.pop() {
             for input in service.transformations[position].expression.features() {
                 if !seen.insert(input) {

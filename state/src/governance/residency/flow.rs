@@ -26,7 +26,8 @@ impl Flow {
         match record {
             // Each view of a stream receives the events of the others.
             Record::View(view) => {
-                let (own, stream) = (Kind::View.named(&view.definition.name), &view.definition.stream);
+                let own = Kind::View.named(&view.definition.name);
+                let stream = &view.definition.stream;
                 let stream = stream.iter().map(|stream| Kind::View.named(stream));
                 stream.flat_map(|stream| Self::between(&stream, &own)).collect()
             }
@@ -59,7 +60,8 @@ impl Flow {
         if let Some(build) = &spec.build {
             return Self::of_dataset(&build.spec, build.pinned.service_revision);
         }
-        let (job, model) = (Kind::Job.named(id), Kind::Model.named(&spec.model));
+        let job = Kind::Job.named(id);
+        let model = Kind::Model.named(&spec.model);
         let mut inputs = vec![Kind::Dataset.named(&spec.dataset)];
         let Some(batch) = &spec.batch else {
             return through(&job, inputs, vec![model]);

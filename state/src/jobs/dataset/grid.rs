@@ -137,7 +137,9 @@ impl GridSpine {
     /// # Errors
     /// The invalid field and the reason.
     pub fn validate(&self) -> Result<(), (&'static str, String)> {
-        let (period, every, delay) = (self.period_micros, self.every_micros, self.delay_micros);
+        let period = self.period_micros;
+        let every = self.every_micros;
+        let delay = self.delay_micros;
         if !(SECOND..=PERIOD_MICROS_MAX).contains(&period) {
             return Err(("period", format!("{period}us is not between 1s and 366d")));
         }
@@ -210,7 +212,8 @@ impl GridSpine {
     pub fn set_range(&mut self, (from, until): (Timestamp, Timestamp)) {
         let step = self.every_micros;
         let phase = self.from.micros().rem_euclid(step) - from.micros().rem_euclid(step);
-        (self.from, self.until) = (from.plus_micros(phase.rem_euclid(step)), until);
+        self.from = from.plus_micros(phase.rem_euclid(step));
+        self.until = until;
     }
 
     fn origins_before(&self, end: Timestamp) -> u64 {

@@ -68,14 +68,16 @@ fn check_reference(reference: DriftReference, window_micros: i64) -> Result<(), 
         DriftReference::Period { from, until } => {
             let last = until.floor_to(window_micros);
             ensure(from <= last.plus_micros(-window_micros), "reference", || {
-                let (from, until) = (from.micros(), until.micros());
+                let from = from.micros();
+                let until = until.micros();
                 format!(
                     "the period from {from}us until {until}us does not contain a whole window of {window}"
                 )
             })
         }
         DriftReference::Previous { offset_micros } => {
-            let (offset, windows) = (format_time_span(offset_micros), offset_micros / window_micros);
+            let offset = format_time_span(offset_micros);
+            let windows = offset_micros / window_micros;
             ensure(
                 windows > 0 && offset_micros % window_micros == 0,
                 "reference.previous",

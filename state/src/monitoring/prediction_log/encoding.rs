@@ -130,7 +130,8 @@ fn read_columns(
 }
 
 fn read_values(input: &mut &[u8], count: usize) -> Result<Vec<Value>, MalformedBlock> {
-    let (column, mut values) = (Column::read(input, count)?, Vec::with_capacity(count));
+    let column = Column::read(input, count)?;
+    let mut values = Vec::with_capacity(count);
     for row in 0..count {
         column.get(row, |value| values.push(value))?;
     }

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn split_gives_a_slot_to_the_child_and_remembers_the_parent() {
-        let (parent, child) = (GroupId::new(1), GroupId::new(2));
+        let parent = GroupId::new(1);
+        let child = GroupId::new(2);
         let (_, shard) = Shard::ALL.halves().unwrap();
         let cut = Cut {
             parent,

@@ -89,7 +89,8 @@ impl ServedRows {
     pub fn gather(parts: Vec<(GroupId, Self)>) -> Option<(Self, Vec<GroupId>)> {
         let (_, first) = parts.first()?;
         let mut merged = Self::empty_like(first.version.clone(), &first.keys, &first.features);
-        let (mut order, mut sources) = (Vec::new(), Vec::new());
+        let mut order = Vec::new();
+        let mut sources = Vec::new();
         for (source, (group, mut rows)) in parts.into_iter().enumerate() {
             if !rows.has_columns_of(&merged) {
                 return None;

@@ -134,7 +134,8 @@ mod tests {
     fn items_of_a_sampled_request_are_in_the_sample() {
         let sample = sample(0.3, true);
         for number in 0..200 {
-            let (plain, nested) = (format!("r{number}"), format!("web/{number}"));
+            let plain = format!("r{number}");
+            let nested = format!("web/{number}");
             assert_eq!(sample.may_contain(&format!("{plain}/7")), sample.keeps(&plain));
             assert!(!sample.keeps(&nested) || sample.may_contain(&format!("{nested}/books/7")));
         }

@@ -148,7 +148,8 @@ pub fn experiments_with_runs(view: &dyn StateReader, kind: RunKind) -> Result<Ve
     let mut found: Vec<u64> = Vec::new();
     loop {
         // One seek per experiment, however many runs it has.
-        let (next, count) = (found.last().map_or(0, |last| last + 1), found.len());
+        let next = found.last().map_or(0, |last| last + 1);
+        let count = found.len();
         let from = Key::RunIndex(
             kind,
             next,

@@ -30,13 +30,15 @@ const TIMESTAMP: u8 = DataType::Timestamp.tag();
 
 /// Appends `values` to `out`, and returns their [`Value::content_bytes`]. The reader must know how many there are.
 pub fn write<'a>(values: impl Iterator<Item = &'a Value>, out: &mut Vec<u8>) -> usize {
-    let (mut dictionary, mut content_bytes) = (DictionaryWriter::default(), 0);
+    let mut dictionary = DictionaryWriter::default();
+    let mut content_bytes = 0;
     let mut entry = |bytes: &'a [u8]| {
         content_bytes += bytes.len();
         dictionary.index(bytes)
     };
     let count = values.size_hint().0;
-    let (mut tags, mut payloads) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let mut tags = Vec::with_capacity(count);
+    let mut payloads = Vec::with_capacity(count);
     for value in values {
         let (tag, payload) = match value {
             Value::Int64(number) => (INT64, *number),
@@ -135,7 +137,8 @@ impl<'a> Column<'a> {
     #[inline]
     pub fn read(input: &mut &'a [u8], count: usize) -> Result<Self, MalformedBlock> {
         let scale = packing::read_count(input, usize::from(UNSCALED))?;
-        let (tags, payloads) = (Integers::read(input, count)?, Integers::read(input, count)?);
+        let tags = Integers::read(input, count)?;
+        let payloads = Integers::read(input, count)?;
         let dictionary = match packing::read_count(input, count)? {
             0 => None,
             entries => {
@@ -207,10 +210,8 @@ impl<'a> Column<'a> {
         let first = (0..count)
             .map(|index| self.tags.get(index))
             .find(|tag| *tag != i64::from(NULL));
-        let (start, mut assumed) = (
-            out.len(),
-            first.and_then(|tag| u8::try_from(tag).ok()).unwrap_or(NULL),
-        );
+        let start = out.len();
+        let mut assumed = first.and_then(|tag| u8::try_from(tag).ok()).unwrap_or(NULL);
         match (assumed, self.power) {
             (INT64, _) => self.payloads.append(count, |it| it as f64, out),
             (BOOL, _) => self.payloads.append(count, |it| f64::from(it != 0), out),
@@ -304,7 +305,8 @@ mod tests {
         ];
         for _ in 0..cases.len() {
             cases.rotate_left(1);
-            let (mut bytes, mut numbers) = (Vec::new(), vec![7.0]);
+            let mut bytes = Vec::new();
+            let mut numbers = vec![7.0];
             write(cases.iter().map(|(value, _)| value), &mut bytes);
             let column = Column::read(&mut bytes.as_slice(), cases.len()).unwrap();
             let items = cases.iter().map(|(value, _)| value).enumerate();

@@ -62,7 +62,8 @@ mod tests {
     proptest! {
         #[test]
         fn values_are_numbered_by_their_first_use(values in prop::collection::vec(prop::collection::vec(0..2_u8, 0..10), 0..200)) {
-            let (mut dictionary, mut distinct) = (DictionaryWriter::default(), Vec::<Vec<u8>>::new());
+            let mut dictionary = DictionaryWriter::default();
+            let mut distinct = Vec::<Vec<u8>>::new();
             for value in &values {
                 if !distinct.contains(value) {
                     distinct.push(value.clone());

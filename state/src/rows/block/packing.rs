@@ -28,7 +28,8 @@ pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
     let mut step = largest;
     let mut rest = offsets();
     while step > 1 {
-        let (divisor, quotient_max) = (ExactDivisor::new(step), u64::MAX / step);
+        let divisor = ExactDivisor::new(step);
+        let quotient_max = u64::MAX / step;
         let Some(offset) = rest.find(|offset| divisor.divide(*offset) > quotient_max) else {
             break;
         };
@@ -80,7 +81,8 @@ impl ExactDivisor {
 
 #[inline]
 fn write_bits(numbers: impl Iterator<Item = u64>, width: u32, out: &mut Vec<u8>) {
-    let (mut word, mut bits) = (0_u64, 0);
+    let mut word = 0_u64;
+    let mut bits = 0;
     for number in numbers {
         word |= number << bits;
         bits += width;
@@ -221,7 +223,8 @@ mod tests {
             let offsets = numbers.iter().map(|number| number.abs_diff(packed.base));
             prop_assert_eq!(packed.step, offsets.fold(0, gcd));
             for padding in [0, 8] {
-                let (padded, mut all) = ([bytes.clone(), vec![0xff; padding]].concat(), Vec::new());
+                let padded = [bytes.clone(), vec![0xff; padding]].concat();
+                let mut all = Vec::new();
                 Integers::read(&mut padded.as_slice(), numbers.len()).unwrap().append(numbers.len(), |it| it, &mut all);
                 prop_assert_eq!(&all, &numbers);
             }

@@ -73,7 +73,9 @@ proptest! {
 
     #[test]
     fn visit_starts_at_a_version_and_reads_only_requested_columns(rows in rows(), at in any::<prop::sample::Index>()) {
-        let (block, at, mut visited) = (Block::new(&rows), at.index(rows.len()), Vec::new());
+        let block = Block::new(&rows);
+        let at = at.index(rows.len());
+        let mut visited = Vec::new();
         let selection = (Columns::Only(&[3, usize::MAX, 1]), &mut Row::default());
         let flow = BlockReader::new(&block.0).unwrap().visit(rows[at].version(), selection, &mut |row| {
             visited.insert(0, row.clone());

@@ -81,7 +81,8 @@ impl<'a> ColumnarReader<'a> {
         through: Option<u64>,
         capacity: usize,
     ) -> Result<Option<Self>, Fault> {
-        let (mut inputs, mut outputs) = (Vec::<Input<'a>>::new(), Vec::new());
+        let mut inputs = Vec::<Input<'a>>::new();
+        let mut outputs = Vec::new();
         for requested in &plan.requested {
             let Some((kernel, source, window)) = requested.as_ref().and_then(|it| {
                 Some((
@@ -195,15 +196,20 @@ impl<'a> ColumnarReader<'a> {
 
     /// Decodes the rows that the read times need. Returns whether they are within the limits.
     fn load(&mut self, entity: &EntityKey, first: AsOf, needs_current: bool) -> Result<bool, Fault> {
-        let (plan, series, visibility) = (self.plan, &mut self.series, RowVisibility::new(first));
+        let plan = self.plan;
+        let series = &mut self.series;
+        let visibility = RowVisibility::new(first);
         let tails = plan
             .windows
             .iter()
             .map(|window| window.span(first.read_time.at()).tail);
         let start = tails.fold(first.read_time.newest().plus_micros(1), Ord::min);
-        let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
+        let scope = (entity, plan.installed.id);
+        let columns = Columns::Only(&plan.columns);
         let width = plan.columns.last().map_or(0, |last| last.saturating_add(1));
-        let (reads, inputs, mut fits) = (self.membership.times().len(), self.inputs.len(), true);
+        let reads = self.membership.times().len();
+        let inputs = self.inputs.len();
+        let mut fits = true;
         series.clear();
         self.view
             .history_entries(scope, self.membership.newest(), columns, &mut |entry| {
@@ -255,7 +261,8 @@ impl Kernel {
 
     /// Appends the value at each read time to `out`.
     fn run(self, window: &mut Membership, input: &Input<'_>, event_times: &[i64], out: &mut Vec<f64>) {
-        let (numbers, start) = (input.numbers.as_slice(), out.len());
+        let numbers = input.numbers.as_slice();
+        let start = out.len();
         let format = || input.format.expect("a summed input has a format");
         let number = |row: usize, _: i64| numbers[row];
         let age = |row: usize, at: i64| at.saturating_sub(event_times[row]) as f64 / SECOND as f64;

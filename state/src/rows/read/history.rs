@@ -165,7 +165,8 @@ fn scan_history(
     visit: VisitRow<'_>,
     visit_block: Option<VisitBlock<'_>>,
 ) -> Result<(), Fault> {
-    let (installed, visibility) = (scan.installed, RowVisibility::new(scan.as_of));
+    let installed = scan.installed;
+    let visibility = RowVisibility::new(scan.as_of);
     let has_versions = !installed.definition.event_key.is_empty() || installed.schema_version > 1;
     let mut replaced = ReplacedCursor::new(view, installed);
     replaced.seek(from);
@@ -177,10 +178,8 @@ fn scan_history(
             ControlFlow::Continue(())
         }
     };
-    let (start, mut buffer) = (
-        Key::History(from.0.clone(), installed.id, Reverse(from.1)),
-        Row::default(),
-    );
+    let start = Key::History(from.0.clone(), installed.id, Reverse(from.1));
+    let mut buffer = Row::default();
     let last = RowVersion::newest_at(scan.times.end.plus_micros(-1));
     let mut selected = Vec::new();
     history::scan(view, &start, &mut |(entity, id, oldest), entry| {
@@ -359,7 +358,9 @@ impl<'a> ReplacedCursor<'a> {
         let Some(from) = self.next.take() else {
             return Ok(());
         };
-        let (found, next, view_id) = (&mut self.buffer, &mut self.next, self.installed.id);
+        let found = &mut self.buffer;
+        let next = &mut self.next;
+        let view_id = self.installed.id;
         let full = found.len() + CHUNK_ROWS;
         self.view.scan_borrowed(&from, &mut |key, record| {
             let (Key::Replaced(entity, key_view, _), Record::Row(row)) = (key, record) else {

@@ -145,7 +145,8 @@ impl<'a> KeptValues<'a> {
         from: RowVersion,
         as_of: AsOf,
     ) -> Result<(), Fault> {
-        let (read_time, mut open) = (as_of.read_time, Vec::new());
+        let read_time = as_of.read_time;
+        let mut open = Vec::new();
         for position in columns.positions() {
             if self
                 .lookups
@@ -172,7 +173,8 @@ impl<'a> KeptValues<'a> {
         if open.is_empty() {
             return Ok(());
         }
-        let (scope, lookups) = ((entity, self.installed), &mut self.lookups);
+        let scope = (entity, self.installed);
+        let lookups = &mut self.lookups;
         let history = History::new(self.view, scope, self.through, Columns::Only(self.columns));
         history.visit(from.event_time, AsOf::EVERYTHING.read_time, &mut |row| {
             let version = row.version();

@@ -75,10 +75,8 @@ impl<'a> Sweep<'a> {
         if let Some(ReadTime::Late(..)) = read_times.last() {
             return Ok(None);
         }
-        let (windows, as_of) = (
-            Windows::new(view, entity, plan, through),
-            AsOf { read_time, through },
-        );
+        let windows = Windows::new(view, entity, plan, through);
+        let as_of = AsOf { read_time, through };
         if !windows
             .history
             .sees_all_replacements(&RowVisibility::new(as_of))?
@@ -108,20 +106,20 @@ impl<'a> Sweep<'a> {
         entity: &EntityKey,
         as_of: AsOf,
     ) -> Result<Scanned, Fault> {
-        let (plan, first, last) = (
-            self.plan,
-            as_of.read_time,
-            self.read_times[self.read_times.len() - 1],
-        );
+        let plan = self.plan;
+        let first = as_of.read_time;
+        let last = self.read_times[self.read_times.len() - 1];
         let starts = plan.windows.iter().map(|window| window.span(first.at()).tail);
         let start = starts.min().unwrap_or(Timestamp::MAX);
         let mut later_budget = ROWS_PER_TILE_READ * self.read_times.len();
         let mut earlier_budget = ROWS_PER_TILE_READ * (1 + self.earlier_starts_max());
-        let (mut bytes, mut outcome) = (0, Scanned::Everything);
+        let mut bytes = 0;
+        let mut outcome = Scanned::Everything;
         let width = plan.columns.last().map_or(0, |last| last.saturating_add(1));
         let mut spare = plan.spare_values.take();
         self.rows.reserve(2 * self.read_times.len() + 16);
-        let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
+        let scope = (entity, plan.installed.id);
+        let columns = Columns::Only(&plan.columns);
         view.history(scope, last.newest(), columns, &mut |row| {
             let (budget, exceeded) = if row.event_time > first.newest() {
                 (&mut later_budget, Scanned::TooManyRows)
@@ -152,10 +150,8 @@ impl<'a> Sweep<'a> {
 
     /// An upper bound for the number of distinct window starts before the first read time.
     fn earlier_starts_max(&self) -> usize {
-        let (first, last) = (
-            self.read_times[0].at(),
-            self.read_times[self.read_times.len() - 1].at(),
-        );
+        let first = self.read_times[0].at();
+        let last = self.read_times[self.read_times.len() - 1].at();
         let starts = self.plan.windows.iter().map(|window| {
             let steps = last
                 .micros()
@@ -172,8 +168,10 @@ impl<'a> Sweep<'a> {
     /// Replaces the rows that the first read time sees with sums. Returns `false` if they cannot be: there are too many sums or
     /// late rows, a window has an offset, or the row that is current at the first read time was not reached.
     fn sum_earlier_rows(&mut self, windows: &Windows<'_>) -> Result<bool, Fault> {
-        let (first, last) = (self.read_times[0], self.read_times[self.read_times.len() - 1]);
-        let (end, plan) = (first.newest().plus_micros(1), self.plan);
+        let first = self.read_times[0];
+        let last = self.read_times[self.read_times.len() - 1];
+        let end = first.newest().plus_micros(1);
+        let plan = self.plan;
         if plan.windows.iter().any(|window| window.offset_micros > 0) {
             return Ok(false);
         }
@@ -217,7 +215,9 @@ impl<'a> Sweep<'a> {
     pub fn visit(&self, visit: SweepVisitor<'_>) -> Result<(), Fault> {
         let mut queues: Vec<Queue<'a>> = self.plan.windows.iter().copied().map(Queue::new).collect();
         let mut arrivals = self.arrivals().into_iter().peekable();
-        let (mut newest, mut end, mut values) = (self.newest_earlier.as_ref(), 0, Vec::new());
+        let mut newest = self.newest_earlier.as_ref();
+        let mut end = 0;
+        let mut values = Vec::new();
         for (index, read_time) in self.read_times.iter().enumerate() {
             while let Some(arrived) = arrivals.next_if(|row| read_time.sees(&self.rows[*row])) {
                 let row = &self.rows[arrived];

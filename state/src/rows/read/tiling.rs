@@ -82,12 +82,14 @@ impl Tiling {
         segments: &[Segment],
         use_tile: UseTile<'_>,
     ) -> Result<Vec<Segment>, Fault> {
-        let (mut pending, mut untiled) = (segments.to_vec(), Vec::new());
+        let mut pending = segments.to_vec();
+        let mut untiled = Vec::new();
         for hop in self.hops() {
             let (whole, edges) = split_by_width(&pending, hop.micros());
             pending = edges;
             for scan in scans(&whole, SKIPPED_TILES_MAX * hop.micros()) {
-                let (mut remaining, mut reached) = (scan, scan[0].from);
+                let mut remaining = scan;
+                let mut reached = scan[0].from;
                 let range = scan[0].from..scan[scan.len() - 1].until;
                 view.tiles((entity, id, hop), range, &mut |from, tile| {
                     while let [passed, rest @ ..] = remaining
@@ -126,7 +128,8 @@ impl Tiling {
 
 /// The part of a segment between two times, unless it is empty.
 fn clip(segment: &Segment, from: Timestamp, until: Timestamp) -> Option<Segment> {
-    let (from, until) = (segment.from.max(from), segment.until.min(until));
+    let from = segment.from.max(from);
+    let until = segment.until.min(until);
     (from < until).then_some(Segment {
         from,
         until,
@@ -136,7 +139,8 @@ fn clip(segment: &Segment, from: Timestamp, until: Timestamp) -> Option<Segment>
 
 /// Splits segments into ranges covered by whole tiles of this width, and the remaining edges.
 fn split_by_width(segments: &[Segment], width: i64) -> (Vec<Segment>, Vec<Segment>) {
-    let (mut whole, mut edges) = (Vec::new(), Vec::new());
+    let mut whole = Vec::new();
+    let mut edges = Vec::new();
     for segment in segments {
         let from = segment.from.plus_micros(width - 1).floor_to(width);
         match clip(segment, from, segment.until.floor_to(width)) {

@@ -102,11 +102,9 @@ impl<'a> Windows<'a> {
 
     /// The plan's aggregate values at the read time of `cover`, which must come from the same plan.
     pub fn at(&mut self, cover: &Cover) -> Result<Vec<Value>, Fault> {
-        let (plan, scope, count) = (
-            self.plan,
-            (self.entity, self.plan.installed.id),
-            cover.starts.len(),
-        );
+        let plan = self.plan;
+        let scope = (self.entity, self.plan.installed.id);
+        let count = cover.starts.len();
         let use_cache = self.shares_sums(cover)?;
         let shared = if use_cache { self.view.window_sums(scope)? } else { None };
         self.newest = None;
@@ -134,7 +132,8 @@ impl<'a> Windows<'a> {
 
     /// Whether this read can share cached sums: it has a single read time and sees only current rows.
     fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
-        let (read_time, through) = (cover.read_time, self.history.through);
+        let read_time = cover.read_time;
+        let through = self.history.through;
         let is_online = through.is_none()
             && matches!(read_time, ReadTime::Before(_) | ReadTime::Late(..))
             && self.uses_shared_cache;
@@ -147,8 +146,10 @@ impl<'a> Windows<'a> {
         // A row older than all windows may already have expired from history.
         let older = cover.starts[0]..cover.head_from;
         let is_older = |row: &Row| older.contains(&row.event_time) && cover.read_time.sees(row);
-        let (entity, columns) = (self.entity, Columns::Only(&self.plan.columns));
-        let (newest, mut is_empty) = (&mut self.newest, false);
+        let entity = self.entity;
+        let columns = Columns::Only(&self.plan.columns);
+        let newest = &mut self.newest;
+        let mut is_empty = false;
         self.view
             .newest_rows((&[entity], self.plan.installed.id), columns, &mut |_, row| {
                 is_empty = row.is_none_or(is_older);
@@ -197,15 +198,18 @@ impl<'a> Windows<'a> {
             (true, true) => DAY_ROWS_MAX,
             (true, false) => UNCONVERTED_ROWS_MAX,
         };
-        let (layout, newest) = (&self.plan.layout, &mut self.newest);
-        let (mut day, mut rows) = (Timestamp::MAX, 0);
+        let layout = &self.plan.layout;
+        let newest = &mut self.newest;
+        let mut day = Timestamp::MAX;
+        let mut rows = 0;
         let has_all_rows = self.history.visit(read_time.newest(), read_time, &mut |row| {
             newest.get_or_insert_with(|| row.clone());
             let Some(part) = Segment::part_at(&mut segments, row.event_time) else {
                 return ControlFlow::Break(());
             };
             if is_columnar && row.event_time < day {
-                (day, rows) = (row.event_time.floor_to(DAY), 0);
+                day = row.event_time.floor_to(DAY);
+                rows = 0;
             }
             rows += 1;
             if rows > rows_max {
@@ -224,7 +228,8 @@ impl<'a> Windows<'a> {
         segments: &[Segment],
         parts: &mut [Tile],
     ) -> Result<(Vec<Segment>, bool), Fault> {
-        let (scope, mut all_valid) = ((self.entity, self.plan.installed.id), true);
+        let scope = (self.entity, self.plan.installed.id);
+        let mut all_valid = true;
         let untiled = self
             .plan
             .tiling

@@ -57,7 +57,8 @@ pub fn tombstone_hash(
 /// The same event's tombstone in the stream with this name. Streams that share an entity can use one ID for different events. The
 /// name has its own bytes of the hash, so that a restore under another name can copy tombstones without knowing their IDs.
 pub fn for_stream(tombstone: Digest, stream: &str) -> Digest {
-    let (mut bytes, name) = (*tombstone.as_bytes(), Digest::of(local_name(stream).as_bytes()));
+    let mut bytes = *tombstone.as_bytes();
+    let name = Digest::of(local_name(stream).as_bytes());
     bytes[PREFIX.len()..HEADER_BYTES].copy_from_slice(&name.as_bytes()[..8]);
     Digest::new(bytes)
 }
@@ -120,7 +121,8 @@ impl StreamWrite<'_> {
             list.newest
         };
         let scope = scope_of(self.stream);
-        let (mut keys, mut candidates) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut candidates = Vec::new();
         for &(ordinal, row) in &self.rows {
             if lacks_key(row) || Some(row.event_time) <= newest {
                 let hash =

@@ -72,7 +72,8 @@ impl ListFile {
         let (events, entities): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|(hash, _)| is_tombstone(hash));
         let encode = |part: &[(Digest, Suppression)]| {
-            let (keys, entries) = (keys.clone(), part.iter().copied().collect());
+            let keys = keys.clone();
+            let entries = part.iter().copied().collect();
             Self { keys, entries }.encode()
         };
         std::iter::once(entities.as_slice())

@@ -261,10 +261,8 @@ impl<'a> Layout<'a> {
 
     /// The oldest or newest value, or its age at `at`; `None` for an empty window.
     fn one_value(&self, aggregate: &Aggregate, index: usize, merged: &Tile, at: Timestamp) -> Option<Value> {
-        let (source, (rank, value)) = (
-            &self.recent[index],
-            merged.details.lists.recent.get(index)?.newest()?,
-        );
+        let source = &self.recent[index];
+        let (rank, value) = merged.details.lists.recent.get(index)?.newest()?;
         if aggregate.function == Function::First {
             return Some(value.clone().read_as(source.element?.data_type()));
         }
@@ -274,8 +272,10 @@ impl<'a> Layout<'a> {
 
     /// The list that an aggregate yields; `None` if the window has more values than are kept.
     fn list(&self, aggregate: &Aggregate, index: usize, merged: &Tile) -> Option<Value> {
-        let (lists, count) = (&merged.details.lists, usize::from(aggregate.count));
-        let (no_frequent, no_recent) = (Frequent::default(), Recent::default());
+        let lists = &merged.details.lists;
+        let count = usize::from(aggregate.count);
+        let no_frequent = Frequent::default();
+        let no_recent = Recent::default();
         let (source, values) = match aggregate.function {
             Function::TopK => (
                 &self.frequent[index],

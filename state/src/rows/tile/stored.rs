@@ -220,10 +220,12 @@ mod tests {
     proptest! {
         #[test]
         fn packed_tile_merges_like_the_decoded_tile(one in numbers(), other in numbers(), columns in 0usize..4) {
-            let (one, other) = (tile(&one, columns), tile(&other, columns));
+            let one = tile(&one, columns);
+            let other = tile(&other, columns);
             let bytes = postcard::to_extend(&other, Vec::new()).unwrap();
             let packed = PackedTile::new(other.known.unwrap(), &bytes).unwrap();
-            let (mut expected, mut found) = (one.clone(), one);
+            let mut expected = one.clone();
+            let mut found = one;
             expected.merge(&other);
             StoredTile::Packed(packed).add_to(&mut found).unwrap();
             prop_assert_eq!(found, expected);

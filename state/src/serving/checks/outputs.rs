@@ -16,7 +16,8 @@ pub(super) fn check(spec: &Deployment) -> Result<(), Rejection> {
     check_limit(outputs.len(), OUTPUTS_MAX, "outputs of a deployment")?;
     let mut names = BTreeSet::new();
     for (position, output) in outputs.iter().enumerate() {
-        let (field, name) = (format!("outputs[{position}]"), output.name());
+        let field = format!("outputs[{position}]");
+        let name = output.name();
         check_name(&format!("{field}.name"), name)?;
         ensure(!RESERVED_NAMES.contains(&name), &field, || {
             format!("`{name}` is the name of another column of predictions; rename the output")

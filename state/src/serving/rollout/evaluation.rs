@@ -94,7 +94,8 @@ fn evaluate_loading(current: &ActiveRollout, evidence: &Evidence, now: Timestamp
 /// Describes the exceeded limit on errors, difference or latency, if any. Sums only grow, so this fails early if a limit would be
 /// exceeded even with perfect results up to the minimum request count.
 fn exceeded(limits: &Limits, evidence: &Evidence) -> Option<String> {
-    let (requests, rows) = (evidence.asked, evidence.rows);
+    let requests = evidence.asked;
+    let rows = evidence.rows;
     let exceeds = |sum: u128, limit: u64, count: u64| {
         sum > u128::from(limit) * u128::from(count.max(limits.requests_min))
     };

@@ -43,7 +43,8 @@ impl Fragments {
 
     /// The fragments to send, in the order of their groups. None remain once every row has a response.
     pub fn remaining(&self, table: &SlotTable) -> Vec<Fragment> {
-        let (mut by_group, mut open) = (BTreeMap::<GroupId, Vec<usize>>::new(), BTreeSet::new());
+        let mut by_group = BTreeMap::<GroupId, Vec<usize>>::new();
+        let mut open = BTreeSet::new();
         for (row, slot) in self.slots.iter().enumerate() {
             let group = table.descend(self.root, *slot);
             by_group.entry(group).or_default().push(row);

@@ -56,7 +56,8 @@ impl SlotTable {
 
     /// A group and all its descendants, each after its parent.
     pub fn family(&self, group: GroupId) -> Vec<GroupId> {
-        let (mut family, mut next) = (vec![group], 0);
+        let mut family = vec![group];
+        let mut next = 0;
         while let Some(group) = family.get(next).copied() {
             family.extend(self.cuts_of(group).iter().map(|cut| cut.child));
             next += 1;

@@ -74,7 +74,8 @@ impl List {
     }
 
     pub fn values(&self) -> impl Iterator<Item = Value> + '_ {
-        let (tag, mut rest) = (self.element().0, self.0.get(1..).unwrap_or_default());
+        let tag = self.element().0;
+        let mut rest = self.0.get(1..).unwrap_or_default();
         std::iter::from_fn(move || read_value(tag, &mut rest))
     }
 }

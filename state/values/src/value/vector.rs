@@ -92,7 +92,8 @@ fn sum(left: &Vector, right: &Vector, term: impl Fn(f64, f64) -> f64) -> f64 {
     let (right, _) = right.0.as_chunks::<NUMBER_BYTES>();
     let number = |bytes: &[u8; NUMBER_BYTES]| f64::from(f32::from_le_bytes(*bytes));
     let mut lanes = [0.0_f64; LANES];
-    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<LANES>(), right.as_chunks::<LANES>());
+    let (left, left_rest) = left.as_chunks::<LANES>();
+    let (right, right_rest) = right.as_chunks::<LANES>();
     // Chunks of a constant length let the compiler use SIMD instructions.
     for (left, right) in left.iter().zip(right) {
         lanes = std::array::from_fn(|lane| lanes[lane] + term(number(&left[lane]), number(&right[lane])));
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn similarity_metrics_match_their_definitions() {
         let vector = |numbers: &[f32]| Vector::new(numbers).unwrap();
-        let (left, right) = (vector(&[3.0, 0.0]), vector(&[3.0, 4.0]));
+        let left = vector(&[3.0, 0.0]);
+        let right = vector(&[3.0, 4.0]);
         assert_eq!(Similarity::DotProduct.compute(&left, &right), 9.0);
         assert_eq!(Similarity::Euclidean.compute(&left, &right), 4.0);
         assert_eq!(Similarity::Cosine.compute(&left, &right), 0.6);

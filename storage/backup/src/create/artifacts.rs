@@ -83,7 +83,8 @@ async fn fetch(
     };
     let write_error = |error: std::io::Error| blobs.write_error(sha256, &error);
     let mut parts = source.download(artifact).await?;
-    let (mut hasher, mut bytes) = (Sha256::new(), 0);
+    let mut hasher = Sha256::new();
+    let mut bytes = 0;
     while let Some(part) = parts.next().await {
         let data = match part {
             Ok(data) => data,

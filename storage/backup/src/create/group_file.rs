@@ -36,7 +36,9 @@ impl<'a> IncomingGroupFile<'a> {
     pub(super) fn write(&mut self, data: &[u8]) -> Result<(), CreateError> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
-        let (blobs, chunks, added) = (self.blobs, &mut self.chunks, &mut self.added);
+        let blobs = self.blobs;
+        let chunks = &mut self.chunks;
+        let added = &mut self.added;
         self.chunker
             .push(data, |chunk| store_chunk(blobs, chunk, &mut *chunks, &mut *added))
     }

@@ -74,7 +74,8 @@ impl BackupWriter<'_> {
         mut copy: Group,
         index: u64,
     ) -> Result<Option<Group>, CreateError> {
-        let (start, end) = ((group, copy.index + 1), LogBound::Index(index));
+        let start = (group, copy.index + 1);
+        let end = LogBound::Index(index);
         let Some(pages) = self.copy_log(source, start, end, &mut BTreeSet::new()).await? else {
             return Ok(None);
         };

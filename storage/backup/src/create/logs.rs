@@ -41,10 +41,8 @@ impl BackupWriter<'_> {
             let mut needed: BTreeSet<u64> = now.groups.iter().copied().collect();
             let mut groups = self.groups.clone();
             for (group, copy) in &mut groups {
-                let (start, end) = (
-                    (*group, copy.index + 1),
-                    LogBound::Time(now.complete_until_micros),
-                );
+                let start = (*group, copy.index + 1);
+                let end = LogBound::Time(now.complete_until_micros);
                 let Some(pages) = self.copy_log(source, start, end, &mut needed).await? else {
                     return Ok(None);
                 };
@@ -73,10 +71,8 @@ impl BackupWriter<'_> {
             // Replaying the parent's log creates a split-off group at its cut.
             let previous = earlier.manifest.groups.get(group).map(|previous| previous.index);
             let last = previous.or_else(|| self.origins.get(group).copied());
-            let (start, end) = (
-                (*group, last.map_or(0, |last| last + 1)),
-                LogBound::Index(copy.index),
-            );
+            let start = (*group, last.map_or(0, |last| last + 1));
+            let end = LogBound::Index(copy.index);
             let Some(pages) = self.copy_log(source, start, end, &mut BTreeSet::new()).await? else {
                 return Ok(false);
             };

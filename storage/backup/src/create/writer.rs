@@ -114,7 +114,8 @@ impl<'a> BackupWriter<'a> {
         let group = request.group;
         let operation = format!("copying group g{group}");
         let mut parts = source.export(request).await?;
-        let (mut files, mut open) = (Vec::new(), None::<IncomingGroupFile<'_>>);
+        let mut files = Vec::new();
+        let mut open = None::<IncomingGroupFile<'_>>;
         loop {
             let part = parts.next().await.transpose();
             let part = part.map_err(|status| CreateError::Interrupted(operation.clone(), status))?;

@@ -36,14 +36,13 @@ impl GroupBatch {
     /// Repeats the staged changes in the child of a copy.
     pub(super) fn mirror(&self, target: Target, batch: &mut WriteBatch) -> Result<(), Error> {
         for Range { start, end } in &self.cleared {
-            let (from, to) = (
-                copy::moved_key(target.0, &start.1),
-                copy::moved_key(target.0, &end.1),
-            );
+            let from = copy::moved_key(target.0, &start.1);
+            let to = copy::moved_key(target.0, &end.1);
             batch.delete_range_cf(family(&self.shared.db, start.0), from, to);
         }
         for ((table, key), staged) in &self.staged {
-            let (key, value) = ((*table, key.as_slice()), staged.value.as_deref());
+            let key = (*table, key.as_slice());
+            let value = staged.value.as_deref();
             copy::mirror(&self.shared, self.group, target, key, value, batch)?;
         }
         Ok(())
@@ -51,7 +50,8 @@ impl GroupBatch {
 
     /// Commits a batch that ends with `cut`, and leaves the group with `state`. Finishes the copy first, if necessary.
     pub(super) fn commit_cut(&self, state: &ShardState, cut: Cut, applied: &[u8]) -> Result<(), Error> {
-        let (shared, parent) = (&*self.shared, self.group);
+        let shared = &*self.shared;
+        let parent = self.group;
         let _turn = shared.copy_locks.acquire(parent);
         let target = (!self.skips_child).then_some((cut.child, cut.shard));
         copy::retarget(shared, parent, self.erasures, target)?;

@@ -29,7 +29,8 @@ pub(in crate::statedb) fn retarget(
     }
     let applied = |(child, _): Target| layout::applied(&shared.db, child, &ReadOptions::default());
     let has_state = wanted.map(applied).transpose()?.flatten().is_some();
-    let (mut gate, mut batch) = (shared.write_gate(), WriteBatch::default());
+    let mut gate = shared.write_gate();
+    let mut batch = WriteBatch::default();
     gate.check(parent, erasures)?;
     discard(shared, &mut gate.splits, parent, &mut batch);
     if let Some(target) = wanted
@@ -77,7 +78,8 @@ pub(in crate::statedb) fn mirror(
     if is_omitted || !shard.inherits(&parsed) {
         return Ok(());
     }
-    let (family, moved) = (family(&shared.db, table), moved_key(child, key));
+    let family = family(&shared.db, table);
+    let moved = moved_key(child, key);
     let Some(value) = value else {
         batch.delete_cf(family, moved);
         return Ok(());

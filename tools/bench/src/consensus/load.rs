@@ -147,10 +147,8 @@ async fn client(
 ) -> Result<Vec<f64>> {
     let mut client = KvClient::new(channel);
     let mut rng = SmallRng::seed_from_u64(seed);
-    let (begin, end) = (
-        started + duration.warm_up,
-        started + duration.warm_up + duration.measured,
-    );
+    let begin = started + duration.warm_up;
+    let end = started + duration.warm_up + duration.measured;
     let mut latencies = Vec::new();
     loop {
         let sent_at = Instant::now();

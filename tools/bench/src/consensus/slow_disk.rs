@@ -36,7 +36,8 @@ pub(crate) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     let outcomes = write(&servers).await;
     let peak = servers.peak_mib();
     servers.stop().await?;
-    let (outcomes, peak) = (outcomes?, peak?);
+    let outcomes = outcomes?;
+    let peak = peak?;
     println!("a slow disk:\n{outcomes}");
     Ok(vec![
         ("slow_disk_acknowledged", outcomes.acknowledged()),

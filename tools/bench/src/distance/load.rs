@@ -141,7 +141,8 @@ pub(super) async fn take_snapshots(cluster: &DemoCluster, groups: u64) -> Result
 /// last.
 pub(super) async fn snapshots(address: &str, done: impl Future<Output = Result<()>>) -> Result<f64> {
     let mut done = std::pin::pin!(done);
-    let (mut first, mut last) = (None, (Instant::now(), 0.0));
+    let mut first = None;
+    let mut last = (Instant::now(), 0.0);
     loop {
         tokio::select! {
             done = &mut done => {

@@ -60,8 +60,8 @@ async fn connect(client: TcpStream, target: String, delay: Duration) {
     if client.set_nodelay(true).and(server.set_nodelay(true)).is_err() {
         return;
     }
-    let ((client_read, client_write), (server_read, server_write)) =
-        (client.into_split(), server.into_split());
+    let (client_read, client_write) = client.into_split();
+    let (server_read, server_write) = server.into_split();
     tokio::select! {
         () = forward(client_read, server_write, delay) => {}
         () = forward(server_read, client_write, delay) => {}

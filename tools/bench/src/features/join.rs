@@ -67,7 +67,9 @@ async fn measure_joins(cluster: &DemoCluster, baselines: &Baselines<'_>) -> Resu
         "at",
         "--spine-file",
     ];
-    let (mut covey, mut polars, mut duckdb) = (f64::MAX, f64::MAX, f64::MAX);
+    let mut covey = f64::MAX;
+    let mut polars = f64::MAX;
+    let mut duckdb = f64::MAX;
     for _ in 0..ROUNDS {
         let build_started = Instant::now();
         command::run_with(&endpoint, &build, &examples).await?;

@@ -274,7 +274,8 @@ impl Writes {
     }
 
     fn add_hash(&mut self, entity: u64, values: &[f64; COLUMNS]) {
-        let (buffer, mut text) = (&mut self.commands, Vec::new());
+        let buffer = &mut self.commands;
+        let mut text = Vec::new();
         append(buffer, format_args!("*{}\r\n", 2 + 2 * COLUMNS));
         bulk(buffer, b"HSET");
         bulk(buffer, format!("entity:{entity}").as_bytes());

@@ -61,7 +61,8 @@ pub(crate) async fn measure(binary: &Path, baseline: &Path, directory: &Path) ->
         start(binary, &directory.join("current"), now).await?,
         start(baseline, &directory.join("baseline"), now).await?,
     ];
-    let (mut results, mut worst) = (Vec::new(), 0.0_f64);
+    let mut results = Vec::new();
+    let mut worst = 0.0_f64;
     for (workload, operation) in WORKLOADS {
         for (entities, clients) in LOADS {
             let name = format!("release_{workload}_{entities}_c{clients}");

@@ -36,7 +36,8 @@ pub(crate) async fn measure(binary: &Path, directory: &Path) -> Result<Vec<(Stri
         }
         Err(status) => return Err(status).context("opening a stream"),
     }
-    let (mut results, mut worst) = (Vec::new(), [0.0_f64; 2]);
+    let mut results = Vec::new();
+    let mut worst = [0.0_f64; 2];
     for clients in [1, SATURATING_CLIENTS] {
         let mut cells: Vec<Cell> = calls.iter().map(|_| Cell::default()).collect();
         for _ in 0..ROUNDS {

@@ -42,7 +42,8 @@ pub(super) fn measure() -> Result<(String, f64)> {
     let type_of = |name: &str| -> Option<DataType> { find(name)?[0].data_type() };
     let mut formulas = Vec::new();
     for expression in EXPRESSIONS {
-        let (name, expression) = (String::new(), expression.to_owned());
+        let name = String::new();
+        let expression = expression.to_owned();
         let transformation = Transformation::try_from(v1::Transformation { name, expression })?;
         let formula = Formula::new(&transformation, &type_of).map_err(|reason| anyhow!(reason))?;
         let inputs: Option<Vec<&[Value]>> = formula.inputs.iter().map(|name| find(name)).collect();

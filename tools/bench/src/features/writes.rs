@@ -69,7 +69,8 @@ async fn measure_redis(redis: &Redis, file: &Path, layout: Layout) -> Result<f64
     for _ in 0..CONNECTIONS {
         clients.push(redis.connect().await?);
     }
-    let (started, file) = (Instant::now(), file.to_owned());
+    let started = Instant::now();
+    let file = file.to_owned();
     let (sender, batches) = mpsc::channel(CONNECTIONS);
     let reader = tokio::task::spawn_blocking(move || read(&file, layout, &sender));
     let batches = Mutex::new(batches);

@@ -75,7 +75,8 @@ async fn measure_logs(fixture: &FlightsFixture) -> Result<Measurements> {
 
 /// Declares copies of the fixture's deployment that log all predictions, and returns their names.
 async fn deploy(fixture: &FlightsFixture) -> Result<Vec<String>> {
-    let (client, name) = (fixture.connection()?, fixture.deployment().to_owned());
+    let client = fixture.connection()?;
+    let name = fixture.deployment().to_owned();
     let listed = client
         .serving()
         .list_deployments(v1::ListDeploymentsRequest { name })
@@ -110,7 +111,8 @@ async fn saturate(fixture: &FlightsFixture, name: &str, until: Instant) -> Resul
 
 /// Repeats each request until it succeeds, so that no logged prediction of a failed request can hide a lost one.
 async fn run_client(fixture: &FlightsFixture, name: &str, client: usize, until: Instant) -> Result<Load> {
-    let (mut load, mut first) = (Load::default(), client * ROWS);
+    let mut load = Load::default();
+    let mut first = client * ROWS;
     while Instant::now() < until {
         let request = v1::PredictRequest {
             deployment: name.to_owned(),
@@ -145,7 +147,8 @@ async fn count_logged(fixture: &FlightsFixture, name: &str) -> Result<u64> {
         .monitoring()
         .export_predictions(request)
         .await?;
-    let (mut chunks, mut rows) = (response.into_inner(), 0);
+    let mut chunks = response.into_inner();
+    let mut rows = 0;
     while let Some(chunk) = chunks.message().await? {
         rows = chunk.rows;
     }

@@ -53,7 +53,8 @@ pub(super) async fn measure(binary: &Path, directory: &Path) -> Result<Vec<(Stri
     let entity = "kind: Entity\nname: merchant\njoin_keys: [{name: id, type: int64}]\n".to_owned();
     let definitions = entity + &WINDOWS.map(Window::definitions).concat();
     let node = SingleNode::start(binary, directory, &definitions).await?;
-    let (mut results, mut worst) = (Vec::new(), 0.0_f64);
+    let mut results = Vec::new();
+    let mut worst = 0.0_f64;
     for window in WINDOWS {
         let mut view = View::fill(node.connect().await?.features(), window).await?;
         for (case, label) in [(Case::Repeated, "repeated"), (Case::AfterWrite, "after_write")] {
@@ -74,11 +75,9 @@ pub(super) async fn measure(binary: &Path, directory: &Path) -> Result<Vec<(Stri
 
 impl Window {
     fn definitions(self) -> String {
-        let (name, length, step) = (
-            self.name,
-            format_time_span(self.length),
-            format_time_span(self.step),
-        );
+        let name = self.name;
+        let length = format_time_span(self.length);
+        let step = format_time_span(self.step);
         let aggregate = |function: &str| {
             format!(
                 "  - {{column: amount, function: {function}, window: {length}, step: {step}, name: amount_{function}}}\n"
@@ -157,7 +156,8 @@ impl View {
             entities: Some(entities.build()),
             ..v1::GetOnlineFeaturesRequest::default()
         };
-        let (sent_at, sent) = (now_micros()?, Instant::now());
+        let sent_at = now_micros()?;
+        let sent = Instant::now();
         let reply = self.client.get_online_features(request).await?.into_inner();
         let latency = sent.elapsed().as_secs_f64() * 1e3;
         let features = reply.features.context("the response has no features")?;

@@ -175,7 +175,8 @@ fn uniform(random: &mut Random) -> f64 {
 /// A standard normal value, by Marsaglia's polar method.
 fn normal(random: &mut Random) -> f64 {
     loop {
-        let (x, y) = (2.0 * uniform(random) - 1.0, 2.0 * uniform(random) - 1.0);
+        let x = 2.0 * uniform(random) - 1.0;
+        let y = 2.0 * uniform(random) - 1.0;
         let square = x * x + y * y;
         if square > 0.0 && square < 1.0 {
             return x * (-2.0 * square.ln() / square).sqrt();

@@ -158,7 +158,9 @@ impl Scenario {
 
     /// The first decision and the labels that it took; `None` if there is none within `labels_max`.
     fn trial(self, seed: u64, labels_max: usize) -> Result<Option<(Outcome, usize)>> {
-        let (mut random, mut rows, mut labels) = (StdRng::seed_from_u64(seed), Rows::default(), FIRST_LOOK);
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut rows = Rows::default();
+        let mut labels = FIRST_LOOK;
         let criterion = self.criterion(Looks::Repeated);
         loop {
             self.draw(&mut rows, labels, &mut random);
@@ -180,7 +182,8 @@ impl Scenario {
     /// The labels that a single paired test needs. No valid test needs fewer positives than it takes to see, with probability
     /// 0.95, a failure on a fraction `limit` of them; this determines the size for models that are nearly the same.
     fn fixed_sample_labels(self) -> Result<usize> {
-        let (mut rows, labels) = (Rows::default(), PILOT_POSITIVES / self.positive_share);
+        let mut rows = Rows::default();
+        let labels = PILOT_POSITIVES / self.positive_share;
         self.draw(&mut rows, labels as usize, &mut StdRng::seed_from_u64(u64::MAX));
         let (candidate, baseline) = rows.samples();
         let error = self
@@ -204,7 +207,8 @@ impl Scenario {
     fn draw(self, rows: &mut Rows, count: usize, random: &mut StdRng) {
         while rows.labels.len() < count {
             let is_positive = random.gen_bool(self.positive_share);
-            let (label, (noise, other_noise)) = (f64::from(u8::from(is_positive)), normal_pair(random));
+            let label = f64::from(u8::from(is_positive));
+            let (noise, other_noise) = normal_pair(random);
             let mean = label * BASELINE_SEPARATION;
             rows.labels.push(label);
             rows.baseline.push(mean + noise);

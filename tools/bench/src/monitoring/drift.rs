@@ -66,7 +66,8 @@ impl Simulation {
         windows: usize,
         mut observe: impl FnMut(&[f64]),
     ) -> Result<Cell> {
-        let (distribution, mut alarms) = (self.scenario.distribution, 0);
+        let distribution = self.scenario.distribution;
+        let mut alarms = 0;
         for _ in 0..windows {
             let values = distribution.draw(shift, rows, &mut self.random);
             observe(&values);
@@ -123,7 +124,8 @@ pub(super) fn is_alarm(report: &DriftReport, distribution: Distribution, shift: 
 
 /// The features and predictions of some rows, given the column that shifts affect. The other columns never change.
 fn complete(scenario: &Scenario, values: &[f64], random: &mut Random) -> Result<(Frame, Vec<f64>)> {
-    let (distribution, rows) = (scenario.distribution, values.len());
+    let distribution = scenario.distribution;
+    let rows = values.len();
     let uniform = Distribution::Uniform.draw(Shift::Unchanged, rows, random);
     let (first, predictions) = if distribution.is_score() {
         (ColumnValues::Float(uniform), values.to_vec())
@@ -148,7 +150,8 @@ fn column_values(distribution: Distribution, values: &[f64]) -> Result<ColumnVal
     if !distribution.is_categorical() {
         return Ok(ColumnValues::Float(values.to_vec()));
     }
-    let (mut names, mut name) = (StringValues::with_capacity(values.len()), String::new());
+    let mut names = StringValues::with_capacity(values.len());
+    let mut name = String::new();
     for value in values {
         name.clear();
         write!(name, "m{}", *value as u32)?;

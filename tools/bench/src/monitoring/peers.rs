@@ -71,7 +71,8 @@ pub(super) fn prepare(scenario: Scenario, seed: u64, rows_max: usize, directory:
         let mut shifts = scenario.material.to_vec();
         shifts.retain(|shift| !matches!(shift, Shift::Missing(_)) && scenario.must_detect(*shift, rows));
         let shifted = shifts.into_iter().map(|shift| (shift, SHIFTED_WINDOWS));
-        let (windows, mut cells) = (format!("{}-{rows}", scenario.name), Vec::new());
+        let windows = format!("{}-{rows}", scenario.name);
+        let mut cells = Vec::new();
         let mut file = File::create(directory.join(&windows))?;
         for (shift, count) in std::iter::once((Shift::Unchanged, UNCHANGED_WINDOWS)).chain(shifted) {
             let mut bytes: Vec<u8> = Vec::new();

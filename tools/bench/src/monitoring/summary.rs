@@ -15,7 +15,9 @@ pub(super) type Measured = (Scenario, Vec<Cell>);
 
 /// The worst scenario's rates, followed by those of each scenario, shift and size.
 pub(super) fn drift(measured: &[Measured]) -> Results {
-    let (mut false_alarms, mut detection, mut detection_min) = (0.0_f64, 1.0_f64, 1.0_f64);
+    let mut false_alarms = 0.0_f64;
+    let mut detection = 1.0_f64;
+    let mut detection_min = 1.0_f64;
     let mut details = Results::new();
     for (scenario, cells) in measured {
         let name = scenario.name;
@@ -23,7 +25,8 @@ pub(super) fn drift(measured: &[Measured]) -> Results {
             .iter()
             .filter(|cell| scenario.must_detect(cell.shift, cell.rows));
         let required: Vec<f64> = required.map(Cell::rate).collect();
-        let (worst_size, detected) = (worst_false_alarm_rate(cells), mean(&required));
+        let worst_size = worst_false_alarm_rate(cells);
+        let detected = mean(&required);
         false_alarms = false_alarms.max(worst_size);
         detection = detection.min(detected);
         detection_min = required.into_iter().fold(detection_min, f64::min);
@@ -90,7 +93,8 @@ pub(super) fn library(
         scores.len(),
         jobs.len()
     );
-    let (mut default, mut calibrated) = (Vec::new(), Vec::new());
+    let mut default = Vec::new();
+    let mut calibrated = Vec::new();
     for (job, scores) in jobs.iter().zip(scores) {
         let same_scenario = covey.iter().filter(|(scenario, _)| scenario.name == job.scenario);
         let unchanged = same_scenario
@@ -169,7 +173,8 @@ mod tests {
             windows: 8,
             alarms,
         };
-        let (unchanged, half) = (Shift::Unchanged, Shift::Mean(0.5));
+        let unchanged = Shift::Unchanged;
+        let half = Shift::Mean(0.5);
         let first = vec![
             cell(250, unchanged, 1),
             cell(1_000, unchanged, 0),

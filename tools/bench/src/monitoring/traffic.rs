@@ -114,12 +114,14 @@ impl Traffic {
         days: usize,
         random: &mut Random,
     ) -> Result<usize> {
-        let (mut previous, mut alarms) = (EntityCounts::default(), 0);
+        let mut previous = EntityCounts::default();
+        let mut alarms = 0;
         for day in 0..days {
             let mut rows = Rows::default();
             self.add_day(&mut rows, day, shift, random);
             let frame = Frame::new(vec![Column::float(FEATURE, rows.values)])?;
-            let (mut counts, mut entities) = (ProfileCounts::zero(profile), EntityCounts::default());
+            let mut counts = ProfileCounts::zero(profile);
+            let mut entities = EntityCounts::default();
             counts.observe(profile, &frame, &rows.scores)?;
             entities.observe(&rows.keys);
             let conditions = Conditions {
@@ -139,7 +141,8 @@ impl Traffic {
         let level = self.season[day % self.season.len()];
         let values = Distribution::LogNormal.draw(shift, SIZE.rows, random);
         let scores = Distribution::Score(level).draw(Shift::Unchanged, SIZE.rows, random);
-        let (first_customer, mut session) = (random.gen_range(0..i64::MAX / 2), 0_u16);
+        let first_customer = random.gen_range(0..i64::MAX / 2);
+        let mut session = 0_u16;
         for row in 0..SIZE.rows {
             let mut keys = RowKeys::default();
             keys[0] = Some(integer_bucket(first_customer + i64::from(session)));
@@ -159,7 +162,9 @@ mod tests {
 
     #[test]
     fn sessions_repeat_their_values_and_only_a_fault_is_flagged() {
-        let (traffic, mut random, mut rows) = (ALL[2], Random::seed_from_u64(1), Rows::default());
+        let traffic = ALL[2];
+        let mut random = Random::seed_from_u64(1);
+        let mut rows = Rows::default();
         traffic.add_day(&mut rows, 0, Shift::Unchanged, &mut random);
         rows.values.dedup();
         assert!((70..130).contains(&rows.values.len()));

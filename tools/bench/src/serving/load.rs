@@ -109,7 +109,8 @@ async fn run(
             Ok::<_, anyhow::Error>((session, latencies))
         })
     });
-    let (mut sessions, mut latencies) = (Vec::new(), Vec::new());
+    let mut sessions = Vec::new();
+    let mut latencies = Vec::new();
     for result in try_join_all(clients.collect::<Vec<_>>()).await? {
         let (session, session_latencies) = result?;
         sessions.push(session);

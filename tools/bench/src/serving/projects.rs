@@ -35,12 +35,14 @@ const DEPLOY: &[&str] = &["deploy", NAME, "--model", NAME, "--version", "1"];
 
 /// Runs the benchmark and returns the results by name.
 pub(crate) async fn measure() -> Result<Measurements> {
-    let (open_root, shared_root) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let open_root = tempfile::tempdir()?;
+    let shared_root = tempfile::tempdir()?;
     let model = example::locate_or_extract(open_root.path())?.join("models/lightgbm.txt");
     let open = DemoCluster::single_node(open_root.path(), 1).await?;
     let shared = DemoCluster::single_node(shared_root.path(), 1).await?;
     let measured = async {
-        let (endpoint, definitions) = (endpoint_of(&open)?, open_root.path().join("definitions.yaml"));
+        let endpoint = endpoint_of(&open)?;
+        let definitions = open_root.path().join("definitions.yaml");
         let marked = definition().replacen("type: float64", "type: float64, pii: true", 1);
         std::fs::write(&definitions, marked)?;
         deploy(&endpoint, DEFAULT_PROJECT, &definitions, &model).await?;
@@ -65,7 +67,8 @@ async fn set_up_projects(
     definitions: &Path,
     model: &Path,
 ) -> Result<Client> {
-    let (endpoint, admin) = (endpoint_of(cluster)?, cluster.fleet.connection()?);
+    let endpoint = endpoint_of(cluster)?;
+    let admin = cluster.fleet.connection()?;
     let names: Vec<String> = (0..PROJECTS).map(|number| format!("team{number}")).collect();
     let declare = |name: &String| {
         format!(
@@ -73,15 +76,14 @@ async fn set_up_projects(
              kind: RoleBinding\nname: {name}\nrole: engineer\nproject: {name}\nsubjects: [\"group:{name}\"]\n"
         )
     };
-    let (documents, file) = (
-        names.iter().map(declare).collect::<Vec<_>>(),
-        root.join("projects.yaml"),
-    );
+    let documents = names.iter().map(declare).collect::<Vec<_>>();
+    let file = root.join("projects.yaml");
     std::fs::write(&file, documents.join("---\n"))?;
     command::apply(&endpoint, &file).await?;
     let mut tokens = Vec::new();
     for batch in names.chunks(SETUP_CONCURRENCY) {
-        let (mut deployments, mut created) = (Vec::new(), Vec::new());
+        let mut deployments = Vec::new();
+        let mut created = Vec::new();
         for name in batch {
             deployments.push(deploy(&endpoint, name, definitions, model));
             created.push(create_token(&admin, name));
@@ -154,7 +156,8 @@ async fn compare(clients: [Client; 2]) -> Result<Measurements> {
         for side in if round.is_multiple_of(2) { [0, 1] } else { [1, 0] } {
             let mut serving = clients[side].serving();
             for number in round * REQUESTS..(round + 1) * REQUESTS {
-                let (request, started) = (request(number), Instant::now());
+                let request = request(number);
+                let started = Instant::now();
                 let reply = serving.predict(request).await.context("predicting")?.into_inner();
                 latencies[side].push(started.elapsed().as_secs_f64() * 1e3);
                 predictions[side].extend(reply.predictions);

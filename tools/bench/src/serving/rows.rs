@@ -65,8 +65,9 @@ pub(super) fn csv() -> String {
 pub(super) fn examples() -> String {
     let mut text = "place,distance,at,late\n".to_owned();
     for number in 0..EXAMPLES {
-        let ((place, distance), features, noise) =
-            (request_row(number), inputs(number % PLACES), inputs(number));
+        let (place, distance) = request_row(number);
+        let features = inputs(number % PLACES);
+        let noise = inputs(number);
         let is_late = noise[FEATURES] < (features[0] + features[1]) / 4.0;
         let _ = writeln!(
             text,

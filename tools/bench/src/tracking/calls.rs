@@ -103,7 +103,8 @@ impl Session {
     }
 
     async fn post<T: for<'a> Deserialize<'a>>(&mut self, call: &str, request: &Value) -> Result<T> {
-        let (path, body) = (format!("/api/2.0/mlflow/{call}"), request.to_string());
+        let path = format!("/api/2.0/mlflow/{call}");
+        let body = request.to_string();
         let mut result = self.http.post(&path, &body).await;
         for _ in 1..ATTEMPTS {
             if result.is_ok() {

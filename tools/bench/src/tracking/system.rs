@@ -129,7 +129,9 @@ impl System {
     async fn add(&self, first: u64, end: u64) -> Result<()> {
         let next = Arc::new(AtomicU64::new(first));
         let clients = (0..FILL_CLIENTS).map(|_| {
-            let (next, address, sweep) = (Arc::clone(&next), self.address.clone(), self.sweep.clone());
+            let next = Arc::clone(&next);
+            let address = self.address.clone();
+            let sweep = self.sweep.clone();
             tokio::spawn(async move {
                 let mut session = Session::open(&address, Call::Create, &sweep).await?;
                 loop {

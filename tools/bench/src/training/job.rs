@@ -112,14 +112,17 @@ async fn run_job(cluster: &DemoCluster, root: &Path) -> Result<Job> {
     )?;
     command::apply(&endpoint, &definitions).await?;
 
-    let (idle, started) = (read_usage(process)?, Instant::now());
+    let idle = read_usage(process)?;
+    let started = Instant::now();
     command::run_with(&endpoint, &split_args(BUILD), &root.join(SPINE)).await?;
     let build_seconds = started.elapsed().as_secs_f64();
 
     reset_peak(process)?;
-    let (before, started) = (read_usage(process)?, Instant::now());
+    let before = read_usage(process)?;
+    let started = Instant::now();
     command::run(&endpoint, &split_args(TRAIN)).await?;
-    let (wall, after) = (started.elapsed(), read_usage(process)?);
+    let wall = started.elapsed();
+    let after = read_usage(process)?;
 
     let exported = root.join("model.txt");
     command::run_with(&endpoint, &split_args("model export bench --to"), &exported).await?;

@@ -34,9 +34,11 @@ pub(super) fn measure(request: &Request) -> Result<Cost> {
     let baseline_mib = read_usage(process)?.rss_mib;
     let train_frames = partitions(Path::new(TRAIN_FILE), request.categories)?;
     reset_peak(process)?;
-    let (before, started) = (read_usage(process)?, Instant::now());
+    let before = read_usage(process)?;
+    let started = Instant::now();
     let trained = train(&train_frames, request)?;
-    let (wall, after) = (started.elapsed(), read_usage(process)?);
+    let wall = started.elapsed();
+    let after = read_usage(process)?;
     let model = Model::new(trained.artifact)?;
     let mut predictions = Vec::new();
     for test_frame in partitions(Path::new(TEST_FILE), request.categories)? {

@@ -119,7 +119,8 @@ fn nonlinear(x: &[f64; INPUTS]) -> f64 {
 
 /// Samples the normal distribution with the Box-Muller transform.
 fn normal(rng: &mut SmallRng) -> f64 {
-    let (length, angle): (f64, f64) = (rng.gen_range(f64::MIN_POSITIVE..1.0), rng.gen_range(0.0..TAU));
+    let length: f64 = rng.gen_range(f64::MIN_POSITIVE..1.0);
+    let angle: f64 = rng.gen_range(0.0..TAU);
     (-2.0 * length.ln()).sqrt() * angle.cos()
 }
 

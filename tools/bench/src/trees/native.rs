@@ -67,7 +67,8 @@ impl NativeScorer {
         let part = cell.rows.div_ceil(threads);
         let count = (self.columns[0].len() / cell.rows).min(BATCHES);
         let batch = |number: usize| -> Result<Vec<Frame>> {
-            let (first, end) = (number * cell.rows, (number + 1) * cell.rows);
+            let first = number * cell.rows;
+            let end = (number + 1) * cell.rows;
             let starts = (first..end).step_by(part);
             starts
                 .map(|first| self.batch(first, part.min(end - first)))
@@ -80,7 +81,8 @@ impl NativeScorer {
         let mut best = f64::INFINITY;
         let first_round = Instant::now();
         while best.is_infinite() || first_round.elapsed() < TIME_BUDGET {
-            let (started, mut calls) = (Instant::now(), 0);
+            let started = Instant::now();
+            let mut calls = 0;
             while started.elapsed() < ROUND {
                 // Time short calls in groups to amortize reading the clock.
                 for _ in 0..(64 / cell.rows).max(1) {

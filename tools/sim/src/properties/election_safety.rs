@@ -24,7 +24,8 @@ impl Property for ElectionSafety {
 
     fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
         for node in step.nodes.iter().filter(|node| node.status.role == Role::Leader) {
-            let (term, incarnation) = (node.status.term, node.incarnation);
+            let term = node.status.term;
+            let incarnation = node.incarnation;
             let first = *self.leaders.entry((term, node.node)).or_insert(incarnation);
             if first != incarnation {
                 return Err(format!(

@@ -230,7 +230,8 @@ impl SplitSafety {
     }
 
     fn check_replica(&self, replica: &Inspection) -> Result<(), Violation> {
-        let (group, index) = (replica.group, replica.index);
+        let group = replica.group;
+        let index = replica.index;
         let state = format!("{group} on {} at entry {index}", replica.node);
         let Some(shard) = self.shard(group, index) else {
             return violated(ONE_HISTORY, format!("{state} precedes its cut"));

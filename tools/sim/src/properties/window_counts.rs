@@ -169,7 +169,8 @@ mod tests {
         }
 
         fn submit(&mut self, request: &str, counts: &Counts) {
-            let (request, counts) = (request.to_owned(), counts.clone());
+            let request = request.to_owned();
+            let counts = counts.clone();
             self.emit(Event::Requested { request, counts }).unwrap();
         }
 

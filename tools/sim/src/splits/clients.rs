@@ -181,7 +181,8 @@ impl SplitClients {
         if let Some(node) = self.rng.pick(nodes)
             && let Some((_, runtime)) = node.host()
         {
-            let (gateway, task) = (node.gateway(), task.clone());
+            let gateway = node.gateway();
+            let task = task.clone();
             runtime.spawn(async move {
                 match execute(&gateway, table, task).await {
                     Ok(outcome) => drop(sender.send(outcome)),

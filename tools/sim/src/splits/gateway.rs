@@ -86,7 +86,8 @@ impl Hosts {
 impl Gateway {
     /// Takes the next steps of every pending split.
     pub(crate) async fn coordinate(&self) {
-        let (table, mut splits) = (self.control.table(), Vec::new());
+        let table = self.control.table();
+        let mut splits = Vec::new();
         for (parent, child) in &table.pending {
             if let Some(shard) = table.shard(SPAN, *parent) {
                 splits.push(advance_split(self, *parent, *child, shard));
@@ -153,7 +154,8 @@ impl Gateway {
         F: FnOnce(Host, StateDb) -> P + Send + 'static,
         P: Future<Output = Result<T>> + Send + 'static,
     {
-        let (holders, hosts) = (self.hosts.holders(group), self.hosts.clone());
+        let holders = self.hosts.holders(group);
+        let hosts = self.hosts.clone();
         let node = hosts.lock().rng.pick(&holders).copied();
         let node = node.context("no replica is running")?;
         let task = async move {

@@ -55,7 +55,8 @@ pub(super) async fn push(
     facts: &[Fact],
 ) -> Result<Option<Positions>> {
     let mut fragments = Fragments::new(GROUP, facts.iter().map(|fact| slot_of(&fact.key)).collect());
-    let (mut total, mut positions) = (0, Positions::new());
+    let mut total = 0;
+    let mut positions = Positions::new();
     for _ in 0..ROUNDS_MAX {
         for fragment in fragments.remaining(&table) {
             let rows: Vec<&Fact> = fragment.rows.iter().map(|row| &facts[*row]).collect();

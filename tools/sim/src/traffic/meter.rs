@@ -60,7 +60,8 @@ impl Meter {
 
     /// Counts a chunk of a body. The sender never splits a message across chunks.
     fn count(&self, data: &Bytes) {
-        let (mut state, mut rest) = (self.lock(), &data[..]);
+        let mut state = self.lock();
+        let mut rest = &data[..];
         state.bytes += data.len() as u64;
         while let Some(mut length) = rest.get(1..PREFIX_BYTES) {
             state.messages += 1;
@@ -84,7 +85,8 @@ impl fmt::Debug for Meter {
 impl Carrier for Meter {
     fn carry(&self, to: &Peer, call: http::Request<Body>) -> BoxFuture<'static, Reply> {
         let server = self.lock().servers.get(&to.node).cloned();
-        let (meter, call) = (self.clone(), call.map(|body| self.metered(body)));
+        let meter = self.clone();
+        let call = call.map(|body| self.metered(body));
         async move {
             let Some(mut server) = server else {
                 return Err("the connection was refused".into());

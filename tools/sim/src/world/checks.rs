@@ -134,7 +134,8 @@ impl Simulation {
         if index == 0 {
             return Ok(());
         }
-        let (state, mut amounts) = (load_state(&view)?, Vec::new());
+        let state = load_state(&view)?;
+        let mut amounts = Vec::new();
         for (key, record) in state.entries() {
             if let Key::History(entity, SPLIT_VIEW, _) = key {
                 for row in HistoryEntry::of(record)?.rows()? {

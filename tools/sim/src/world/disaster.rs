@@ -154,7 +154,8 @@ impl Simulation {
             node.fenced.clone_from(lost);
             node.host().iter().for_each(|(host, _)| host.fence(lost));
         }
-        let (announced, end) = (self.dry_run(), self.now.plus_ms(RECOVERY_TIMEOUT_MS));
+        let announced = self.dry_run();
+        let end = self.now.plus_ms(RECOVERY_TIMEOUT_MS);
         loop {
             let surveys = self.survey();
             if surveys.is_empty() {
@@ -203,7 +204,8 @@ impl Simulation {
     }
 
     fn start(&mut self, node: NodeId) -> Result<(), Failure> {
-        let (peers, now): (Vec<Peer>, _) = (self.nodes.iter().map(Node::peer).collect(), self.now);
+        let peers: Vec<Peer> = self.nodes.iter().map(Node::peer).collect();
+        let now = self.now;
         self.node(node)
             .start(now, &peers)
             .map_err(|cause| self.stuck(cause))
@@ -219,7 +221,9 @@ impl Simulation {
         let Some((host, runtime)) = self.nodes.iter().find(|node| node.id == id).and_then(Node::host) else {
             return;
         };
-        let (host, network, _clock) = (host.clone(), self.network.clone(), runtime.enter());
+        let host = host.clone();
+        let network = self.network.clone();
+        let _clock = runtime.enter();
         host.renew_write_lease(Instant::now());
         runtime.spawn(async move {
             loop {

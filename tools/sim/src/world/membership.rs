@@ -185,14 +185,17 @@ impl Membership {
             });
             repeat(runtime, members.clone(), async |members| members.release().await);
             repeat(runtime, members.clone(), async |members| members.repair().await);
-            let (id, decisions) = (node.id, self.decisions.clone());
+            let id = node.id;
+            let decisions = self.decisions.clone();
             repeat(runtime, members.clone(), move |members| {
                 let table = decisions.known_table(id);
                 async move { members.rejoin_children(&table).await }
             });
-            let (gateway, decisions) = (node.gateway(), self.decisions.clone());
+            let gateway = node.gateway();
+            let decisions = self.decisions.clone();
             repeat(runtime, members, move |_| {
-                let (gateway, is_coordinator) = (gateway.clone(), decisions.lock().coordinator == Some(id));
+                let gateway = gateway.clone();
+                let is_coordinator = decisions.lock().coordinator == Some(id);
                 async move {
                     if is_coordinator {
                         gateway.coordinate().await;

@@ -47,9 +47,11 @@ impl<'a> Load<'a> {
 
     /// Commits the load if every row was accepted, and prints the outcome.
     pub(super) async fn end(self, sent: Result<Tally, CliError>, output: Output) -> Result<(), CliError> {
-        let (view, is_complete) = (self.view, sent.as_ref().is_ok_and(Tally::all_accepted));
+        let view = self.view;
+        let is_complete = sent.as_ref().is_ok_and(Tally::all_accepted);
         let end = async |abandon| {
-            let (view, load) = (view.to_owned(), self.id);
+            let view = view.to_owned();
+            let load = self.id;
             let request = v1::EndLoadRequest { view, load, abandon };
             self.client.features().end_load(request).await
         };

@@ -139,7 +139,8 @@ impl RowSink<BatchOrigin> for PageSink {
             }
             (Some(counter), PageRows::Values(batch)) if self.views.is_empty() => {
                 let numbers = counter.number(batch);
-                (page.copies, page.repeats_earlier) = (numbers.copies, numbers.repeats_earlier);
+                page.copies = numbers.copies;
+                page.repeats_earlier = numbers.repeats_earlier;
             }
             (Some(counter), PageRows::Values(batch)) => {
                 (page.view_copies, page.repeats_earlier) = self.views.number(counter, batch)
@@ -168,9 +169,11 @@ pub(super) fn start(
     counter: Option<DuplicateCounter>,
     batcher: Option<SpillingBatcher<BatchOrigin>>,
 ) -> mpsc::Receiver<Result<PageEvent, CliError>> {
-    let (views, keeps_order) = (reader.views.clone(), reader.is_stored_stream);
+    let views = reader.views.clone();
+    let keeps_order = reader.is_stored_stream;
     let versions = VersionTracker::new(reader.identities.clone());
-    let ((sender, receiver), batches) = (mpsc::channel(QUEUED_EVENTS_MAX), reader.start());
+    let (sender, receiver) = mpsc::channel(QUEUED_EVENTS_MAX);
+    let batches = reader.start();
     tokio::task::spawn_blocking(move || {
         let mut sink = PageSink {
             sender,

@@ -109,10 +109,13 @@ impl Reader {
             let sent = sender.try_send(Ok(ReadEvent::Batch(Box::new(end))));
             sent.expect("a new channel has capacity");
         }
-        let (reader, next) = (Arc::new(self), Arc::new(AtomicUsize::new(0)));
+        let reader = Arc::new(self);
+        let next = Arc::new(AtomicUsize::new(0));
         let readers = if reader.has_events { 1 } else { READERS_MAX };
         for _ in 0..reader.files.len().min(readers) {
-            let (reader, next, sender) = (Arc::clone(&reader), Arc::clone(&next), sender.clone());
+            let reader = Arc::clone(&reader);
+            let next = Arc::clone(&next);
+            let sender = sender.clone();
             tokio::task::spawn_blocking(move || {
                 let positions = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
                 for file in positions.take_while(|position| *position < reader.files.len()) {
@@ -191,7 +194,8 @@ impl Reader {
             file.warnings().iter().for_each(|text| print_notice(text));
             return Err(no_event_time(path, &ignored));
         }
-        let (view, names) = (&self.view, ignored.join(", "));
+        let view = &self.view;
+        let names = ignored.join(", ");
         let notice = format!("columns that view `{view}` does not have are ignored: {names}");
         Ok(Vec::from_iter((!ignored.is_empty()).then_some(notice)))
     }

@@ -74,7 +74,8 @@ impl StreamViews {
         counter: &mut DuplicateCounter,
         batch: &Batch,
     ) -> (Vec<v1::ViewCopies>, bool) {
-        let (mut numbered, mut repeats_earlier) = (Vec::with_capacity(self.0.len()), false);
+        let mut numbered = Vec::with_capacity(self.0.len());
+        let mut repeats_earlier = false;
         for (view, columns) in &self.0 {
             let numbers = counter.number_for(view, columns, batch);
             repeats_earlier |= numbers.repeats_earlier;

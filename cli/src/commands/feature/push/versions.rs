@@ -46,7 +46,8 @@ impl VersionTracker {
     pub(super) fn must_wait(&mut self, batch: &Batch) -> bool {
         let must_wait = self.rows > TRACKED_ROWS_MAX || self.add(batch);
         if must_wait {
-            (self.seen, self.rows) = (DuplicateCounter::default(), 0);
+            self.seen = DuplicateCounter::default();
+            self.rows = 0;
             self.add(batch);
         }
         must_wait

@@ -6,12 +6,14 @@ const HEADER: &str = r#"<row><c t="str"><v>id</v></c><c t="str"><v>code</v></c><
 
 /// An uncompressed ZIP archive.
 fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
-    let (mut bytes, mut directory) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut directory = Vec::new();
     let wide = |number: usize| u32::try_from(number).unwrap().to_le_bytes();
     for (name, content) in parts {
         let mut checksum = flate2::Crc::new();
         checksum.update(content.as_bytes());
-        let (checksum, size) = (checksum.sum().to_le_bytes(), wide(content.len()));
+        let checksum = checksum.sum().to_le_bytes();
+        let size = wide(content.len());
         let fields = [&[0; 10][..], &checksum, &size, &size, &wide(name.len())].concat();
         let offset = wide(bytes.len());
         directory.extend(
@@ -138,7 +140,8 @@ fn the_memory_estimate_covers_the_largest_row_before_and_after_unpacking() {
         (packed, file.memory_bytes())
     };
     let row_bytes = 500 * 32_767;
-    let ((packed, wide), (_, narrow)) = (estimates(500), estimates(1));
+    let (packed, wide) = estimates(500);
+    let (_, narrow) = estimates(1);
     assert!(packed > row_bytes && wide > 2 * row_bytes, "{packed} {wide}");
     assert!(narrow < row_bytes / 2, "{narrow}");
 }

@@ -92,7 +92,8 @@ impl<'a> Changes<'a> {
     /// The table's created times for the snapshot rows that begin their events, by message. They make the table's past visible to
     /// point-in-time reads. Any other row must follow the versions that the view has.
     pub(super) fn snapshot_times(&self, stored: &StoredVersions) -> BTreeMap<u64, Timestamp> {
-        let (mut seen, mut times) = (BTreeSet::new(), BTreeMap::new());
+        let mut seen = BTreeSet::new();
+        let mut times = BTreeMap::new();
         if !self.draft.events.iter().any(|event| event.is_snapshot) {
             return times;
         }
@@ -165,10 +166,8 @@ impl<'a> Changes<'a> {
 
     /// The null columns of an update that may be unchanged instead.
     pub(super) fn doubtful_nulls(&self, row: usize) -> impl Iterator<Item = &String> {
-        let (nulls, is_whole) = (
-            &self.draft.entry(row).omissions.nulls,
-            self.images(row) == RowImages::Whole,
-        );
+        let nulls = &self.draft.entry(row).omissions.nulls;
+        let is_whole = self.images(row) == RowImages::Whole;
         nulls
             .iter()
             .filter(move |column| !is_whole && !self.marked.contains(column.as_str()))

@@ -122,7 +122,8 @@ impl Draft {
         latest: Timestamp,
     ) -> Result<DecodedRows, Oversized> {
         let changes = Changes::new(&self, &state);
-        let (resolution, snapshot_times) = (resolve(&changes, stored)?, changes.snapshot_times(stored));
+        let resolution = resolve(&changes, stored)?;
+        let snapshot_times = changes.snapshot_times(stored);
         state.capture.images = resolution.images;
         let unchanged = self.entries.iter().flat_map(|entry| &entry.omissions.unchanged);
         for column in unchanged.collect::<BTreeSet<_>>() {
@@ -224,7 +225,8 @@ impl Draft {
                 Verdict::Reject(reason) | Verdict::RejectUnknown(reason) => (false, Some(reason)),
                 Verdict::KeepUnplaced(reason) | Verdict::KeepUncertain(reason) => (true, Some(reason)),
             };
-            let (location, raw) = (*location, String::new());
+            let location = *location;
+            let raw = String::new();
             batch.bad_rows.extend(reason.map(|reason| BadRow {
                 location,
                 reason,

@@ -77,7 +77,8 @@ impl RowBuilder<'_> {
                 self.add_row((index, at), RowKind::Delete, row, &metadata);
             }
             Change::Truncate => {
-                let (offset, partition) = (message.offset, self.partition);
+                let offset = message.offset;
+                let partition = self.partition;
                 self.counts.unapplied += 1;
                 self.counts.last_unapplied = format!(
                     "the table was truncated at offset {offset} of partition {partition}, but the view keeps its rows; replace them with a bulk load"

@@ -67,7 +67,8 @@ impl Lookup {
             Position::DeletedSince(at) => {
                 // A tombstone deletes the event a second time.
                 let is_deletion = |index: &usize| {
-                    let (earlier, version) = (versions[*index - 1], versions[*index]);
+                    let earlier = versions[*index - 1];
+                    let version = versions[*index];
                     !earlier.deleted && version.deleted && version.row.created_time >= at
                 };
                 let mut deletions = (1..versions.len()).filter(is_deletion);

@@ -86,7 +86,8 @@ fn config(columns: &Json) -> DecoderConfig {
 impl View {
     /// Reads a table's messages in batches of this size, and decodes each batch once more after it is stored.
     fn follow(table: &Table, batch_size: usize) -> Self {
-        let (mut view, mut state) = (Self::default(), PartitionState::default());
+        let mut view = Self::default();
+        let mut state = PartitionState::default();
         for messages in table.messages.chunks(batch_size) {
             let rows = view.decode(table, messages, &state);
             view.store(&table.config, &rows.batch);

@@ -244,7 +244,8 @@ impl<'a> Resolver<'a> {
         let Entry { omissions, kind, .. } = changes.draft.entry(row);
         let has_before = *kind == RowKind::Update && changes.images(row) == RowImages::Whole;
         let before = changes.predecessor(row).filter(|_| has_before).map(Previous::Row);
-        let (mut copied, mut verdict) = (BTreeMap::new(), Verdict::Keep);
+        let mut copied = BTreeMap::new();
+        let mut verdict = Verdict::Keep;
         for column in &omissions.unchanged {
             // An omitted value is never empty, but a substitute in `before` may be.
             let known =
@@ -290,7 +291,8 @@ impl<'a> Resolver<'a> {
 
     /// The last version with values of a row's event.
     fn last_version(&self, row: usize) -> Option<Previous<'a>> {
-        let (changes, stored) = (self.changes, self.stored.found.get(&row));
+        let changes = self.changes;
+        let stored = self.stored.found.get(&row);
         // Changes between replayed messages may have been stored.
         let is_latest = |earlier: &usize| {
             !changes.state.is_replay || stored.is_none_or(|version| version.created < changes.time(*earlier))

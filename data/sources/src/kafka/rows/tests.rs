@@ -85,7 +85,8 @@ fn created_times(rows: &DecodedRows) -> Vec<Option<i64>> {
 
 #[test]
 fn created_times_increase_regardless_of_batch_boundaries_and_of_a_time_in_the_future() {
-    let (config, row) = (config(Some(Envelope::Debezium)), json!({"card": "a", "id": 1}));
+    let config = config(Some(Envelope::Debezium));
+    let row = json!({"card": "a", "id": 1});
     let messages = [5, 5, 4, 99_000, 6].map(|millis| change("u", &row, &row, millis));
     let expected = [5_001, 5_002, 5_003, 99_000_001, 6_001].map(Some);
     for cut in 0..=messages.len() {
@@ -122,7 +123,8 @@ fn a_snapshot_keeps_the_tables_created_time_only_for_a_new_event() {
 
 #[test]
 fn update_of_the_entity_key_deletes_the_former_event() {
-    let (before, after) = (json!({"card": "a", "id": 1}), json!({"card": "b", "id": 1}));
+    let before = json!({"card": "a", "id": 1});
+    let after = json!({"card": "b", "id": 1});
     let messages = [
         change("u", &before, &after, 5),
         change("u", &Json::Null, &after, 6),
@@ -180,10 +182,8 @@ fn change_that_lacks_values_is_rejected() {
 
 #[test]
 fn plain_rows_get_created_times_only_after_a_tombstone() {
-    let (key, row) = (
-        json!({"card": "a", "id": 1}),
-        json!({"card": "a", "id": 1, "event_time": "1970-01-01T00:00:02Z"}),
-    );
+    let key = json!({"card": "a", "id": 1});
+    let row = json!({"card": "a", "id": 1, "event_time": "1970-01-01T00:00:02Z"});
     let messages = [
         message(&key, &row),
         message(&key, &Json::Null),

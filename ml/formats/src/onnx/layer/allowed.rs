@@ -36,7 +36,8 @@ pub(super) fn spec(node: &Node<'_>, version: i64) -> OperatorResult<LayerSpec> {
     // The fourth input of `Pad` names axes.
     let inputs_max = if node.operator == "Pad" { 3 } else { INPUTS_MAX };
     if node.inputs.len() > inputs_max || node.outputs.len() > outputs_max {
-        let (inputs, outputs) = (node.inputs.len(), node.outputs.len());
+        let inputs = node.inputs.len();
+        let outputs = node.outputs.len();
         return unsupported(format!(
             "{} with {inputs} inputs and {outputs} outputs",
             node.operator
@@ -100,7 +101,8 @@ fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<Attribute> {
         }
         "epsilon" => Ok(Attribute::Float(node.float(name)?.unwrap_or_default())),
         "activations" => {
-            let (found, defaults) = (node.strings(name)?, activations(node.operator));
+            let found = node.strings(name)?;
+            let defaults = activations(node.operator);
             if let Some((other, _)) = found
                 .iter()
                 .zip(defaults.iter().cycle())

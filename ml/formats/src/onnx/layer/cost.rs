@@ -47,7 +47,8 @@ pub(super) fn charge(
             meter.work(output_elements.saturating_mul(window))
         }
         "LSTM" | "GRU" | "RNN" => {
-            let (length, batch) = (size(data, 0), size(data, 1));
+            let length = size(data, 0);
+            let batch = size(data, 1);
             let weights = inputs.get(1)?.values.len() + inputs.get(2)?.values.len();
             // The gates of all steps are computed from the inputs at once.
             meter.reserve(&[length, batch, size(inputs.get(1)?, 1)])?;

@@ -167,7 +167,8 @@ impl ForestBuilder {
         if value.is_nan() {
             return wrong("a node compares with NaN");
         }
-        let (passed, failed) = (indices[passed as usize], indices[failed as usize]);
+        let passed = indices[passed as usize];
+        let failed = indices[failed as usize];
         let mut split = Split {
             column,
             rule: Rule::Below(value),
@@ -191,7 +192,8 @@ impl ForestBuilder {
         }
         if matches!(test, Comparison::AtLeast | Comparison::Above) {
             // Values that pass are those not below the threshold.
-            (split.left, split.right) = (failed, passed);
+            split.left = failed;
+            split.right = passed;
             split.missing_left = !missing_passes;
         }
         self.tests[2] |= test != Comparison::Equal;

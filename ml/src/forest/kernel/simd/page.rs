@@ -204,7 +204,8 @@ mod tests {
             for bytes in &mut row {
                 rng.fill_bytes(&mut bytes.0);
             }
-            let (large, small) = (page::<64>(&mut rng), page::<16>(&mut rng));
+            let large = page::<64>(&mut rng);
+            let small = page::<16>(&mut rng);
             let course = PageTraversal {
                 lookup,
                 hops: rng.gen_range(1..5),

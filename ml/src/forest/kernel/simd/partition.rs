@@ -134,7 +134,8 @@ mod tests {
         let goes_left = |row: &u32| (row / 8) >> (row % 8) & 1 == 1;
         let all: Vec<u32> = (16..256 * 8 + 37).collect();
         let bin = |row: &u32| (row % 85 * 3 + if goes_left(row) { 3 } else { 1 + row % 2 }) as u8;
-        let (bins, mut left): (Vec<u8>, _) = (all.iter().map(bin).collect(), [0_u32; 8]);
+        let bins: Vec<u8> = all.iter().map(bin).collect();
+        let mut left = [0_u32; 8];
         (0..256)
             .step_by(3)
             .for_each(|bin| left[bin / 32] |= 1 << (bin % 32));
@@ -145,7 +146,9 @@ mod tests {
         };
         let expected: (Vec<u32>, Vec<u32>) = all.iter().copied().partition(goes_left);
         for (simd, pause) in SimdLevel::all().flat_map(|simd| [(simd, 0), (simd, 1_001)]) {
-            let (mut rows, mut right, mut cursor) = (all.clone(), vec![0; all.len()], Cursor::default());
+            let mut rows = all.clone();
+            let mut right = vec![0; all.len()];
+            let mut cursor = Cursor::default();
             simd.partition(&mut rows[..pause], &mut right, sides, &mut cursor);
             simd.partition(&mut rows, &mut right, sides, &mut cursor);
             rows.truncate(cursor.left);

@@ -26,7 +26,8 @@ pub(super) async fn names(
     State(api): State<InferenceApi>,
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
-    let (catalog, visibility) = (api.context.control.current(), Guard::visibility(&extensions)?);
+    let catalog = api.context.control.current();
+    let visibility = Guard::visibility(&extensions)?;
     let stored = catalog.deployments.keys();
     let names: Vec<_> = stored
         .filter(|name| visibility.lists(ObjectKind::Deployment, name))
@@ -109,7 +110,8 @@ pub(super) async fn all_statistics(
     api: State<InferenceApi>,
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
-    let (model, version) = (String::new(), String::new());
+    let model = String::new();
+    let version = String::new();
     statistics(api, Model { model, version }, extensions).await
 }
 

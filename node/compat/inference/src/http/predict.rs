@@ -74,7 +74,8 @@ async fn parse_request(
             .await?;
         return Ok(json::raw_request(&model, &version, body)?);
     }
-    let (elements, header) = (estimate_elements(&body, header), header.map(str::to_owned));
+    let elements = estimate_elements(&body, header);
+    let header = header.map(str::to_owned);
     let read = move || json::infer_request(&model, &version, &body, header.as_deref());
     Ok(api.read(caller, elements, read).await?)
 }
@@ -85,7 +86,8 @@ pub(super) fn estimate_elements(body: &[u8], header: Option<&str>) -> usize {
         .and_then(|header| header.parse().ok())
         .unwrap_or(body.len());
     let (json, raw) = body.split_at(length.min(body.len()));
-    let (mut commas, mut groups) = (0, 0);
+    let mut commas = 0;
+    let mut groups = 0;
     for byte in json {
         commas += usize::from(*byte == b',');
         groups += usize::from(matches!(byte, b'[' | b'{'));
@@ -121,7 +123,8 @@ pub(super) async fn call(
         return Err(InferenceHttpError(Status::not_found(reason)));
     }
     let body = receive(&api.context, &caller, &headers, body).await?;
-    let (elements, model) = (estimate_elements(&body, None), model.to_owned());
+    let elements = estimate_elements(&body, None);
+    let model = model.to_owned();
     let read = move || json::predict_request(&model, &body);
     let request = api.read(&caller, elements, read).await?;
     match method {

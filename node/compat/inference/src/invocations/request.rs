@@ -99,7 +99,8 @@ impl Request {
 }
 
 fn split(mut parts: Map<String, Json>) -> Result<Table, String> {
-    let (names, data) = (parts.remove("columns"), parts.remove("data"));
+    let names = parts.remove("columns");
+    let data = parts.remove("data");
     if let Some(name) = parts.keys().find(|name| *name != "index") {
         return Err(format!("it has the unknown field `{name}`"));
     }
@@ -158,7 +159,9 @@ fn transpose(
 
 /// A field that a row omits is null.
 fn records(rows: Vec<Json>) -> Result<Table, String> {
-    let (count, mut positions, mut columns) = (rows.len(), BTreeMap::new(), Vec::new());
+    let count = rows.len();
+    let mut positions = BTreeMap::new();
+    let mut columns = Vec::new();
     let present: usize = rows.iter().filter_map(Json::as_object).map(Map::len).sum();
     for (number, row) in rows.into_iter().enumerate() {
         let Json::Object(fields) = row else {

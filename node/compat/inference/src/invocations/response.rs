@@ -171,7 +171,8 @@ pub(super) fn body(layout: Option<Layout>, mut reply: v1::PredictReply) -> Resul
 impl Field {
     /// The JSON text of one row; `None` if the reply lacks its source.
     fn cell(&self, reply: &v1::PredictReply, columns: &[(String, Vec<Value>)], row: usize) -> Option<String> {
-        let (prediction, width) = (reply.predictions[row], reply.outputs.len());
+        let prediction = reply.predictions[row];
+        let width = reply.outputs.len();
         let range = self.first..self.first.checked_add(self.count)?;
         // A binary model may return only the probability of the positive class.
         let pair = [1.0 - prediction, prediction];

@@ -30,7 +30,8 @@ pub(super) struct Rows {
 
 /// Rows with all of the model's inputs are scored as they are, as MLflow does. Others go to the feature service.
 pub(super) fn convert(table: Table, schema: &RequestSchema) -> Result<Rows, Failure> {
-    let (inputs, mut shapes) = (schema.model_inputs(), Vec::new());
+    let inputs = schema.model_inputs();
+    let mut shapes = Vec::new();
     let columns = match table {
         Table::Named(columns) => columns,
         Table::Tensor(rows) => {
@@ -126,7 +127,9 @@ fn typed(
     shapes: Vec<TensorShape>,
 ) -> Result<Rows, Failure> {
     let types: BTreeMap<String, DataType> = inputs.into_iter().collect();
-    let (mut names, mut values, mut ignored) = (Vec::new(), Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut values = Vec::new();
+    let mut ignored = Vec::new();
     let is_unrelated = columns.iter().all(|(name, _)| !types.contains_key(name));
     for (name, cells) in columns {
         match types.get(&name) {

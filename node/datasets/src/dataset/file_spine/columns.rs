@@ -78,7 +78,9 @@ impl Columns {
             bytes.sum::<u64>()
         });
         let pages = groups.max().unwrap_or(0);
-        let (mut selected, mut skipped, mut first) = (Vec::new(), 0, 0_usize);
+        let mut selected = Vec::new();
+        let mut skipped = 0;
+        let mut first = 0_usize;
         for (index, group) in metadata.row_groups().iter().enumerate() {
             let end = first.saturating_add(usize::try_from(group.num_rows()).unwrap_or(0));
             if end <= range.start {
@@ -117,7 +119,8 @@ impl Columns {
     /// The next rows: at most `rows`, and fewer if their strings exceed [`BATCH_STRING_BYTES`]. The strings are charged to `memory`.
     pub(super) fn next(&mut self, rows: usize, memory: &Lease) -> Result<TableRows, Failure> {
         let mut values: Vec<Vec<Value>> = vec![Vec::new(); self.columns.len()];
-        let (mut missing, before) = (rows, memory.bytes());
+        let mut missing = rows;
+        let before = memory.bytes();
         while missing > 0 && memory.bytes() - before < memory::STRING_COPIES * BATCH_STRING_BYTES {
             let batch = self.batches.next(missing.min(ROUND_ROWS));
             let Some(batch) = batch.map_err(|error| unreadable(&error))? else {
@@ -298,7 +301,8 @@ mod tests {
         assert!(file.len() < 10_000, "{} bytes", file.len());
         let mut columns = open(file, &["name"]).unwrap();
         assert!(columns.pages < 100_000, "{} bytes", columns.pages);
-        let (memory, mut rows) = (memory(4 * BATCH_STRING_BYTES), 0);
+        let memory = memory(4 * BATCH_STRING_BYTES);
+        let mut rows = 0;
         while rows < 100_000 {
             let count = columns.next(100_000, &memory).unwrap().len();
             assert!(

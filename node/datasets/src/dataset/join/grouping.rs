@@ -48,7 +48,8 @@ impl Grouping {
         slots: &SlotTable,
     ) -> Result<(Self, Vec<u32>), Failure> {
         let at = arrays::micros(&at);
-        let (mut ids, mut first_rows) = (vec![0_u32; at.len()], vec![0_u32]);
+        let mut ids = vec![0_u32; at.len()];
+        let mut first_rows = vec![0_u32];
         for (array, data_type) in keys {
             first_rows = match data_type {
                 DataType::Int64 if keys.len() == 1 && array.null_count() == 0 => {
@@ -66,7 +67,8 @@ impl Grouping {
         ids.iter().for_each(|id| counts[*id as usize] += 1);
         // For each ID, the next free grouped row; `None` if the ID has no entity.
         let mut next: Vec<Option<u32>> = vec![None; first_rows.len()];
-        let (mut entities, mut total) = (Vec::with_capacity(first_rows.len()), 0);
+        let mut entities = Vec::with_capacity(first_rows.len());
+        let mut total = 0;
         for (group, key, id) in sorted_entities(&plan, keys, first_rows, slots)? {
             next[id] = Some(total as u32);
             let rows = total..total + counts[id];
@@ -102,7 +104,8 @@ impl Grouping {
     pub(super) fn chunks(&self, rows_max: usize) -> Vec<(GroupId, Range<usize>)> {
         let mut chunks = Vec::new();
         for entities in self.entities.chunk_by(|one, other| one.group == other.group) {
-            let (first, end) = (&entities[0], entities[entities.len() - 1].rows.end);
+            let first = &entities[0];
+            let end = entities[entities.len() - 1].rows.end;
             let starts = (first.rows.start..end).step_by(rows_max);
             chunks.extend(starts.map(|start| (first.group, start..end.min(start + rows_max))));
         }
@@ -178,7 +181,8 @@ impl Hasher for KeyHasher {
 /// Renumbers rows so that two have the same ID only if they also have the same value. Returns the first row of each ID.
 fn refine<T: Hash + Eq>(ids: &mut [u32], values: impl Iterator<Item = T>) -> Vec<u32> {
     let hasher = KeyHasher(RandomState::new().hash_one(ids.len()));
-    let (mut seen, mut first_rows) = (HashMap::with_hasher(hasher), Vec::new());
+    let mut seen = HashMap::with_hasher(hasher);
+    let mut first_rows = Vec::new();
     for (row, (id, value)) in ids.iter_mut().zip(values).enumerate() {
         *id = *seen.entry((*id, value)).or_insert_with(|| {
             first_rows.push(row as u32);
@@ -205,7 +209,8 @@ fn number_integers(ids: &mut [u32], keys: &[i64]) -> Vec<u32> {
     if max.abs_diff(min) > keys.len() as u64 {
         return refine(ids, keys.iter().copied());
     }
-    let (mut seen, mut first_rows) = (vec![None; max.abs_diff(min) as usize + 1], Vec::new());
+    let mut seen = vec![None; max.abs_diff(min) as usize + 1];
+    let mut first_rows = Vec::new();
     for (row, (id, key)) in ids.iter_mut().zip(keys).enumerate() {
         *id = *seen[(key - min) as usize].get_or_insert_with(|| {
             first_rows.push(row as u32);
@@ -222,7 +227,8 @@ fn sorted_entities(
     first_rows: Vec<u32>,
     slots: &SlotTable,
 ) -> Result<Vec<(GroupId, EntityKey, usize)>, Failure> {
-    let (count, first_rows) = (first_rows.len(), UInt32Array::from(first_rows));
+    let count = first_rows.len();
+    let first_rows = UInt32Array::from(first_rows);
     let mut columns = Vec::with_capacity(keys.len());
     for ((array, found), key) in keys.iter().zip(&plan.keys) {
         let distinct = take(array.as_ref(), &first_rows, None).map_err(arrays::failed)?;
@@ -236,7 +242,9 @@ fn sorted_entities(
         if *found != key.data_type
             && let Some(id) = values.iter().position(is_mistyped)
         {
-            let (name, row, data_type) = (&key.name, first_rows.value(id), key.data_type);
+            let name = &key.name;
+            let row = first_rows.value(id);
+            let data_type = key.data_type;
             let reason = format!("join key `{name}` of row {row} must be {data_type} and is {found}");
             return Err(Failure::invalid("entities", reason));
         }

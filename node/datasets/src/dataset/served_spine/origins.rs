@@ -101,12 +101,10 @@ fn by_fingerprint(
 ) -> Vec<Origin> {
     let fingerprint = |name: &str| logged?.fingerprint(name);
     let names = || rows.features.iter().map(|column| column.name.as_str());
-    let (present, defined): (BTreeSet<&str>, BTreeMap<Fingerprint, &str>) = (
-        names().collect(),
-        names()
-            .filter_map(|name| Some((fingerprint(name)?, name)))
-            .collect(),
-    );
+    let present: BTreeSet<&str> = names().collect();
+    let defined: BTreeMap<Fingerprint, &str> = names()
+        .filter_map(|name| Some((fingerprint(name)?, name)))
+        .collect();
     let request = plan.stored_count()..plan.stored_count() + plan.request.len();
     let origin = |(position, (name, wanted)): (usize, (&String, &Fingerprint))| {
         let is_present = present.contains(name.as_str());
@@ -134,10 +132,8 @@ async fn infer(
     deployment: &str,
     version: &VersionId,
 ) -> Result<Option<LoggedDefinitions>, Failure> {
-    let (record, catalog) = (
-        version_record(build.ctx, caller, version).await?,
-        build.ctx.control.current(),
-    );
+    let record = version_record(build.ctx, caller, version).await?;
+    let catalog = build.ctx.control.current();
     let pinned = match &record {
         Some(Record::ModelVersion(version)) => version.spec.pinned_service(),
         _ => None,
@@ -174,10 +170,8 @@ async fn version_record(
     caller: &Caller,
     version: &VersionId,
 ) -> Result<Option<Record>, Failure> {
-    let (group, key) = (
-        ctx.groups.group_of_name(&version.model),
-        Key::ModelVersion(version.model.clone(), version.number),
-    );
+    let group = ctx.groups.group_of_name(&version.model);
+    let key = Key::ModelVersion(version.model.clone(), version.number);
     ctx.groups
         .get(caller, group, key, Consistency::Linearizable)
         .await
@@ -190,7 +184,8 @@ async fn redefined(
     service: ServiceRef<'_>,
     version: &VersionId,
 ) -> Result<BTreeSet<String>, Failure> {
-    let (record, catalog) = (version_record(ctx, caller, version).await?, ctx.control.current());
+    let record = version_record(ctx, caller, version).await?;
+    let catalog = ctx.control.current();
     let served: Vec<_> = match &record {
         Some(Record::ModelVersion(version)) if version.spec.service.is_some() => version
             .spec
@@ -204,7 +199,8 @@ async fn redefined(
             .map(|(number, _)| ServiceRef::pinned(service.name, Some(number)))
             .collect(),
     };
-    let (wanted, mut features) = (catalog.definitions(service)?, BTreeSet::new());
+    let wanted = catalog.definitions(service)?;
+    let mut features = BTreeSet::new();
     for served in served {
         let served = catalog.definitions(served)?;
         let changed = served.changed_features(&wanted);

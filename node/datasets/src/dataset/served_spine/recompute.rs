@@ -86,7 +86,8 @@ impl Recomputer {
         origins: &[Origin],
         at: Timestamp,
     ) -> Vec<Option<Gap>> {
-        let (plan, pinned) = (&build.inputs.plan, &build.inputs.pinned);
+        let plan = &build.inputs.plan;
+        let pinned = &build.inputs.pinned;
         let gap = |origin: &Origin| match origin {
             Origin::Logged(_) => None,
             Origin::Redefined => Some(Gap::Redefined),
@@ -138,10 +139,8 @@ impl Recomputer {
         build: Build<'_>,
         mut examples: Examples,
     ) -> Result<Vec<Vec<Value>>, Failure> {
-        let (plan, mut complete) = (
-            &build.inputs.plan,
-            Vec::<Vec<Value>>::with_capacity(examples.features.len()),
-        );
+        let plan = &build.inputs.plan;
+        let mut complete = Vec::<Vec<Value>>::with_capacity(examples.features.len());
         let mut pending = std::mem::take(&mut examples.features).into_iter();
         let or_null =
             |column: Vec<Option<Value>>| column.into_iter().map(|it| it.unwrap_or(Value::Null)).collect();
@@ -203,10 +202,8 @@ async fn read_view(
         names,
         keys.iter().zip(declared).map(select).collect(),
     )?;
-    let (step, times) = (
-        with_step_deadline(build.caller),
-        Times::Arrivals(rows.iter().map(|row| times[*row]).collect()),
-    );
+    let step = with_step_deadline(build.caller);
+    let times = Times::Arrivals(rows.iter().map(|row| times[*row]).collect());
     let read = snapshot::read(
         build.ctx,
         &step,

@@ -107,7 +107,9 @@ impl ExampleQuery {
             columns: Columns::Only(&columns),
         };
         let mut kept = KeptValues::new(group, &schema, &columns, through);
-        let (first, mut builder, mut outcome) = (self.first_row(), PageBuilder::new(self), Ok(true));
+        let first = self.first_row();
+        let mut builder = PageBuilder::new(self);
+        let mut outcome = Ok(true);
         read::row_batches(
             group,
             &scan,
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn every_position_splits_examples_with_one_timestamp_exactly() {
-        let (replay, rows) = (ties(), query(ExampleOutput::Rows));
+        let replay = ties();
+        let rows = query(ExampleOutput::Rows);
         let all = winds(&replay, &rows);
         assert_eq!(
             all,
@@ -223,12 +226,14 @@ mod tests {
             .unwrap();
         assert_eq!(sample.positions.len(), 9);
         for (index, position) in sample.positions.into_iter().enumerate() {
-            let (mut before, mut after) = (rows.clone(), rows.clone());
+            let mut before = rows.clone();
+            let mut after = rows.clone();
             let mut split = rows.clone();
             split.splits.push(position.clone());
             let expected: Vec<u32> = (0..9).map(|row| u32::from(row >= index)).collect();
             assert_eq!(split.scan(&replay.group, None).unwrap().ranges, expected);
-            (before.end, after.start) = (Some(position.clone()), Some(position));
+            before.end = Some(position.clone());
+            after.start = Some(position);
             assert_eq!(winds(&replay, &before), all[..index]);
             assert_eq!(winds(&replay, &after), all[index..]);
         }
@@ -236,7 +241,8 @@ mod tests {
 
     #[test]
     fn corrected_rows_are_skipped_and_counted() {
-        let (replay, mut query) = (ties(), query(ExampleOutput::Rows));
+        let replay = ties();
+        let mut query = query(ExampleOutput::Rows);
         query.keep_ties = false;
         assert_eq!(winds(&replay, &query), [2.0, 5.0, 8.0].map(Value::Float64));
         assert_eq!(query.scan(&replay.group, None).unwrap().skipped_ties, 6);

@@ -33,7 +33,8 @@ pub(super) fn read(
         let values = vectors::read_values(group, read, through, reserve)?;
         Ok(values.to_batch(&read.view.definition.name, data_types)?)
     };
-    let (mut columns, mut aggregates) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut aggregates = Vec::new();
     for source in read.sources.iter() {
         match source {
             FeatureSource::Column(position) => columns.push(*position),
@@ -50,7 +51,9 @@ pub(super) fn read(
         return by_row(read);
     };
     let mut kept = KeptValues::new(group, &read.view, &columns, through);
-    let (mut stored, mut declined, mut first) = (StoredColumns::new(request, reserve), Vec::new(), 0);
+    let mut stored = StoredColumns::new(request, reserve);
+    let mut declined = Vec::new();
+    let mut first = 0;
     for rows in read.rows.chunk_by(|one, next| one.0 == next.0) {
         let entity = read.entity(first);
         let current: VisitCurrent<'_> = &mut |indexes, row| {
@@ -136,7 +139,8 @@ impl<'a> StoredColumns<'a> {
             (self.reserve)(self.unreserved_bytes)?;
         }
         let FeatureRead { read, data_types } = self.request;
-        let (mut stored, mut aggregates) = (self.columns.into_iter(), aggregates.into_iter());
+        let mut stored = self.columns.into_iter();
+        let mut aggregates = aggregates.into_iter();
         let columns = read
             .sources
             .iter()
@@ -167,7 +171,8 @@ fn insert(
     others: &RecordBatch,
     positions: Vec<Range<usize>>,
 ) -> Result<RecordBatch, Failure> {
-    let (mut origins, mut next) = (vec![(0, 0); batch.num_rows() + others.num_rows()], [0, 0]);
+    let mut origins = vec![(0, 0); batch.num_rows() + others.num_rows()];
+    let mut next = [0, 0];
     positions.into_iter().for_each(|rows| origins[rows].fill((1, 0)));
     for (origin, row) in &mut origins {
         *row = next[*origin];
@@ -188,7 +193,8 @@ mod tests {
 
     #[test]
     fn columns_equal_row_reads_around_a_declined_entity() {
-        let (mut replay, mut through) = (TestGroup::new(sample::weather()), None);
+        let mut replay = TestGroup::new(sample::weather());
+        let mut through = None;
         // The sums of JFK need more than 128 bits.
         for (airport, hour, wind) in [
             ("BOS", 1, 0.1),

@@ -94,7 +94,8 @@ impl GridQuery {
             times: Timestamp::MIN..last_origin.plus_micros(reach).min(self.grid.until),
             columns: Columns::Only(self.label.as_slice()),
         };
-        let (mut cells, mut reserved) = (0, 0);
+        let mut cells = 0;
+        let mut reserved = 0;
         while page.series.len() < PAGE_ENTITIES_MAX && cells < PAGE_CELLS_MAX {
             let after = page.series.last().map_or(&self.after, |series| &series.entity);
             let Some(events) = self.next_entity(group, &scan, after)? else {
@@ -120,7 +121,8 @@ impl GridQuery {
         scan: &Scan<'_>,
         after: &EntityKey,
     ) -> Result<Option<Events>, Fault> {
-        let (first_origin, mut found) = (self.grid.origin(self.origins.start), None::<Events>);
+        let first_origin = self.grid.origin(self.origins.start);
+        let mut found = None::<Events>;
         read::rows(group, scan, (after, RowVersion::OLDEST), &mut |entity, row| {
             if entity == after {
                 return ControlFlow::Continue(());
@@ -168,7 +170,8 @@ impl GridQuery {
         events: Events,
         options: Option<GridOptions>,
     ) -> Result<GridSeries, Fault> {
-        let (mut cells, mut last_target) = (Vec::new(), Timestamp::MAX);
+        let mut cells = Vec::new();
+        let mut last_target = Timestamp::MAX;
         if self.label.is_some() && options.is_some_and(|it| it.skip_inactive) {
             let last = read::latest_row(group, &events.entity, scan.installed, scan.as_of)?;
             last_target = last.map_or(Timestamp::MIN, |row| row.event_time);

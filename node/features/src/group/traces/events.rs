@@ -50,13 +50,16 @@ pub(super) fn texts(fields: &[Field], id: &[Value], values: &[Value]) -> Option<
 impl EventScan {
     /// The first key of the current rows, and that of the replaced ones.
     pub fn start_keys() -> [Key; 2] {
-        let (first, view) = (|| EntityKey(Vec::new()), ViewId::new(0));
+        let first = || EntityKey(Vec::new());
+        let view = ViewId::new(0);
         let newest = Reverse(RowVersion::newest_at(Timestamp::MAX));
         [Key::Latest(first(), view), Key::Replaced(first(), view, newest)]
     }
 
     pub(super) fn run(&self, group: &dyn StateReader) -> Result<EventMatches, Fault> {
-        let (mut found, mut next, mut scanned) = (Vec::new(), None, 0);
+        let mut found = Vec::new();
+        let mut next = None;
+        let mut scanned = 0;
         group.scan_borrowed(&self.from, &mut |key, record| {
             if discriminant(key) != discriminant(&self.from) {
                 return ControlFlow::Break(());

@@ -164,7 +164,8 @@ fn has_encoding(content: &[u8], part: &str) -> bool {
 }
 
 fn varint(number: i64) -> Vec<u8> {
-    let (mut rest, mut bytes) = (number.cast_unsigned(), Vec::new());
+    let mut rest = number.cast_unsigned();
+    let mut bytes = Vec::new();
     while rest >= 0x80 {
         bytes.push(rest.to_le_bytes()[0] | 0x80);
         rest >>= 7;

@@ -61,7 +61,8 @@ pub struct KeyMatches {
 impl KeyScan {
     /// The first key of each kind of record that holds join keys. An entity whose events are all deleted has no current row.
     pub fn start_keys() -> [Key; 5] {
-        let (first, view) = (|| EntityKey(Vec::new()), ViewId::new(0));
+        let first = || EntityKey(Vec::new());
+        let view = ViewId::new(0);
         let [current, replaced] = EventScan::start_keys();
         [
             current,
@@ -73,7 +74,9 @@ impl KeyScan {
     }
 
     pub(super) fn run(&self, group: &dyn StateReader) -> Result<KeyMatches, Fault> {
-        let (mut stored, mut next, mut scanned) = (BTreeSet::new(), None, 0);
+        let mut stored = BTreeSet::new();
+        let mut next = None;
+        let mut scanned = 0;
         let streams = self.streams(group)?;
         group.scan_borrowed(&self.from, &mut |key, record| {
             if discriminant(key) != discriminant(&self.from) {
@@ -104,7 +107,8 @@ impl KeyScan {
             }
             ControlFlow::Continue(())
         })?;
-        let (list, mut found) = (SuppressionList::read(group)?.unwrap_or_default(), BTreeSet::new());
+        let list = SuppressionList::read(group)?.unwrap_or_default();
+        let mut found = BTreeSet::new();
         for (position, strings) in stored {
             let layout = &self.layouts[position];
             let values: Vec<Value> = strings.iter().cloned().map(Value::String).collect();

@@ -46,7 +46,8 @@ impl<'a> ViewValuesBuilder<'a> {
         stored_row: Option<&Row>,
         aggregates: impl IntoIterator<Item = Value>,
     ) -> Result<(), Fault> {
-        let (view, at) = (&*self.request.view, self.request.rows[index].1.at());
+        let view = &*self.request.view;
+        let at = self.request.rows[index].1.at();
         let columns = &view.stored().columns;
         let ttl = view.definition.ttl_micros;
         let mut aggregates = aggregates.into_iter();
@@ -83,7 +84,8 @@ impl<'a> ViewValuesBuilder<'a> {
                 .kept_since
                 .is_some_and(|since| lacks_history(view, since, *source, at, stored_row))
             {
-                (value, status) = (Value::Null, FeatureStatus::IncompleteHistory);
+                value = Value::Null;
+                status = FeatureStatus::IncompleteHistory;
             }
             self.unreserved_bytes += memory::estimate_strings([&value]);
             column[index] = value;

@@ -30,7 +30,8 @@ impl ViewRead {
         sources: Arc<[FeatureSource]>,
         rows: Vec<(EntityKey, ReadTime)>,
     ) -> Self {
-        let (mut entities, mut indexes) = (Vec::new(), BTreeMap::new());
+        let mut entities = Vec::new();
+        let mut indexes = BTreeMap::new();
         let numbered = rows.into_iter().map(|(entity, read_time)| {
             let index = indexes.entry(entity).or_insert_with_key(|entity| {
                 entities.push(entity.clone());

@@ -34,7 +34,8 @@ impl Guard {
     /// Replaces the names in a framed request message with stored names. An object of a project that the caller is not a member of
     /// requires `describe`, whatever the request does with it.
     pub(crate) fn resolve_names(&self, frame: Bytes) -> Result<Bytes, Failure> {
-        let (fields, scope) = (&self.rule.request_names, self.caller.scope());
+        let fields = &self.rule.request_names;
+        let scope = self.caller.scope();
         if !self.translates || fields.is_empty() {
             return Ok(frame);
         }
@@ -42,7 +43,8 @@ impl Guard {
         let Some((message, _)) = split_message(&frame).filter(|_| frame[0] == 0) else {
             return Ok(frame);
         };
-        let (mut out, mut others) = (Vec::with_capacity(frame.len() + GROWTH_BYTES), Vec::new());
+        let mut out = Vec::with_capacity(frame.len() + GROWTH_BYTES);
+        let mut others = Vec::new();
         let resolved = append_framed(&mut out, |out| {
             fields.resolve(scope, message, out, |kind, stored| {
                 if scope.is_default() || project_of(stored) != scope.project() {
@@ -103,7 +105,8 @@ impl Replies {
             }
             data = std::mem::take(&mut self.pending).into();
         }
-        let (mut rest, mut out) = (&data[..], Vec::with_capacity(data.len() + GROWTH_BYTES));
+        let mut rest = &data[..];
+        let mut out = Vec::with_capacity(data.len() + GROWTH_BYTES);
         while let Some((message, following)) = split_message(rest) {
             append_framed(&mut out, |out| self.fields.display(&self.scope, message, out))?;
             rest = following;
@@ -125,7 +128,8 @@ fn append_framed(
     out: &mut Vec<u8>,
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {
-    let (header, start) = (out.len(), out.len() + HEADER_BYTES);
+    let header = out.len();
+    let start = out.len() + HEADER_BYTES;
     out.resize(start, 0);
     write(out)?;
     let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);

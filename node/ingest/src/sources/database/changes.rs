@@ -25,7 +25,8 @@ impl Poll<'_> {
         &mut self,
         result: &mut QueryResult<'_>,
     ) -> Result<Counts, IngestError> {
-        let (session, directory) = (self.session, RunDirectory::of(&self.session.context));
+        let session = self.session;
+        let directory = RunDirectory::of(&self.session.context);
         let mut next = result.next().await?;
         if next.is_none() && !self.is_snapshot {
             return Ok(Counts::default());
@@ -37,13 +38,15 @@ impl Poll<'_> {
                 .memory
                 .requests
                 .reserve(LeaseOwner::unique(READER), COMPARING, bytes)?;
-        let (mut spool, mut sorter) = (Spool::new(directory.clone()), Sorter::new(directory));
+        let mut spool = Spool::new(directory.clone());
+        let mut sorter = Sorter::new(directory);
         while let Some((batch, entries)) = next {
             spool.push(batch).await?;
             sorter.extend(entries).await?;
             next = result.next().await?;
         }
-        let (shape, is_resumed) = (result.shape.as_ref(), false);
+        let shape = result.shape.as_ref();
+        let is_resumed = false;
         let mut decider = if self.is_snapshot {
             stored::add_all_rows(session, shape, &mut sorter).await?;
             Decider::new(Scope::Everything)

@@ -55,13 +55,15 @@ impl Decoder {
 
     /// The view's columns, for rows that begin at this position of the result.
     pub(super) fn rows(&self, records: &RecordBatch, first: u64) -> Result<Batch, FileReadError> {
-        let (mut converter, mut batch) = (self.converter.clone(), Batch::default());
+        let mut converter = self.converter.clone();
+        let mut batch = Batch::default();
         let positions = first..first + records.num_rows() as u64;
         batch
             .locations
             .extend(positions.map(|row| RowLocation { row, line: 0 }));
         for (index, (name, target)) in self.columns.iter().enumerate() {
-            let (array, mut values) = (records.column(index).as_ref(), Vec::new());
+            let array = records.column(index).as_ref();
+            let mut values = Vec::new();
             let mut append = |field: Field, array: &dyn Array| {
                 check_type(&field, Some(*target)).map_err(unreadable)?;
                 converter

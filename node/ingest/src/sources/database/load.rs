@@ -79,7 +79,8 @@ impl Batches for LiveRows<'_, '_> {
 impl Poll<'_> {
     /// Returns `None` if the view may differ from the result, because a key occurs twice or a row repeats a deleted one.
     pub(super) async fn load(&mut self, result: &mut QueryResult<'_>) -> Result<Option<Counts>, IngestError> {
-        let (context, first) = (&self.session.context, result.next().await?);
+        let context = &self.session.context;
+        let first = result.next().await?;
         if first.is_none() {
             return Ok(Some(Counts::default()));
         }
@@ -109,8 +110,10 @@ impl Poll<'_> {
         };
         // Writes finish after a failed read too, so that none arrives during the next poll's comparison.
         let (read, written) = join(read, self.write_all(receiver)).await;
-        let (written, (keys, mut counts)) = (written?, read?);
-        let (mut keys, mut previous) = (keys.finish().await?, None);
+        let written = written?;
+        let (keys, mut counts) = read?;
+        let mut keys = keys.finish().await?;
+        let mut previous = None;
         while let Some(key) = keys.next_if(|_| true).await? {
             if previous.replace(key) == Some(key) {
                 return Ok(None);
@@ -123,7 +126,8 @@ impl Poll<'_> {
     async fn write_all(&mut self, mut batches: mpsc::Receiver<Batch>) -> Result<Written, IngestError> {
         let memory = self.session.context.memory.requests.caller_limit();
         let limit = (memory / IN_FLIGHT_BYTES).clamp(1, IN_FLIGHT_MAX) as usize;
-        let (mut writes, mut total) = (FuturesUnordered::new(), Written::default());
+        let mut writes = FuturesUnordered::new();
+        let mut total = Written::default();
         loop {
             tokio::select! {
                 Some(batch) = batches.recv(), if writes.len() < limit => writes.push(write(self.session, &self.cursor, batch)),

@@ -120,8 +120,10 @@ impl<'a> QueryResult<'a> {
         let Some(records) = self.parts.pop() else {
             return Ok(None);
         };
-        let (decoder, shape) = (Arc::clone(&self.decoder), Arc::clone(&self.shape));
-        let (first, now) = (self.rows_read, self.seen.started);
+        let decoder = Arc::clone(&self.decoder);
+        let shape = Arc::clone(&self.shape);
+        let first = self.rows_read;
+        let now = self.seen.started;
         let horizon = acceptance_horizon(self.session, now);
         self.rows_read += records.num_rows() as u64;
         let decoded = self.session.context.compute.run(move || {
@@ -152,11 +154,9 @@ impl<'a> QueryResult<'a> {
             return self.finish(connection).await;
         };
         self.connection = Some(connection);
-        let (rows, columns, bytes) = (
-            records.num_rows(),
-            records.num_columns(),
-            records.get_array_memory_size(),
-        );
+        let rows = records.num_rows();
+        let columns = records.num_columns();
+        let bytes = records.get_array_memory_size();
         let step = (BATCH_VALUES / columns)
             .min(rows / (bytes / BATCH_BYTES).max(1))
             .clamp(1, BATCH_ROWS_MAX);
@@ -170,7 +170,8 @@ impl<'a> QueryResult<'a> {
 
     /// Ends the result. If an integer cursor has no new values, checks that it has not gone back.
     async fn finish(&mut self, mut connection: Connection) -> Result<(), IngestError> {
-        let (session, started) = (self.session, self.seen.started);
+        let session = self.session;
+        let started = self.seen.started;
         self.seen.finished = session.context.clock.now();
         if let Some(Position::Integer(start)) = self.seen.start
             && self.seen.largest.is_none()

@@ -37,7 +37,8 @@ impl Spool {
         let Some(batch) = self.last.replace(batch) else {
             return Ok(());
         };
-        let (file, directory) = (self.file.take(), self.directory.clone());
+        let file = self.file.take();
+        let directory = self.directory.clone();
         self.file = blocking(move || {
             let mut file = file.map_or_else(|| directory.create().map(BufReader::new), Ok)?;
             let stored = StoredBatch {

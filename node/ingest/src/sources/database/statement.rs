@@ -80,7 +80,8 @@ impl Statement {
                 "map a column to it with `rename`, select it in a `query`, or drop it from the view",
             ));
         }
-        let (dialect, mut cursor) = (Dialect::of(&settings.login.name), None);
+        let dialect = Dialect::of(&settings.login.name);
+        let mut cursor = None;
         if let Some(name) = &settings.sql.cursor {
             let field = schema
                 .field_with_name(name)
@@ -137,7 +138,8 @@ impl Statement {
                 Arc::new(TimestampMicrosecondArray::from(vec![at.micros()]).with_timezone_opt(zone))
             }
         };
-        let (cursor, parameter) = (self.column(field), self.dialect.parameter(0, value.data_type()));
+        let cursor = self.column(field);
+        let parameter = self.dialect.parameter(0, value.data_type());
         // With `OR`, SQLite scans the whole table if the cursor is declared `NOT NULL`.
         let or = if self.dialect == Dialect::Sqlite {
             format!("UNION ALL {all} WHERE")

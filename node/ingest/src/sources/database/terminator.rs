@@ -4,7 +4,8 @@ use covey_sources::database::Dialect;
 
 /// The query up to the semicolon that only comments and other semicolons follow.
 pub(super) fn strip(dialect: Dialect, query: &str) -> &str {
-    let (mut rest, mut end) = (query, query.len());
+    let mut rest = query;
+    let mut end = query.len();
     while let Some(first) = rest.chars().next() {
         rest = if let Some(after) = rest.strip_prefix(';') {
             end = end.min(query.len() - rest.len());

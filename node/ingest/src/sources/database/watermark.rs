@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn timestamp_in_the_future_does_not_move_the_watermark() {
-        let (mut watermark, at) = (Watermark::default(), Timestamp::from_micros);
+        let mut watermark = Watermark::default();
+        let at = Timestamp::from_micros;
         let values = || [95, 9_999].map(at).map(Value::Timestamp);
         poll(&mut watermark, 100, values());
         assert_eq!(poll(&mut watermark, 200, values()), Some(Position::Time(at(85))));
@@ -198,10 +199,8 @@ mod tests {
     #[test]
     fn large_result_is_read_again_once() {
         let mut watermark = Watermark::default();
-        let (values, last) = (
-            || (1..=200_000).map(Value::Int64),
-            Some(Position::Integer(200_000)),
-        );
+        let values = || (1..=200_000).map(Value::Int64);
+        let last = Some(Position::Integer(200_000));
         poll(&mut watermark, 100, values());
         assert_eq!(poll(&mut watermark, 101, []), last);
         assert_eq!(poll(&mut watermark, 110, values()), None);

@@ -163,7 +163,8 @@ async fn read_commits(
     commits: &[Commit],
     counting: Counting<'_>,
 ) -> Result<Option<Progress>, Failure> {
-    let (mut is_listed, mut files) = (BTreeMap::<String, bool>::new(), base.files);
+    let mut is_listed = BTreeMap::<String, bool>::new();
+    let mut files = base.files;
     for commit in commits {
         is_listed.extend(commit.removed.iter().map(|file| (file.path.clone(), false)));
         is_listed.extend(commit.added.iter().map(|file| (file.path.clone(), true)));
@@ -242,7 +243,8 @@ fn unknown_changes(from: &TableVersion, to: &TableVersion) -> Counts {
     if from.table != to.table {
         return unapplied(1, "the table was replaced by another");
     }
-    let (from, to) = (from.number, to.number);
+    let from = from.number;
+    let to = to.number;
     unapplied(
         1,
         &format!(

@@ -51,7 +51,8 @@ impl Cursor {
             ..session.checkpoint(IngestPosition::File(json))
         });
         if to != self.0 {
-            let (from, to) = (self.0.clone(), to.clone());
+            let from = self.0.clone();
+            let to = to.clone();
             marks.insert(CURSOR.to_owned(), MarkChange { from, to });
         }
         session.commit(marks, counts).await?;

@@ -85,7 +85,8 @@ pub(super) async fn read(
     table: &Table,
     state: &mut State,
 ) -> Result<(), IngestError> {
-    let (settings, started) = (settings(session), Instant::now());
+    let settings = settings(session);
+    let started = Instant::now();
     if let Some((error, failed_under, retry_at)) = &state.failure
         && *failed_under == settings
         && started < *retry_at
@@ -96,7 +97,8 @@ pub(super) async fn read(
     let cursor = Cursor::load(session).await?;
     let mut checkpoint: Checkpoint = cursor.value().unwrap_or_default();
     if cursor.is_inherited(session) {
-        (checkpoint.applied, checkpoint.pending) = (None, None);
+        checkpoint.applied = None;
+        checkpoint.pending = None;
     }
     let mut follower = Follower {
         session,
@@ -151,7 +153,8 @@ impl Follower<'_> {
         let Some(snapshot) = self.unless_unreadable(snapshot)?.flatten() else {
             return Ok(false);
         };
-        let (snapshot, is_resumed) = (snapshot.as_ref(), true);
+        let snapshot = snapshot.as_ref();
+        let is_resumed = true;
         let commits = match pass.scope {
             Scope::Everything => Some(Vec::new()),
             Scope::Changes | Scope::ChangedKeys => self.commits(snapshot).await?,
@@ -240,7 +243,8 @@ impl Follower<'_> {
 
     async fn compare_everything(&self, snapshot: &dyn Snapshot) -> Result<(Scope, Comparison), IngestError> {
         check_only_source(self.session).await?;
-        let (change, is_resumed) = (NetChange::default(), false);
+        let change = NetChange::default();
+        let is_resumed = false;
         let compared =
             compare::compare(self.session, snapshot, &change, Scope::Everything, is_resumed).await?;
         Ok((
@@ -303,7 +307,8 @@ impl Follower<'_> {
 
     async fn complete(&mut self, pass: Pass, counts: Counts) -> Result<(), Failure> {
         self.checkpoint.is_loaded |= pass.summary.has_rows();
-        (self.checkpoint.applied, self.checkpoint.pending) = (Some(pass), None);
+        self.checkpoint.applied = Some(pass);
+        self.checkpoint.pending = None;
         self.store(counts).await
     }
 
@@ -325,7 +330,8 @@ impl Follower<'_> {
 
 /// Checks that no other source writes to the view, since a comparison of all rows would delete its rows.
 pub(in crate::sources) async fn check_only_source(session: &IngestSession) -> Result<(), IngestError> {
-    let (source, caller) = (&session.record.source, Caller::internal(READER));
+    let source = &session.record.source;
+    let caller = Caller::internal(READER);
     let records = status::records(&session.context, &caller, Consistency::Linearizable).await?;
     let mut others = records.iter().map(|record| &record.source);
     let view = &session.view.definition;

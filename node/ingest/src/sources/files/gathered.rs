@@ -51,7 +51,8 @@ impl Batches for FileRows {
 
 impl<R: Batches> GatheredRows<R> {
     pub(in crate::sources) fn new(session: &IngestSession, rows: R) -> Result<Self, IngestError> {
-        let (budget, view) = (&session.context.memory.requests, &session.view);
+        let budget = &session.context.memory.requests;
+        let view = &session.view;
         let lanes = (budget.caller_limit() / MEMORY_SHARE) as usize / LANE_BYTES;
         let keys = view.join_keys.iter().map(|key| key.name.clone()).collect();
         // With an event key, the place of a row without a valid join key among the other rows matters for its replay.

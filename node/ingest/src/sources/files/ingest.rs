@@ -116,7 +116,8 @@ impl<'a> FileMarks<'a> {
     /// Takes over the checkpoints from before a restore or a recovery, except for those of the files to read again.
     async fn adopt_inherited(&mut self) -> Result<(), Failure> {
         let is_inherited = |mark: &Mark| mark.cluster != self.session.cluster && mark.issue.is_none();
-        let (mut adopted, mut doubtful) = (Vec::new(), Vec::new());
+        let mut adopted = Vec::new();
+        let mut doubtful = Vec::new();
         for (path, mark) in self.marks.iter().filter(|(_, mark)| is_inherited(mark)) {
             match self.provenance.decide(mark) {
                 Inherited::Keep => {}
@@ -364,8 +365,11 @@ async fn read_file(
         Ok(rows) => GatheredRows::new(session, rows)?,
         Err(reason) => return Ok(Outcome::Skipped(reason)),
     };
-    let (caller, mut copies) = (Caller::internal(READER), DuplicateCounter::default());
-    let (mut counts, mut present, mut conclusions) = (Counts::default(), 0_u64, Vec::new());
+    let caller = Caller::internal(READER);
+    let mut copies = DuplicateCounter::default();
+    let mut counts = Counts::default();
+    let mut present = 0_u64;
+    let mut conclusions = Vec::new();
     let upload = Upload::new(Uuid::new_v4().as_u64_pair().1);
     while let Some(batch) = rows.next().await? {
         // With an event key, a group recognizes a repeated row by itself.

@@ -82,10 +82,8 @@ impl<'a> Provenance<'a> {
         if let Some(decoding) = mark.data.get(DECODED_BY) {
             return *decoding == self.decoding;
         }
-        let (record, mut views) = (
-            &self.session.record,
-            [&self.session.view].into_iter().chain(&self.session.members),
-        );
+        let record = &self.session.record;
+        let mut views = [&self.session.view].into_iter().chain(&self.session.members);
         record.status.declared_index <= record.id && views.all(|view| view.schema_version == 1)
     }
 

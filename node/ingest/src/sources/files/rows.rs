@@ -60,7 +60,8 @@ impl FileRows {
         if !file.needs_check() {
             return Self::open(session, file, fetched).await.map(Ok);
         }
-        let (name, columns) = (file.name(), session.columns());
+        let name = file.name();
+        let columns = session.columns();
         let format = file_options(&session.record.source)?;
         let check = move || {
             (
@@ -148,10 +149,8 @@ async fn open_within_budget(
         ..ReadOptions::new((BATCH_VALUES / columns.types.len()).clamp(1, BATCH_ROWS_MAX))
     };
     let reserve = |purpose: Purpose, bytes: u64| {
-        let (budget, deadline) = (
-            &session.context.memory.requests,
-            Instant::now() + DEADLINE_DEFAULT,
-        );
+        let budget = &session.context.memory.requests;
+        let deadline = Instant::now() + DEADLINE_DEFAULT;
         budget.reserve_or_wait(LeaseOwner::unique(READER), purpose, bytes, deadline)
     };
     let mut rows = blocking(file, move || fetched.rows(columns, options)).await??;

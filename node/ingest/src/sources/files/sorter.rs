@@ -93,7 +93,8 @@ impl<T: Item> Sorter<T> {
     }
 
     async fn spill(&mut self) -> Result<(), FileReadError> {
-        let (mut items, mut levels) = (std::mem::take(&mut self.items), std::mem::take(&mut self.levels));
+        let mut items = std::mem::take(&mut self.items);
+        let mut levels = std::mem::take(&mut self.levels);
         let directory = self.directory.clone();
         self.bytes = 0;
         self.levels = blocking(move || {
@@ -130,7 +131,8 @@ impl<T: Item> Sorted<T> {
         let is_drained = self.chunk.is_empty();
         if let Some(mut merge) = self.rest.take_if(|_| is_drained) {
             (self.chunk, self.rest) = blocking(move || {
-                let (mut chunk, mut bytes) = (VecDeque::new(), 0);
+                let mut chunk = VecDeque::new();
+                let mut bytes = 0;
                 while bytes < CHUNK_BYTES {
                     let Some(item) = merge.pop()? else {
                         return Ok((chunk, None));
@@ -226,7 +228,8 @@ mod tests {
 
     #[tokio::test]
     async fn items_are_sorted_with_any_number_of_runs() {
-        let (per_run, temporary) = (3, tempfile::tempdir().unwrap());
+        let per_run = 3;
+        let temporary = tempfile::tempdir().unwrap();
         let directory = RunDirectory {
             path: temporary.path().to_owned(),
             encryption: covey_storage::Encryption::default(),
@@ -239,7 +242,8 @@ mod tests {
             let mut items: Vec<u32> = (0..).take(count).map(|n: u32| n * 7_919 % 1_009).collect();
             sorter.extend(items.clone()).await.unwrap();
             assert!(sorter.levels.iter().all(|level| level.len() < FAN_IN));
-            let (mut sorted, mut found) = (sorter.finish().await.unwrap(), Vec::new());
+            let mut sorted = sorter.finish().await.unwrap();
+            let mut found = Vec::new();
             assert_eq!(sorted.next_if(|_| false).await.unwrap(), None);
             while let Some(item) = sorted.next_if(|_| true).await.unwrap() {
                 found.push(item);

@@ -109,7 +109,9 @@ impl IngestSession {
             batch.retain(|row| has_times[row]);
             written.rejected = unreadable;
         }
-        let (caller, mut writes, mut sent) = (Caller::internal(READER), Vec::new(), Vec::new());
+        let caller = Caller::internal(READER);
+        let mut writes = Vec::new();
+        let mut sent = Vec::new();
         for mut part in self.view_batches(&caller, batch).await? {
             // With an event key, leaving a message out would let an earlier one win, and a replay cannot duplicate it.
             if let (Origin::Partition { messages, .. }, Delivery::Missing(_)) = (origin, &delivery)
@@ -211,7 +213,8 @@ impl IngestSession {
             }
         };
         let columns = to_columns(&view, skipped.as_deref(), origin, &inputs, &mut batch);
-        let (timed, rows) = (columns.timed_rows(), columns.into_table()?);
+        let timed = columns.timed_rows();
+        let rows = columns.into_table()?;
         push::reserve(&self.context, caller, &rows)?;
         let has_events = !view.definition.event_key.is_empty();
         let is_deletion = |(row, value): (u64, &Value)| {
@@ -236,7 +239,8 @@ impl IngestSession {
             },
             skipped: skipped.as_deref(),
         };
-        let (name, upload) = (view.definition.name.clone(), input.upload);
+        let name = view.definition.name.clone();
+        let upload = input.upload;
         let write = ViewWrite::new(&self.context, view, input, trace)?;
         write.record_usage(&self.context, &rows);
         let deferrable = upload
@@ -314,7 +318,8 @@ impl IngestSession {
         messages: &[RawMessage],
         batch: &mut Batch,
     ) -> Result<Vec<RowLocation>, Failure> {
-        let (context, caller) = (&self.context, Caller::internal(READER));
+        let context = &self.context;
+        let caller = Caller::internal(READER);
         if dead_letters::counts(context, &caller, view).await?.is_none() {
             return Ok(Vec::new());
         }
@@ -398,7 +403,8 @@ fn to_columns(
 
 /// Whether each row's event time and created time could be read.
 fn has_times(batch: &Batch) -> Vec<bool> {
-    let (event_times, created_times) = (batch.column(EVENT_TIME), batch.column(CREATED_TIME));
+    let event_times = batch.column(EVENT_TIME);
+    let created_times = batch.column(CREATED_TIME);
     let has_times = |row: usize| {
         event_times.is_none_or(|times| matches!(times[row], Value::Timestamp(_)))
             && created_times.is_none_or(|times| matches!(times[row], Value::Timestamp(_) | Value::Null))
@@ -431,7 +437,8 @@ fn number_copies(
     let rows = counter.number_for(view, &batch.names, batch).copies;
     let mut lines = Vec::new();
     if matches!(origin, Origin::File { .. }) && !batch.bad_rows.is_empty() {
-        let (unreadable, mut texts) = (batch.bad_rows.iter(), Batch::default());
+        let unreadable = batch.bad_rows.iter();
+        let mut texts = Batch::default();
         texts.names.push(String::new());
         texts.locations.extend(unreadable.clone().map(|row| row.location));
         texts

@@ -51,7 +51,8 @@ pub(in crate::sources) fn project(view: &InstalledView, batch: &Batch) -> Batch 
 /// Whether two attempts at a batch split it alike for every view that both write to. Each is described by words: first what all
 /// views share, then `ID.VERSION` for each view of a stream.
 pub(in crate::sources) fn is_same_batch(earlier: &str, later: &str) -> bool {
-    let (mut earlier, mut later) = (earlier.split(' '), later.split(' '));
+    let mut earlier = earlier.split(' ');
+    let mut later = later.split(' ');
     if earlier.next() != later.next() {
         return false;
     }

@@ -32,7 +32,8 @@ impl Warnings {
 
     /// Logs a warning and adds it to the next report, unless it is a repetition. It must not quote row values.
     pub(in crate::sources) fn add(&self, warning: &str) {
-        let (warning, mut state) = (super::truncate(warning), self.state());
+        let warning = super::truncate(warning);
+        let mut state = self.state();
         if state.seen.len() > REMEMBERED_MAX {
             state.seen.clear();
         }

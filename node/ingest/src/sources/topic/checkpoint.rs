@@ -227,7 +227,8 @@ impl Checkpoint {
         cluster: u128,
         now: &Observed,
     ) -> Result<(Self, u64), Obstacle> {
-        let (low, high) = (now.offsets.start, now.offsets.end);
+        let low = now.offsets.start;
+        let high = now.offsets.end;
         let mut resumed = self.clone();
         if self.begin.is_some() {
             resumed.start = now.start.unwrap_or(0);
@@ -238,8 +239,12 @@ impl Checkpoint {
             }
             // A truncated or mirrored topic looks the same, and has messages that are stored already.
             resumed.move_to(low, high);
-            (resumed.start, resumed.last, resumed.generation) = (0, None, self.generation + 1);
-            (resumed.history, resumed.settings_since, resumed.counted) = (History::default(), 0, 0);
+            resumed.start = 0;
+            resumed.last = None;
+            resumed.generation = self.generation + 1;
+            resumed.history = History::default();
+            resumed.settings_since = 0;
+            resumed.counted = 0;
         }
         let Offsets {
             next,
@@ -261,7 +266,8 @@ impl Checkpoint {
         } else if lost > 0 {
             resumed.move_to(low, inherited.max(until));
         }
-        let (from, since) = (resumed.offsets.next, resumed.settings_since);
+        let from = resumed.offsets.next;
+        let since = resumed.settings_since;
         if from < since {
             if !source.skip_lost {
                 return Err(Obstacle::Unverifiable(from, since));
@@ -270,7 +276,9 @@ impl Checkpoint {
             resumed.move_to(since, resumed.offsets.inherited);
             resumed.clock = self.clock;
         }
-        (resumed.cluster, resumed.begin, resumed.is_recreated) = (cluster, None, false);
+        resumed.cluster = cluster;
+        resumed.begin = None;
+        resumed.is_recreated = false;
         resumed.topic_id = now.topic_id.or(self.topic_id);
         Ok((resumed, lost))
     }
@@ -392,7 +400,8 @@ mod tests {
 
     #[test]
     fn lost_messages_stop_the_partition_or_are_counted() {
-        let (checkpoint, now) = (released(CLUSTER, 10..20), observed(15..30));
+        let checkpoint = released(CLUSTER, 10..20);
+        let now = observed(15..30);
         assert_eq!(
             resume(&checkpoint, &source(false, None), &now),
             Err(Obstacle::Lost(10))
@@ -404,7 +413,8 @@ mod tests {
 
     #[test]
     fn restored_checkpoint_compares_everything_since_the_start_position() {
-        let (source, mut checkpoint) = (source(false, None), released(1, 20..20));
+        let source = source(false, None);
+        let mut checkpoint = released(1, 20..20);
         assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((5, 30, 0)));
         assert_eq!(
             resume(&checkpoint, &source, &observed(25..30)),
@@ -425,7 +435,8 @@ mod tests {
             complete_until: (former == 1).then(|| hour(at)),
             ..observed(5..30)
         };
-        let (mut source, mut checkpoint) = (source(false, None), released(1, 20..20));
+        let mut source = source(false, None);
+        let mut checkpoint = released(1, 20..20);
         checkpoint.note_settings(&source);
         checkpoint.history.record(hour(1), 10, ChangeClock::default());
         checkpoint.history.record(hour(3), 20, ChangeClock::default());
@@ -456,7 +467,8 @@ mod tests {
 
     #[test]
     fn recreated_topic_stays_recognized_after_it_has_grown() {
-        let (stop, restart) = (source(true, None), source(false, Some(OnRecreate::Restart)));
+        let stop = source(true, None);
+        let restart = source(false, Some(OnRecreate::Restart));
         let mut checkpoint = released(CLUSTER, 20..20);
         assert!(matches!(
             resume(&checkpoint, &stop, &observed(0..5)),

@@ -44,7 +44,8 @@ pub(super) fn decoder(
     view: &InstalledView,
     units: InferredUnits,
 ) -> Result<Box<dyn Decoder>, IngestError> {
-    let (definition, options) = (&view.definition, &source.options);
+    let definition = &view.definition;
+    let options = &source.options;
     // A node of release 0.2 ignores tombstones, and must be able to rebuild a batch in flight.
     let can_delete = !definition.event_key.is_empty()
         && context

@@ -181,7 +181,8 @@ impl Fetcher {
 impl Fetch {
     /// Reads until an error. Returns at once if the partition does not exist.
     async fn run(&self, checkpoint: Checkpoint) -> Result<(), Stop> {
-        let (shared, consumer) = (&self.shared, &self.shared.consumer);
+        let shared = &self.shared;
+        let consumer = &self.shared.consumer;
         let metadata = consumer.metadata().await?;
         let exists = self.number < metadata.partitions;
         let offsets = if exists { consumer.offsets(self.number).await? } else { 0..0 };
@@ -249,7 +250,8 @@ impl Fetch {
 
     /// Sends the batch in flight again, if there is one, and then new batches.
     async fn send_batches(&self, checkpoint: &Checkpoint) -> Result<(), Stop> {
-        let (shared, offsets) = (&self.shared, checkpoint.offsets);
+        let shared = &self.shared;
+        let offsets = checkpoint.offsets;
         let mut partition = shared.consumer.assign(self.number, offsets.next).await?;
         let mut has_sent = false;
         while let Ok(slot) = self.events.reserve().await {
@@ -289,7 +291,8 @@ impl Fetch {
                     (decoder.map_err(|missing| missing.error)?, Some(error))
                 }
             };
-            let (count, messages) = (messages.len(), Arc::new(messages));
+            let count = messages.len();
+            let messages = Arc::new(messages);
             let prepared = Prepared {
                 partition: self.number,
                 messages,
@@ -331,8 +334,9 @@ impl Fetch {
             Ok(messages) => Ok((partition, messages)),
             Err(FetchError::Failed(error)) => Err(error.into()),
             Err(FetchError::OutOfRange) => {
-                let (topic, number, offset) =
-                    (self.shared.consumer.topic(), self.number, partition.position());
+                let topic = self.shared.consumer.topic();
+                let number = self.number;
+                let offset = partition.position();
                 let message = format!("partition {number} of topic `{topic}` does not have offset {offset}");
                 Err(FileReadError::new(message, "the next attempt determines why").into())
             }

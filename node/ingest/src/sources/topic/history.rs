@@ -54,7 +54,8 @@ impl History {
     pub(super) fn to_text(&self) -> Option<String> {
         let entry = |entry: &Entry| {
             let last = entry.clock.last.map(|last| last.micros().to_string());
-            let (last, runs) = (last.unwrap_or_default(), u8::from(entry.clock.is_running));
+            let last = last.unwrap_or_default();
+            let runs = u8::from(entry.clock.is_running);
             format!("{},{},{last},{runs}", entry.at.micros(), entry.offset)
         };
         let entries: Vec<String> = self.0.iter().map(entry).collect();

@@ -101,7 +101,8 @@ impl SourceMemory {
     /// The source's current share for prefetching one of so many partitions. An eighth is divided among all sources, and another
     /// among the busy ones.
     pub(super) fn prefetch_bytes(&self, partitions: usize) -> u64 {
-        let (node, mut busy_at) = (&self.node, self.busy_at());
+        let node = &self.node;
+        let mut busy_at = self.busy_at();
         if busy_at.take_if(|at| at.elapsed() >= BUSY_TIMEOUT).is_some() {
             node.busy.fetch_sub(1, Ordering::Relaxed);
         }
@@ -149,7 +150,8 @@ impl SourceMemory {
             permit.expect("the semaphore is never closed")
         };
         let permits = [acquire(&self.batches).await, acquire(&self.node.batches).await];
-        let (owner, deadline) = (LeaseOwner::unique(MEMORY_OWNER), Instant::now() + WAIT_TIMEOUT);
+        let owner = LeaseOwner::unique(MEMORY_OWNER);
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let lease = self
             .node
             .budget

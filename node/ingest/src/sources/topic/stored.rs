@@ -56,7 +56,9 @@ impl<'a> VersionReader<'a> {
         mut lookups: &[Lookup],
         bytes_max: usize,
     ) -> Result<Result<StoredVersions, Oversized>, Failure> {
-        let (mut found, mut bytes, mut row_bytes_max) = (BTreeMap::new(), 0, 0);
+        let mut found = BTreeMap::new();
+        let mut bytes = 0;
+        let mut row_bytes_max = 0;
         while let Some(next) = lookups.first() {
             if bytes > bytes_max && next.message > 0 {
                 return Ok(Err(Oversized {
@@ -80,7 +82,8 @@ impl<'a> VersionReader<'a> {
                 let size = |value: &Value| VALUE_BYTES as usize + value.content_bytes();
                 let row_bytes = row.values.iter().map(size).sum::<usize>();
                 self.reserve(row_bytes)?;
-                (bytes, row_bytes_max) = (bytes + row_bytes, row_bytes_max.max(row_bytes));
+                bytes = bytes + row_bytes;
+                row_bytes_max = row_bytes_max.max(row_bytes);
                 self.rows
                     .insert((self.entity(lookup), row.version()), self.named(row));
             }
@@ -104,7 +107,8 @@ impl<'a> VersionReader<'a> {
 
     async fn read_step<'b>(&self, lookups: &'b [Lookup]) -> Result<Vec<Found<'b>>, Failure> {
         loop {
-            let (catalog, caller) = (self.context.control.current(), Caller::internal(READER));
+            let catalog = self.context.control.current();
+            let caller = Caller::internal(READER);
             let found = self.read_routed(&caller, lookups, &catalog.slots).await;
             if let Some(found) = self
                 .context
@@ -141,7 +145,8 @@ impl<'a> VersionReader<'a> {
         group: GroupId,
         lookups: Vec<&'b Lookup>,
     ) -> Result<Vec<Found<'b>>, Failure> {
-        let (groups, id) = (&self.context.groups, self.view.id);
+        let groups = &self.context.groups;
+        let id = self.view.id;
         let mut keys = Vec::with_capacity(lookups.len());
         for lookup in &lookups {
             let event = EntityKey(lookup.identity[self.view.join_keys.len()..].to_vec());
@@ -150,8 +155,10 @@ impl<'a> VersionReader<'a> {
         let events = groups
             .get_owned(caller, group, keys, Consistency::Linearizable)
             .await?;
-        let (mut found, mut wanted) = (Vec::new(), BTreeSet::new());
-        let (mut current, mut replaced) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut wanted = BTreeSet::new();
+        let mut current = Vec::new();
+        let mut replaced = Vec::new();
         for (lookup, record) in lookups.into_iter().zip(events) {
             let event = record
                 .and_then(|record| Event::try_from(record).ok())
@@ -171,7 +178,8 @@ impl<'a> VersionReader<'a> {
         }
         if !current.is_empty() {
             let (indexes, rows): (Vec<usize>, _) = current.into_iter().unzip();
-            let (bounds, query) = (Bounds::fresh(Consistency::Linearizable), Query::Rows(id, rows));
+            let bounds = Bounds::fresh(Consistency::Linearizable);
+            let query = Query::Rows(id, rows);
             let (Reply::Rows(rows), _) = group::run_query(self.context, caller, group, bounds, query).await?
             else {
                 return Err(Failure::internal(

@@ -71,8 +71,10 @@ impl Subscription {
         memory: &SourceMemory,
         capacity: usize,
     ) -> Result<Self, IngestError> {
-        let (context, source) = (&session.context, &session.record.source);
-        let (prefetch_bytes, is_idle) = (memory.prefetch_bytes(capacity), memory.is_idle());
+        let context = &session.context;
+        let source = &session.record.source;
+        let prefetch_bytes = memory.prefetch_bytes(capacity);
+        let is_idle = memory.is_idle();
         let memory = memory.reserve_prefetch(prefetch_bytes * capacity as u64)?;
         let group = settings::consumer_group(source);
         let config = ConsumerConfig {
@@ -142,7 +144,9 @@ async fn watch_metadata(consumer: Arc<dyn Consumer>, status: SharedStatus, inter
 }
 
 async fn publish_offsets(consumer: Arc<dyn Consumer>, status: SharedStatus, group: String) {
-    let (mut published, mut published_at, mut pause) = (Vec::new(), Instant::now(), PUBLISH_INTERVAL);
+    let mut published = Vec::new();
+    let mut published_at = Instant::now();
+    let mut pause = PUBLISH_INTERVAL;
     loop {
         // sleep: one commit covers all batches of an interval.
         sleep(pause).await;

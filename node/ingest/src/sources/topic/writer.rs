@@ -112,7 +112,8 @@ impl PartitionWriter {
                 // sleep: the pause after an error.
                 let pause = sleep_until(self.retry.0);
                 if poll.end.run_until_cancelled(pause).await.is_some() {
-                    let (shared, end) = (Arc::clone(poll.fetching), Arc::clone(&self.end));
+                    let shared = Arc::clone(poll.fetching);
+                    let end = Arc::clone(&self.end);
                     self.fetcher = Some(Fetcher::start(shared, self.number, self.checkpoint.clone(), end));
                 }
                 continue;
@@ -133,7 +134,9 @@ impl PartitionWriter {
         let every = Duration::from_micros(poll.session.record.source.every_micros.unsigned_abs());
         match event {
             Event::Batch(batch) => {
-                (self.issue, self.error, self.retry.1) = (None, None, 0);
+                self.issue = None;
+                self.error = None;
+                self.retry.1 = 0;
                 return self.write(poll, *batch).await;
             }
             Event::Resumed(checkpoint, lost) => {
@@ -146,13 +149,16 @@ impl PartitionWriter {
                     tracing::warn!(source, partition = self.number, %error, "cannot read the partition; retrying");
                 }
                 self.checkpoint.is_recreated |= is_recreated;
-                (self.issue, self.error) = (Some(MarkIssue::Failed(error.to_string())), Some(error));
+                self.issue = Some(MarkIssue::Failed(error.to_string()));
+                self.error = Some(error);
                 let pause = RetryPolicy::new(RETRY_PAUSE_MIN, every).delay(self.retry.1);
                 (self.fetcher, self.retry) = (None, (Instant::now() + pause, self.retry.1 + 1));
             }
             Event::Absent => {
-                (self.issue, self.error) = (None, None);
-                (self.fetcher, self.retry.0) = (None, Instant::now() + every);
+                self.issue = None;
+                self.error = None;
+                self.fetcher = None;
+                self.retry.0 = Instant::now() + every;
             }
         }
         self.commit(poll).await
@@ -160,8 +166,11 @@ impl PartitionWriter {
 
     /// Writes fetched messages as one batch, or as several if the previous values that they need exceed the memory of one.
     async fn write(&mut self, poll: &Poll<'_>, fetched: FetchedBatch) -> Result<(), Failure> {
-        let (session, messages) = (poll.session, &fetched.prepared.messages);
-        let (mut draft, mut first, mut length) = (Some(fetched.draft), 0, messages.len());
+        let session = poll.session;
+        let messages = &fetched.prepared.messages;
+        let mut draft = Some(fetched.draft);
+        let mut first = 0;
+        let mut length = messages.len();
         while first < messages.len() {
             let end = messages.len().min(first + length);
             let draft = match draft.take() {
@@ -188,7 +197,8 @@ impl PartitionWriter {
                     let has_more = fetched.has_more || end < messages.len();
                     self.behind_since = messages[end - 1].at.filter(|_| has_more);
                     self.advance(poll, until);
-                    (first, length) = (end, length + length.div_ceil(8));
+                    first = end;
+                    length = length + length.div_ceil(8);
                 }
             }
         }
@@ -205,7 +215,8 @@ impl PartitionWriter {
         until: i64,
         finished: Finished<'_>,
     ) -> Result<(), Failure> {
-        let (session, last) = (poll.session, messages.last().expect("a batch has messages"));
+        let session = poll.session;
+        let last = messages.last().expect("a batch has messages");
         let DecodedRows {
             batch,
             counts,
@@ -228,9 +239,11 @@ impl PartitionWriter {
         if finished.has_lookups {
             contents = contents.map(|contents| format!("{contents}/{}", batch.bad_rows.len()));
         }
-        let (is_repeated, offsets) = (self.checkpoint.has_batch(), &mut self.checkpoint.offsets);
+        let is_repeated = self.checkpoint.has_batch();
+        let offsets = &mut self.checkpoint.offsets;
         if !is_repeated {
-            (offsets.until, offsets.messages) = (until, messages.len() as u64);
+            offsets.until = until;
+            offsets.messages = messages.len() as u64;
             self.checkpoint.batch.clone_from(&contents);
             self.commit(poll).await?;
         }
@@ -256,8 +269,9 @@ impl PartitionWriter {
             self.counts.corrected += updates.difference(&rejected).count() as u64;
         }
         let checkpoint = &mut self.checkpoint;
-        (checkpoint.last, checkpoint.clock, checkpoint.capture) =
-            (Some(Fingerprint::of(last)), state.clock, state.capture);
+        checkpoint.last = Some(Fingerprint::of(last));
+        checkpoint.clock = state.clock;
+        checkpoint.capture = state.capture;
         for gap in rejected.iter().filter_map(|message| gaps.get(message)) {
             checkpoint.capture.add_gap(*gap);
         }
@@ -267,9 +281,12 @@ impl PartitionWriter {
     /// Advances the checkpoint in memory.
     fn advance(&mut self, poll: &Poll<'_>, until: i64) {
         let offsets = &mut self.checkpoint.offsets;
-        (offsets.next, offsets.until, offsets.messages) = (until, until, 0);
+        offsets.next = until;
+        offsets.until = until;
+        offsets.messages = 0;
         self.checkpoint.batch = None;
-        let (now, clock) = (poll.session.context.clock.now(), self.checkpoint.clock);
+        let now = poll.session.context.clock.now();
+        let clock = self.checkpoint.clock;
         self.checkpoint.history.record(now, until, clock);
     }
 
@@ -300,7 +317,8 @@ impl PartitionWriter {
         let end = Some(self.end.load(Ordering::Relaxed)).filter(|end| *end >= 0);
         let mut mark = self.checkpoint.to_mark();
         if poll.session.has_details() {
-            (mark.issue, mark.end) = (self.issue.clone(), end);
+            mark.issue = self.issue.clone();
+            mark.end = end;
         } else if self.checkpoint.begin.is_none() {
             mark.data.clear();
         } else {

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn an_outage_after_a_resolution_has_a_new_id_even_across_restarts() {
-        let (rule, at) = (rule_with_alerts(&[]), Timestamp::from_micros);
+        let rule = rule_with_alerts(&[]);
+        let at = Timestamp::from_micros;
         let raise_and_restart = |outages: &mut Vec<Outage>, now: i64| {
             let outage = Outage::ongoing(outages, at(now));
             outage.what = "no quorum".to_owned();

@@ -102,7 +102,8 @@ async fn erase_entries(
             .map(|(entity, _)| entity.join_keys.iter().map(|key| key.data_type).collect())
             .collect(),
     });
-    let (found, mut matched) = (search::find(ctx, caller, &wanted, roots).await?, BTreeSet::new());
+    let found = search::find(ctx, caller, &wanted, roots).await?;
+    let mut matched = BTreeSet::new();
     for (position, (entity, names)) in listed.iter().enumerate() {
         let mut cutoffs = Vec::new();
         for strings in found.entities.iter().filter(|(layout, _)| *layout == position) {
@@ -118,7 +119,8 @@ async fn erase_entries(
         }
     }
     let hashes: Vec<Digest> = wanted.list.entries.keys().copied().collect();
-    (reply.matched, reply.unmatched) = (matched.len() as u64, (hashes.len() - matched.len()) as u64);
+    reply.matched = matched.len() as u64;
+    reply.unmatched = (hashes.len() - matched.len()) as u64;
     if reply.unmatched > 0 {
         reply.unsearched.push(format!(
             "models and training sets without join keys, for the listed entities that match no stored join key ({})",
@@ -153,7 +155,8 @@ async fn erase(
     names: &[String],
     batch: &[(EntityKey, Timestamp)],
 ) -> Result<v1::EraseEntitiesReply, Failure> {
-    let (mut columns, mut cutoffs) = (vec![Vec::new(); entity.join_keys.len()], Cutoffs::default());
+    let mut columns = vec![Vec::new(); entity.join_keys.len()];
+    let mut cutoffs = Cutoffs::default();
     for (key, at) in batch {
         cutoffs.0.insert(named_parts(&entity.join_keys, key), *at);
         for (column, part) in columns.iter_mut().zip(&key.0) {
@@ -196,7 +199,8 @@ async fn applied_by_restores(
     catalog: &ControlState,
     pending: &ListFile,
 ) -> Result<BTreeMap<String, BTreeSet<Digest>>, Failure> {
-    let (mut applied, mut all) = (BTreeMap::<String, BTreeSet<Digest>>::new(), None);
+    let mut applied = BTreeMap::<String, BTreeSet<Digest>>::new();
+    let mut all = None;
     for project in catalog.access.rules.projects() {
         for origin in project.origins.iter().filter(|it| it.project == project.name) {
             let all = match &all {

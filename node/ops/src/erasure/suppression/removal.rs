@@ -104,7 +104,8 @@ fn check_size(entities: &TableRows) -> Result<(), Failure> {
         return Err(Failure::invalid("entities", "it names no entity"));
     }
     if entities.len() > ENTITIES_MAX {
-        let (what, limit) = ("entities in one request".to_owned(), ENTITIES_MAX as u64);
+        let what = "entities in one request".to_owned();
+        let limit = ENTITIES_MAX as u64;
         return Err(Failure::Rejected(Rejection::Limit { what, limit }));
     }
     Ok(())

@@ -116,12 +116,14 @@ async fn in_group(
     group: GroupId,
     from: Key,
 ) -> Result<Vec<EntityStrings>, Failure> {
-    let (mut entities, mut page) = (Vec::new(), Some(from));
+    let mut entities = Vec::new();
+    let mut page = Some(from);
     while let Some(from) = page {
         let layouts = wanted.layouts.clone();
         let query = Query::Traces(Search::Suppressed(Box::new(KeyScan { layouts, from })));
         // Memory for a page from another node is released after the page has been read.
-        let (step, bounds) = (caller.attempt(), Bounds::fresh(Consistency::Linearizable));
+        let step = caller.attempt();
+        let bounds = Bounds::fresh(Consistency::Linearizable);
         let (reply, _) = group::run_query(ctx, &step, group, bounds, query).await?;
         let Reply::Traces(TraceMatches::Suppressed(matches)) = reply else {
             return Err(Failure::internal(
@@ -172,14 +174,16 @@ async fn in_file(
     owner: &str,
     parts: &[Artifact],
 ) -> Result<BTreeSet<EntityStrings>, Failure> {
-    let (file, wanted) = (ctx.artifacts.of(owner).open_lazy(parts)?, Arc::clone(wanted));
+    let file = ctx.artifacts.of(owner).open_lazy(parts)?;
+    let wanted = Arc::clone(wanted);
     let found = ctx.compute.run(move || read(file, &wanted)).await;
     found.map_err(|error| Failure::internal("reading the file", error))
 }
 
 fn read(file: LocalArtifact, wanted: &Wanted) -> Result<BTreeSet<EntityStrings>, BoxError> {
     let head = covey_files::read_parquet_metadata(&file)?;
-    let (mut present, mut found) = (Vec::new(), BTreeSet::new());
+    let mut present = Vec::new();
+    let mut found = BTreeSet::new();
     let stored: Vec<String> = head
         .schema()
         .fields()

@@ -21,11 +21,13 @@ pub(in crate::erasure) async fn write(
     stream: &InstalledView,
     events: &BTreeMap<Vec<String>, Vec<EntityKey>>,
 ) -> Result<(), Failure> {
-    let (groups, target) = (&run.ctx.groups, run.target);
+    let groups = &run.ctx.groups;
+    let target = run.target;
     let list = header(run.ctx, run.caller, GroupId::CONTROL)
         .await?
         .unwrap_or_default();
-    let (listed, mut tombstones) = (target.listed_names(&target.names), Vec::new());
+    let listed = target.listed_names(&target.names);
+    let mut tombstones = Vec::new();
     let names = if target.owns(stream) { &target.names } else { &listed };
     let project = project_of(&stream.definition.entity);
     for (entity, ids) in events {

@@ -29,17 +29,16 @@ fn record(ensemble: Option<Ensemble>, revision: u64) -> DeploymentRecord {
 
 #[test]
 fn previous_version_serves_until_all_new_models_are_ready() {
-    let (table, metrics) = (
-        ReplicaTable::new(Tallies::default()),
-        Metrics::new().unwrap().inference,
-    );
+    let table = ReplicaTable::new(Tallies::default());
+    let metrics = Metrics::new().unwrap().inference;
     let single = record(None, 1);
     let local = table.open(single.spec.clone(), None);
     let update = |record: &DeploymentRecord| {
         update_routing(&ControlState::default(), &table, &local, record);
         (local.routing.mode(), local.routing.report().0)
     };
-    let (first, second) = (Arc::new(load_model(REGRESSION)), Arc::new(load_model(REGRESSION)));
+    let first = Arc::new(load_model(REGRESSION));
+    let second = Arc::new(load_model(REGRESSION));
     local.switch(Arc::clone(&first), metrics.meter("live", 3));
     assert!(matches!(update(&single), (ServingMode::Primary, 1)));
 

@@ -68,7 +68,8 @@ pub(crate) async fn run_steps(
 impl EnsembleRequest<'_> {
     /// Scores the steps in order. Unless the request is in row-by-row mode, a failed vector step fails it.
     pub(super) async fn score_steps(&self, mut features: TableRows) -> Result<StepResults, Failure> {
-        let (mut steps, mut failed) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut failed = Vec::new();
         for (index, step) in self.ensemble().steps.iter().enumerate() {
             let loaded = &self.models.members[index + 1].loaded;
             let Some(dimension) = embedding::dimension(loaded.model.outputs()) else {
@@ -161,10 +162,8 @@ mod tests {
 
     #[test]
     fn a_row_is_skipped_only_if_all_inputs_repeat() {
-        let (first, second) = (
-            [1, 1, 1, 2, 1].map(Value::Int64),
-            [7, 7, 8, 8, 8].map(Value::Int64),
-        );
+        let first = [1, 1, 1, 2, 1].map(Value::Int64);
+        let second = [7, 7, 8, 8, 8].map(Value::Int64);
         assert_eq!(distinct_rows(&[&first[..], &second[..]], 5), [0, 2, 3, 4]);
     }
 }

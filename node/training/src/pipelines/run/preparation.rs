@@ -79,7 +79,8 @@ impl RunExecutor {
         let candidate = match state {
             JobState::Pending | JobState::Running => return Ok(Step::Wait),
             JobState::Succeeded { version: 0 } => {
-                let (model, by) = (&run.pipeline.model, custom_jobs::token_name(job, epoch));
+                let model = &run.pipeline.model;
+                let by = custom_jobs::token_name(job, epoch);
                 let versions =
                     registry::versions(&self.context, &Caller::internal("pipeline"), model).await?;
                 let own = versions.iter().filter(|version| version.created_by == by);

@@ -24,7 +24,8 @@ pub fn without_nan(json: &[u8]) -> Cow<'_, [u8]> {
         return Cow::Borrowed(json);
     }
     let mut clean = Vec::with_capacity(json.len() + json.len() / NAN.len());
-    let (mut in_string, mut rest) = (false, json);
+    let mut in_string = false;
+    let mut rest = json;
     while let Some((byte, following)) = rest.split_first() {
         match byte {
             b'\\' if in_string => {

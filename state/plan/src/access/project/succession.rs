@@ -47,7 +47,8 @@ fn check_roles(draft: &Draft<'_>, project: &str) -> Result<(), PlanError> {
         .chain(valid.map(|it| (it.spec.role, it.spec.project)))
         .filter_map(|(role, limit)| limit.is_none().then_some(role))
         .collect();
-    let (prefix, object) = (qualify(project, ""), Object::named(ObjectKind::Project, project));
+    let prefix = qualify(project, "");
+    let object = Object::named(ObjectKind::Project, project);
     for name in held {
         let role = draft.get::<Role>(&Key::Role(name.clone()))?;
         let grants = role.map(|it| it.grants).unwrap_or_default();

@@ -134,7 +134,8 @@ fn join_all<'a>(
             chosen.insert(id, position);
         }
     }
-    let (mut join, now) = (Join::new(batch), draft.now);
+    let mut join = Join::new(batch);
+    let now = draft.now;
     for (position, (label, stored)) in batch.labels.iter().zip(stored).enumerate() {
         match stored.filter(|stored| !is_expired(stored, now)) {
             _ if chosen.get(&label.id) != Some(&position) => join.repeated += 1,

@@ -130,7 +130,8 @@ fn spread(draft: &mut Draft<'_>, deployment: &str) -> PlanResult {
 fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
     let deployment = batch.deployment.as_str();
     check_object_name(draft.version, "deployment", deployment)?;
-    let (mut tables, mut ordinals) = (Vec::new(), BTreeSet::new());
+    let mut tables = Vec::new();
+    let mut ordinals = BTreeSet::new();
     for table in &batch.tables {
         let ordinal = table.ordinal;
         ensure(
@@ -188,9 +189,12 @@ fn put_flush(
     let keys = ids().map(|id| Key::Prediction(deployment.to_owned(), id.clone()));
     let existing = draft.get_many::<PredictionRecord>(&keys.collect::<Vec<_>>())?;
     let early = find_early(draft, deployment, summary, ids())?;
-    let (until, index) = (draft.now.plus_micros(batch.kept_micros), batch.number);
-    let (mut existing, mut seen) = (existing.into_iter(), BTreeSet::new());
-    let (mut days, mut outcomes) = (BTreeSet::new(), Vec::new());
+    let until = draft.now.plus_micros(batch.kept_micros);
+    let index = batch.number;
+    let mut existing = existing.into_iter();
+    let mut seen = BTreeSet::new();
+    let mut days = BTreeSet::new();
+    let mut outcomes = Vec::new();
     let mut changed = ChangedDays::default();
     // A model with typed columns may return no score.
     let keeps_unscored = draft.version.supports(ClusterFeature::TypedModels);
@@ -236,13 +240,17 @@ fn put_each(
     until: Timestamp,
     early: &EarlyLabelMap,
 ) -> Vec<(Key, Outcome)> {
-    let (log_index, mut outcomes) = (draft.position.index, Vec::new());
+    let log_index = draft.position.index;
+    let mut outcomes = Vec::new();
     for ((id, score), at) in rows.ids.iter().zip(&rows.scores).zip(&rows.at) {
-        let (version, score, at) = (rows.version.clone(), *score, *at);
+        let version = rows.version.clone();
+        let score = *score;
+        let at = *at;
         let mut joined = None;
         if let Some((span, waiting)) = early.get(id) {
             draft.delete(Key::EarlyLabel(deployment.to_owned(), *span, id.clone()));
-            let (label, class) = (waiting.label, waiting.class.clone());
+            let label = waiting.label;
+            let class = waiting.class.clone();
             joined = Some(JoinedLabel {
                 label,
                 log_index,

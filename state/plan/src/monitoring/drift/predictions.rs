@@ -35,7 +35,8 @@ pub(super) fn put(
     for ((key, prediction), existing) in keys.into_iter().zip(predictions).zip(existing) {
         let can_be_joined = prediction.score.is_finite() && prediction.id.len() <= TEXT_BYTES_MAX;
         if existing.is_none() && can_be_joined && seen.insert(&prediction.id) {
-            let (at, id) = (prediction.at, prediction.id.clone());
+            let at = prediction.at;
+            let id = prediction.id.clone();
             draft.put(Key::PredictionAge(deployment.to_owned(), at, id), Record::Marker);
             draft.put(key, PredictionRecord::Waiting(prediction.clone()));
         }

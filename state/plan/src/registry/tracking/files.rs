@@ -37,7 +37,8 @@ impl RunEditor<'_, '_> {
             self.run.counts.files += 1;
             check_total(self.run.counts.files, FILES_MAX, "files of a run")?;
         }
-        let (content, at) = (content.clone(), self.draft.now);
+        let content = content.clone();
+        let at = self.draft.now;
         self.draft.put(
             Key::RunFile(self.run.id.clone(), path.to_owned()),
             RunFile { content, at },

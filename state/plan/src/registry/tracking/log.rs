@@ -75,7 +75,8 @@ impl RunEditor<'_, '_> {
         let mut logged: BTreeMap<Key, &Point> = BTreeMap::new();
         for point in points {
             check_point(point)?;
-            let (run, metric) = (self.run.id.clone(), point.metric.clone());
+            let run = self.run.id.clone();
+            let metric = point.metric.clone();
             let key = Key::RunPoint(run, metric, point.key());
             logged.entry(key).or_insert(point);
         }

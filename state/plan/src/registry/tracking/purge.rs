@@ -30,7 +30,8 @@ pub(crate) fn purge_run(draft: &mut Draft<'_>, id: String, since: Timestamp) -> 
     let Some(run) = run.filter(|run| run.deleted_at == Some(since)) else {
         return Ok(());
     };
-    let (mut parts, mut more) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut more = false;
     draft.scan(
         &Key::Run(id.clone(), RunPart::Param(String::new())),
         &mut |key, record| match key {

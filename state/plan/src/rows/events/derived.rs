@@ -43,7 +43,8 @@ pub(in crate::rows) fn resolve(
     let events = rows.chunk_by(|(one, _), (other, _)| one == other);
     let (ids, counts): (Vec<&EventId>, Vec<usize>) = events.map(|it| (&it[0].0, it.len())).unzip();
     let mut pending = load_events(draft, head, batch, current, ids.into_iter(), &positions, false)?;
-    let (mut rows, mut versions) = (rows.into_iter().map(|(_, row)| row), Vec::<Row>::new());
+    let mut rows = rows.into_iter().map(|(_, row)| row);
+    let mut versions = Vec::<Row>::new();
     for (update, count) in pending.iter_mut().zip(counts) {
         versions.clear();
         versions.extend(rows.by_ref().take(count));

@@ -52,7 +52,8 @@ impl EventUpdate {
             if !is_last || self.stored.contains(&row) {
                 continue;
             }
-            (row.log_index, row.ordinal) = (log_index, *ordinal);
+            row.log_index = log_index;
+            row.ordinal = *ordinal;
             *ordinal += 1;
             self.event.insert(EventVersion {
                 row: row.version(),

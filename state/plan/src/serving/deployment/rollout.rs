@@ -20,10 +20,8 @@ use crate::serving::comparison;
 pub(crate) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &RolloutChange) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
-    let (plan, is_revert) = (
-        record.spec.rollout.clone(),
-        matches!(change, RolloutChange::Revert { .. }),
-    );
+    let plan = record.spec.rollout.clone();
+    let is_revert = matches!(change, RolloutChange::Revert { .. });
     if plan.is_none() && record.progress.is_none() && !is_revert {
         let hint = "declare `rollout`, or change the version without one";
         return Err(wrong_state("deployment", name, "without a rollout", hint).into());
@@ -226,11 +224,9 @@ impl RolloutUpdate<'_> {
         })?;
         if (self.progress.stable, self.progress.rolled_back) != (to, Some(from)) {
             self.record_for(from, Stage::RolledBack, reason, &Evidence::default());
-            (
-                self.progress.stable,
-                self.progress.rolled_back,
-                self.progress.current,
-            ) = (to, Some(from), None);
+            self.progress.stable = to;
+            self.progress.rolled_back = Some(from);
+            self.progress.current = None;
         }
         Ok(())
     }
@@ -278,10 +274,8 @@ impl RolloutUpdate<'_> {
             return Ok(());
         }
         let current = self.current(name)?;
-        let (is_loading, promotion) = (
-            current.step.is_none(),
-            self.promotion_reason(current, reason, evidence),
-        );
+        let is_loading = current.step.is_none();
+        let promotion = self.promotion_reason(current, reason, evidence);
         match order {
             ManualAction::Pause | ManualAction::Resume => {
                 self.pause(order == ManualAction::Pause, reason, evidence)

@@ -19,7 +19,8 @@ pub(crate) fn scale(draft: &mut Draft<'_>, name: &str, change: &ScalingChange) -
     check_text("reason", &change.reason)?;
     let found = record.replicas();
     if found != change.from {
-        let (expected, found) = (change.from.to_string(), found.to_string());
+        let expected = change.from.to_string();
+        let found = found.to_string();
         return Err(conflict("number of replicas of deployment", name, expected, found).into());
     }
     ensure((scaling.min..=scaling.max).contains(&change.to), "to", || {

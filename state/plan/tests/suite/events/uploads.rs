@@ -19,7 +19,8 @@ fn group() -> TestGroup {
 
 /// Pushes the versions of one event, and returns its current one.
 fn upload(group: &mut TestGroup, versions: &str, per_entry: usize) -> String {
-    let (id, mut is_deferred) = (group.index, false);
+    let id = group.index;
+    let mut is_deferred = false;
     for part in versions.as_bytes().chunks(per_entry) {
         is_deferred |= push(group, id, Deferral::Allow(id), part);
     }

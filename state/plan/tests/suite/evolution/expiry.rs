@@ -221,7 +221,9 @@ proptest! {
         let narrow = definition(has_events, 16);
         let mut wide = FeatureView { columns: view(&["x", "id", "y"]).columns, ..narrow.clone() };
         wide.aggregates.push(Aggregate::new("y", Function::Max, 7 * DAY));
-        let (mut replicas, mut day, mut last) = (Replicas::new(&narrow), 0, Vec::<IncomingRow>::new());
+        let mut replicas = Replicas::new(&narrow);
+        let mut day = 0;
+        let mut last = Vec::<IncomingRow>::new();
         for step in steps {
             match step {
                 Step::Push(facts) => {

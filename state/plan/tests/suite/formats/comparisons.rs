@@ -22,7 +22,8 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
     let coverage = Coverage { days: Some(2), entities: Some(3), days_needed: Some(5), entities_needed: Some(8) };
     let comparison = Comparison { coverage: Some(Box::new(coverage)), ..Comparison::unavailable("auc", 24, "too few") };
     let evidence = Evidence { comparisons: vec![comparison.clone()], ..Evidence::default() };
-    let (stage, result) = (Stage::Kept { candidate: 2, evidence: (0.5, 0.5) }, GateResult { holdout: None, champion: 1, comparison });
+    let stage = Stage::Kept { candidate: 2, evidence: (0.5, 0.5) };
+    let result = GateResult { holdout: None, champion: 1, comparison };
     vec![
         ("PutDeployment.days_min", Command::PutDeployment(Deployment { rollout: Some(rollout), ..samples::deployment(1) })),
         ("PutPipeline.gate_days_min", Command::PutPipeline(Pipeline { gate_days_min: Some(1), ..samples::pipeline() })),

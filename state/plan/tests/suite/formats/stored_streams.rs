@@ -56,7 +56,8 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
         derived_in: Some(1 << 100),
         ..samples::installed(samples::payments(), 1)
     };
-    let (id, card) = (EntityKey::integer(9), EntityKey::text("c1"));
+    let id = EntityKey::integer(9);
+    let card = EntityKey::text("c1");
     let projects = ["risk".to_owned()].into();
     let acknowledge = StreamCommand::Acknowledge {
         stream: VIEW,

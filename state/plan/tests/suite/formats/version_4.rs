@@ -59,7 +59,8 @@ fn install(change: impl FnOnce(&mut InstalledView)) -> Command {
 fn partial_push() -> Command {
     let mut command = samples::push(vec![samples::payment("c1", 0, 1.0)]);
     if let Command::PushRows { omitted, partial, .. } = &mut command {
-        (*omitted, *partial) = ([4].into(), true);
+        *omitted = [4].into();
+        *partial = true;
     }
     command
 }
@@ -67,7 +68,8 @@ fn partial_push() -> Command {
 fn marked_push() -> Command {
     let mut command = samples::push(vec![samples::payment("c1", 0, 1.0)]);
     if let Command::PushRows { marks, .. } = &mut command {
-        (marks.timed, marks.is_recorded) = ([0].into(), true);
+        marks.timed = [0].into();
+        marks.is_recorded = true;
     }
     command
 }
@@ -285,7 +287,8 @@ pub(super) fn encodings() -> Lines {
         delegated: members().subjects,
         ..members()
     };
-    let (mut records, mut definitions) = (decided_fields(ClusterVersion::V4), other_definitions());
+    let mut records = decided_fields(ClusterVersion::V4);
+    let mut definitions = other_definitions();
     records.push(("RoleBinding.delegated", Record::RoleBinding(delegated)));
     records.push(("Token.owner", Record::Token(owned_token().into())));
     records.extend(partial_records());

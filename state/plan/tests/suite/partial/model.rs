@@ -121,7 +121,8 @@ fn check(has_event_key: bool, pushes: Vec<Vec<Write>>, times: &[i64]) -> Result<
         card.execute(push(rows.collect(), writes[0].cells, deleted.map(|(row, _)| row)));
         model.add(card.0.index, writes);
     }
-    let (Card(group, installed), entity) = (&card, EntityKey::text("c1"));
+    let Card(group, installed) = &card;
+    let entity = EntityKey::text("c1");
     for through in (1..=group.index).map(Some).chain([None]) {
         // One reader serves all times, so that it reuses its lookups.
         let mut kept = KeptValues::new(&group.map, installed, &COLUMNS, through);

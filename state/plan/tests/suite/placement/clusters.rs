@@ -59,7 +59,8 @@ pub(crate) fn state() -> impl Strategy<Value = NodeState> {
 fn nodes(labels: u8) -> impl Strategy<Value = (Vec<Node>, BTreeSet<NodeId>, BTreeSet<NodeId>)> {
     let health = prop_oneof![8 => Just(0), 1 => Just(1), 1 => Just(2)];
     prop::collection::vec((state(), health, 0..labels, 0..labels), 1..10).prop_map(|nodes| {
-        let (mut unresponsive, mut dead) = (BTreeSet::new(), BTreeSet::new());
+        let mut unresponsive = BTreeSet::new();
+        let mut dead = BTreeSet::new();
         let mut members = Vec::new();
         for (id, (state, health, region, zone)) in (1..).zip(nodes) {
             let state = if id == 1 { NodeState::Active } else { state };

@@ -91,10 +91,8 @@ fn terms(after: &Placements, cost: fn(u64, u64) -> u64) -> BTreeMap<GroupId, u64
             .map(|placed| part(&placed.weight) / count)
             .sum::<u64>()
     };
-    let (bytes, load) = (
-        mean(|weight| weight.bytes).max(64 << 20),
-        mean(|weight| weight.load).max(200),
-    );
+    let bytes = mean(|weight| weight.bytes).max(64 << 20);
+    let load = mean(|weight| weight.load).max(200);
     let term = |amount: u64, mean: u64| (amount * BASE / mean).min(64 * BASE) / 250 * 250;
     let cost_of = |placed: &Placement| cost(term(placed.weight.bytes, bytes), term(placed.weight.load, load));
     after
@@ -300,7 +298,8 @@ fn groups_with_a_home_have_a_member_in_every_region(problem: &Problem, after: &P
 }
 
 fn no_move_improves_balance(problem: &Problem, after: &Placements) -> CheckResult {
-    let (costs, replicas) = (costs(problem, after), replica_costs(after));
+    let costs = costs(problem, after);
+    let replicas = replica_costs(after);
     for (group, placement) in after {
         let current_score = policy_score(problem, group, &placement.voters);
         for out in placement.voters.iter().filter(|node| costs.contains_key(node)) {
@@ -322,7 +321,8 @@ fn no_move_improves_balance(problem: &Problem, after: &Placements) -> CheckResul
 }
 
 fn leaders_are_eligible_and_balanced(problem: &Problem, after: &Placements) -> CheckResult {
-    let (open, costs) = (open(problem), lead_costs(after));
+    let open = open(problem);
+    let costs = lead_costs(after);
     let eligible = |group: &GroupId, placement: &Placement| -> BTreeSet<NodeId> {
         let voters: BTreeSet<NodeId> = placement.voters.intersection(&open).copied().collect();
         let home = problem.groups[group].policy.home();

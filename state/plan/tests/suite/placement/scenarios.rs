@@ -272,7 +272,8 @@ fn pinned_leader_leads_again_after_an_outage_or_drain() {
         placement.preferred_leader = Some(chosen);
         placement.pins.leader = true;
     }
-    let (mut unresponsive, mut draining) = (problem.clone(), problem.clone());
+    let mut unresponsive = problem.clone();
+    let mut draining = problem.clone();
     unresponsive.unresponsive.insert(chosen);
     draining.nodes[1].state = NodeState::Draining;
     for without in [unresponsive, draining] {

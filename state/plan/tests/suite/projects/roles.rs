@@ -94,10 +94,8 @@ fn patterns_in_a_project_match_local_names() {
 
 #[test]
 fn cluster_wide_pattern_reaches_a_project_only_with_a_dot_or_as_a_wildcard() {
-    let (world, custom) = (
-        with_role(&["risk*", "*__iban", "ads.pay*", "default*"]),
-        holder("custom", None),
-    );
+    let world = with_role(&["risk*", "*__iban", "ads.pay*", "default*"]);
+    let custom = holder("custom", None);
     assert_decisions(
         &world,
         &custom,
@@ -124,7 +122,8 @@ fn share_gives_read_access_without_pii() {
         "read view/risk.payments, describe entity/risk.card",
         "write view/risk.payments, alter view/risk.payments, alter entity/risk.card, read column/risk.payments__iban",
     );
-    let (describe, read) = ("describe view/risk.payments", "read view/risk.payments");
+    let describe = "describe view/risk.payments";
+    let read = "read view/risk.payments";
     assert_decisions(&world, &holder("viewer", Some("ads")), describe, read);
     assert_decisions(
         &world,
@@ -209,7 +208,8 @@ fn older_nodes_get_no_project_in_a_binding_role_or_audit_record() {
 
 #[test]
 fn denial_says_where_a_sufficient_role_must_be_held() {
-    let (rules, scientist) = (rules(&cluster()), holder("scientist", Some("risk")));
+    let rules = rules(&cluster());
+    let scientist = holder("scientist", Some("risk"));
     for (object, place) in [
         (
             Object::named(ObjectKind::Model, "risk.fraud"),

@@ -88,7 +88,8 @@ fn rows_of_a_project_expire_by_event_time() {
 
 #[test]
 fn child_of_a_split_releases_rows_that_its_parent_counted() {
-    let ((parent, view), (mut child, _)) = (filled("risk.payments", None), filled("risk.payments", None));
+    let (parent, view) = filled("risk.payments", None);
+    let (mut child, _) = filled("risk.payments", None);
     for (key, _) in counts(&child) {
         child.map.apply(covey_state::Change::Delete(key));
     }

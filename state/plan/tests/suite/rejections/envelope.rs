@@ -99,7 +99,8 @@ fn expired_producer_sequence_is_too_old_regardless_of_timestamp() {
 fn response_cache_size_stays_bounded() {
     let mut world = TestGroup::after([samples::create_model()]);
     let day = RETENTION_MICROS / SECOND;
-    let (mut sizes, mut changes) = (Vec::new(), 0);
+    let mut sizes = Vec::new();
+    let mut changes = 0;
     for number in 0..400 * 24 {
         let request = unique(
             1_000 + number,

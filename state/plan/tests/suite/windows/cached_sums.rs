@@ -60,12 +60,15 @@ impl CachingReader {
         let mut requested = self.view.definition.clone();
         let windows = requested.aggregates.iter().enumerate();
         let wanted = windows.filter_map(|(index, window)| (window.window_micros <= longest).then_some(index));
-        let (wanted, card): (Vec<usize>, _) = (wanted.collect(), EntityKey::text("c0"));
+        let wanted: Vec<usize> = wanted.collect();
+        let card = EntityKey::text("c0");
         requested
             .aggregates
             .retain(|window| window.window_micros <= longest);
-        let (read_time, through) = (ReadTime::Before(START.plus_micros(after)), None);
-        let (map, as_of) = (&self.world.map, AsOf { read_time, through });
+        let read_time = ReadTime::Before(START.plus_micros(after));
+        let through = None;
+        let map = &self.world.map;
+        let as_of = AsOf { read_time, through };
         let plan = WindowPlan::new(map, &self.view, &wanted, &[]).expect("in-memory read");
         let mut windows = Windows::new(self, &card, &plan, through).with_row_scan();
         let from_sums = windows.at(&plan.cover(read_time)).expect("in-memory read");

@@ -40,11 +40,10 @@ fn compare(
     let columns: Vec<usize> = (0..view.definition.columns.len()).collect();
     let plan = WindowPlan::new(&world.map, view, &wanted, &columns).expect("in-memory read");
     let reader = ColumnarReader::new(&world.map, &plan, through, 0).expect("in-memory read");
-    let (mut reader, mut rows) = (
-        reader.expect("all functions have kernels"),
-        Vec::<Option<Row>>::new(),
-    );
-    let (cards, mut reads) = (["c0", "c1"].map(EntityKey::text), Vec::new());
+    let mut reader = reader.expect("all functions have kernels");
+    let mut rows = Vec::<Option<Row>>::new();
+    let cards = ["c0", "c1"].map(EntityKey::text);
+    let mut reads = Vec::new();
     for card in &cards {
         let current: VisitCurrent<'_> = &mut |indexes, row| {
             rows.extend(std::iter::repeat_n(row.cloned(), indexes.len()));
@@ -71,7 +70,8 @@ fn compare(
             );
         }
         for (position, expected) in read(world, view, card, as_of).iter().enumerate() {
-            let (number, aggregate) = (found[position][index], &view.definition.aggregates[position]);
+            let number = found[position][index];
+            let aggregate = &view.definition.aggregates[position];
             let bits = (!number.is_nan()).then_some(number.to_bits());
             assert_eq!(
                 bits,
@@ -134,7 +134,8 @@ fn entity_with_an_event_updated_after_the_first_timestamp_is_declined() {
         row.created_time = created_time;
         samples::push(vec![row])
     };
-    let (first, corrected) = (START.plus_micros(-9 * MINUTE), START.plus_micros(-5 * MINUTE));
+    let first = START.plus_micros(-9 * MINUTE);
+    let corrected = START.plus_micros(-5 * MINUTE);
     let world = TestGroup::after([
         Command::InstallSchema(view.clone()),
         push(1.0, first),

@@ -267,7 +267,8 @@ proptest! {
         let one = ingest(&definition, &facts, &in_order, 7, 0);
         let other = ingest(&definition, &facts, &order, per_command, 0);
         let view = samples::installed(definition, 1);
-        let (card, as_of) = (EntityKey::text("c1"), AsOf { through: None, ..as_of });
+        let card = EntityKey::text("c1");
+        let as_of = AsOf { through: None, ..as_of };
         let expected = read(&one, &view, &card, as_of);
         assert_same_bits(&read(&other, &view, &card, as_of), &expected, &view.definition)?;
     }
@@ -338,7 +339,8 @@ fn high_cardinality_aggregates_merge_across_tiles() {
         .collect();
     let number = |name: &str| by_name[name].as_number().expect("numeric value");
     // The 20-day windows cover all rows: 5,000 distinct values, with a p90 of about 4,499.
-    let (distinct, high) = (number("w6_0_distinct_count"), number("w6_0_quantile"));
+    let distinct = number("w6_0_distinct_count");
+    let high = number("w6_0_quantile");
     assert!((4_500.0..5_500.0).contains(&distinct), "{distinct}");
     assert!((4_300.0..4_600.0).contains(&high), "{high}");
     assert_eq!(by_name["w6_0_top_k"], &Value::Null, "too many distinct values");

@@ -35,7 +35,8 @@ impl StateReader for CountingReader<'_> {
 fn scans(world: &TestGroup, view: &InstalledView, longest: i64, as_of: AsOf) -> usize {
     let windows = view.definition.aggregates.iter().enumerate();
     let wanted = windows.filter_map(|(index, window)| (window.window_micros <= longest).then_some(index));
-    let (wanted, card): (Vec<usize>, _) = (wanted.collect(), EntityKey::text("c0"));
+    let wanted: Vec<usize> = wanted.collect();
+    let card = EntityKey::text("c0");
     let map = CountingReader(world, Cell::new(0));
     let plan = WindowPlan::new(&map, view, &wanted, &[]).expect("in-memory read");
     let from_rows = Windows::new(&map, &card, &plan, as_of.through)

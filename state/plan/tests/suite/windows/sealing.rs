@@ -95,7 +95,8 @@ fn scan(world: &TestGroup, installed: &InstalledView, as_of: AsOf) -> Vec<Row> {
         columns: Columns::All,
     };
     // Each page restarts at the last row of the previous one.
-    let (mut rows, card) = (Vec::<Row>::new(), EntityKey::text("c0"));
+    let mut rows = Vec::<Row>::new();
+    let card = EntityKey::text("c0");
     loop {
         let from = rows
             .pop()
@@ -119,7 +120,8 @@ fn scan(world: &TestGroup, installed: &InstalledView, as_of: AsOf) -> Vec<Row> {
 
 /// Asserts that a scan by column has the rows of a scan by row.
 fn assert_same_batches(world: &TestGroup, scan: &Scan<'_>, from: (&EntityKey, RowVersion)) {
-    let (mut found, mut expected) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut expected = Vec::new();
     let by_row = read::rows(&world.map, scan, from, &mut |_, row| {
         expected.push(((row.event_time, row.created_time), row.value(0).clone()));
         ControlFlow::Continue(())
@@ -159,7 +161,8 @@ proptest! {
         (has_events, upgraded_at) in (any::<bool>(), 0..8_usize),
         reads in prop::collection::vec((prop_oneof![0..SECOND, 0..HOUR, 0..3 * DAY], prop::option::of(1..28_u64)), 3),
     ) {
-        let (view, card) = (samples::installed(definition(has_events), 1), EntityKey::text("c0"));
+        let view = samples::installed(definition(has_events), 1);
+        let card = EntityKey::text("c0");
         let version = |number| if number < upgraded_at { ClusterVersion::V2 } else { ClusterVersion::V3 };
         let mut reference = TestGroup::at_version(ClusterVersion::V2, [Command::InstallSchema(view.clone())]);
         let mut world = TestGroup::at_version(version(0), [Command::InstallSchema(view.clone())]);
@@ -251,7 +254,8 @@ fn busy_card(rows: i64, per_command: usize) -> TestGroup {
 
 #[test]
 fn a_read_of_a_busy_entity_visits_few_records() {
-    let (view, card) = (samples::installed(definition(false), 1), EntityKey::text("c0"));
+    let view = samples::installed(definition(false), 1);
+    let card = EntityKey::text("c0");
     for (rows, per_command) in [(3_000, 1), (90_000, 700)] {
         let world = busy_card(rows, per_command);
         let reader = CountingReader(&world, Cell::new(0));
@@ -273,7 +277,8 @@ fn a_read_of_a_busy_entity_visits_few_records() {
 
 #[test]
 fn a_sweep_takes_earlier_rows_of_a_busy_entity_from_tiles() {
-    let (view, card) = (samples::installed(definition(false), 1), EntityKey::text("c0"));
+    let view = samples::installed(definition(false), 1);
+    let card = EntityKey::text("c0");
     let world = busy_card(90_000, 700);
     let reader = CountingReader(&world, Cell::new(0));
     let plan = WindowPlan::new(&reader, &view, &[0, 1, 2, 3], &[0, 1]).unwrap();

@@ -40,7 +40,8 @@ fn assert_matches_tiles(
     read_times: &[ReadTime],
     through: Option<u64>,
 ) -> Result<(), TestCaseError> {
-    let (view, card) = (samples::installed(definition, 1), EntityKey::text("c0"));
+    let view = samples::installed(definition, 1);
+    let card = EntityKey::text("c0");
     let results = run_sweep(world, &view, read_times, through).expect("there are few rows");
     prop_assert_eq!(results.len(), read_times.len());
     for (&read_time, (row, values)) in read_times.iter().zip(results) {
@@ -84,7 +85,8 @@ proptest! {
 /// One row every ten seconds. Every other row arrives twenty minutes late.
 pub(super) fn dense_history(definition: &FeatureView) -> TestGroup {
     let fact = |number: i32| -> Fact {
-        let (count, late) = (i64::from(number), i64::from(number % 2) * 20 * MINUTE);
+        let count = i64::from(number);
+        let late = i64::from(number % 2) * 20 * MINUTE;
         (
             0,
             count * 10 * SECOND,
@@ -144,7 +146,8 @@ fn event_updated_after_first_timestamp_falls_back_to_tiles() {
         row.created_time = created_time;
         samples::push(vec![row])
     };
-    let (first, corrected) = (START.plus_micros(-9 * MINUTE), START.plus_micros(-5 * MINUTE));
+    let first = START.plus_micros(-9 * MINUTE);
+    let corrected = START.plus_micros(-5 * MINUTE);
     let world = TestGroup::after([
         Command::InstallSchema(view.clone()),
         push_payment(1.0, first),

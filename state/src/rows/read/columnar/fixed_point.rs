@@ -16,7 +16,8 @@ pub(super) struct FixedPoint {
 impl FixedPoint {
     /// A format that holds the sum of any of these numbers; `None` if their magnitudes differ too much or are extreme.
     pub(super) fn of(numbers: &[f64]) -> Option<Self> {
-        let (mut lowest, mut highest) = (i32::MAX, i32::MIN);
+        let mut lowest = i32::MAX;
+        let mut highest = i32::MIN;
         for number in numbers.iter().filter(|number| number.abs() > 0.0) {
             let (mantissa, exponent) = split(*number);
             lowest = lowest.min(exponent + mantissa.trailing_zeros().cast_signed());
@@ -75,7 +76,9 @@ mod tests {
         ) {
             let number = |&(bits, shift, power): &(i64, u32, i32)| libm::ldexp((bits >> shift) as f64, scale + power % spread);
             let numbers: Vec<f64> = terms.iter().map(number).collect();
-            let (format, mut exact, mut units) = (FixedPoint::of(&numbers).unwrap(), ExactSum::default(), 0);
+            let format = FixedPoint::of(&numbers).unwrap();
+            let mut exact = ExactSum::default();
+            let mut units = 0;
             for number in numbers {
                 exact.add(number);
                 units += format.encode(number);

@@ -38,7 +38,8 @@ impl Membership {
         &mut self,
         mut read_times: impl Iterator<Item = ReadTime>,
     ) -> Option<ReadTime> {
-        let (first, mut is_uniform) = (read_times.next()?, true);
+        let first = read_times.next()?;
+        let mut is_uniform = true;
         self.inclusion = match first {
             ReadTime::AsOf(_) => 1,
             ReadTime::Before(_) => 0,
@@ -133,7 +134,8 @@ impl Membership {
 
     /// Selects the row with the highest rank in the window at each read time.
     pub(super) fn select_highest(&mut self, numbers: &[f64], rank: impl Fn(usize) -> i64) -> &Self {
-        let (entries, exits) = (&self.entries, &self.exits);
+        let entries = &self.entries;
+        let exits = &self.exits;
         let rows = (0..numbers.len()).filter(|row| entries[*row] < exits[*row] && !numbers[*row].is_nan());
         refill(&mut self.order, rows.map(|row| row as u32));
         self.order.sort_unstable_by_key(|row| entries[*row as usize]);
@@ -179,7 +181,9 @@ fn raise(indexes: &mut [u32], minimums: &[u32]) {
 /// from both ends lets the CPU overlap two steps.
 fn first_above(bounds: &[i64], times: &[i64], out: &mut Vec<u32>) {
     out.resize(times.len(), 0);
-    let (out, mut rows, mut reads) = (&mut out[..times.len()], 0..times.len(), 0..bounds.len());
+    let out = &mut out[..times.len()];
+    let mut rows = 0..times.len();
+    let mut reads = 0..bounds.len();
     while rows.start + 1 < rows.end && reads.start < reads.end {
         (out[rows.start], out[rows.end - 1]) = (reads.start as u32, reads.end as u32);
         let first_is_above = bounds[reads.start] > times[rows.start];
@@ -201,7 +205,8 @@ fn totals<'r, T: Copy + Default + std::ops::AddAssign + std::ops::SubAssign>(
 ) -> impl Iterator<Item = T> {
     changes.clear();
     changes.resize(reads + 1, T::default());
-    let (changes, mut total) = (changes.as_mut_slice(), T::default());
+    let changes = changes.as_mut_slice();
+    let mut total = T::default();
     for (term, (entry, exit)) in terms {
         changes[*entry as usize] += term;
         changes[*exit as usize] -= term;
@@ -250,7 +255,8 @@ mod tests {
         };
         let mut found = Vec::new();
         for code in 0..1_u32 << 16 {
-            let (bounds, times) = (list(code), list(code >> 8));
+            let bounds = list(code);
+            let times = list(code >> 8);
             first_above(&bounds, &times, &mut found);
             let count = |time: &i64| bounds.iter().filter(|bound| *bound <= time).count() as u32;
             assert_eq!(found, times.iter().map(count).collect::<Vec<u32>>());

@@ -47,7 +47,8 @@ impl Series {
         self.blocks.clear();
         self.event_times.clear();
         self.known_times.clear();
-        (self.rows, self.row_bytes) = (0, 0);
+        self.rows = 0;
+        self.row_bytes = 0;
     }
 
     /// Adds the next older entry, of which the first `width` columns are needed.
@@ -121,11 +122,13 @@ impl Series {
         let mut done = rows.partition_point(Option::is_none);
         visit(0..done, None)?;
         let mut next_before = |end: usize| {
-            let (start, row) = (done, rows.get(done)?.filter(|row| (*row as usize) < end)?);
+            let start = done;
+            let row = rows.get(done)?.filter(|row| (*row as usize) < end)?;
             done += rows[start..].iter().take_while(|it| **it == Some(row)).count();
             Some((start..done, row as usize))
         };
-        let (mut end, mut buffer) = (0, Row::default());
+        let mut end = 0;
+        let mut buffer = Row::default();
         for entry in self.entries.iter().rev() {
             match entry {
                 Entry::Row(row) => {
@@ -135,7 +138,8 @@ impl Series {
                     }
                 }
                 Entry::Block(range) => {
-                    let (first, block) = (end, BlockReader::new(&self.blocks[range.clone()])?);
+                    let first = end;
+                    let block = BlockReader::new(&self.blocks[range.clone()])?;
                     end += block.row_count();
                     let mut runs = std::iter::from_fn(|| next_before(end)).peekable();
                     if runs.peek().is_some() {

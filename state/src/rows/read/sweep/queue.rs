@@ -71,12 +71,11 @@ impl<'a> Queue<'a> {
     /// Computes the window for the read time at this index. `end` is the first row after that time.
     #[inline]
     pub(super) fn advance(&mut self, sweep: &Sweep<'_>, index: usize, end: usize) {
-        let (read_time, layout) = (sweep.read_times[index], &sweep.plan.layout);
+        let read_time = sweep.read_times[index];
+        let layout = &sweep.plan.layout;
         let span = self.window.span(read_time.at());
-        let (start, end) = (
-            span.tail,
-            span.end.map_or(end, |until| self.extend(sweep, read_time, until)),
-        );
+        let start = span.tail;
+        let end = span.end.map_or(end, |until| self.extend(sweep, read_time, until));
         let previous = self.start.replace(start);
         if previous == Some(start) {
             return;
@@ -123,7 +122,8 @@ impl<'a> Queue<'a> {
 
     /// Moves the pivot to `end`, and aggregates the rows before it backwards.
     fn flip(&mut self, sweep: &Sweep<'_>, index: usize, end: usize) {
-        let (read_time, layout) = (sweep.read_times[index], &sweep.plan.layout);
+        let read_time = sweep.read_times[index];
+        let layout = &sweep.plan.layout;
         self.pivot = end;
         let mut firsts = vec![self.first];
         for later in &sweep.read_times[index + 1..] {
@@ -137,7 +137,8 @@ impl<'a> Queue<'a> {
         self.newer.copy_from(&Tile::EMPTY);
         self.late.clear();
         self.older.clear();
-        let (mut sum, mut until) = (Tile::EMPTY, self.pivot);
+        let mut sum = Tile::EMPTY;
+        let mut until = self.pivot;
         for first in firsts.into_iter().rev() {
             let known = sweep.rows[first..until].iter().filter(|row| read_time.sees(row));
             known.for_each(|row| sum.observe(row, layout));

@@ -23,7 +23,8 @@ fn fact(shard: Shard, amount: i64) -> Fact {
 
 /// Checks `events` after a split. The parent has stored rows 1 and 2, and given row 2 to the child, which has added row 3.
 fn violation(events: &[SplitEvent]) -> Option<&'static str> {
-    let (before, after) = (vec![fact(KEPT, 1), fact(CUT.shard, 2)], vec![fact(CUT.shard, 3)]);
+    let before = vec![fact(KEPT, 1), fact(CUT.shard, 2)];
+    let after = vec![fact(CUT.shard, 3)];
     let mut safety = SplitSafety::default();
     for event in [
         SplitEvent::Stored(GROUP, 5, before.clone()),

@@ -78,13 +78,15 @@ impl Writers {
             name: name.clone(),
             description: String::new(),
         });
-        let (host, replies) = (host.clone(), self.replies.0.clone());
+        let host = host.clone();
+        let replies = self.replies.0.clone();
         runtime.spawn(async move {
             let proposed = host.propose(group, request.encode().into(), Instant::now() + WRITE_TIMEOUT);
             if let Ok(committed) = proposed.await
                 && decode_success(&committed.response).is_some()
             {
-                let (index, at) = (committed.position.index, now);
+                let index = committed.position.index;
+                let at = now;
                 // An error means that the run has ended.
                 let _ = replies.send(Write {
                     name,

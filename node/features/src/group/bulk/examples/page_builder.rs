@@ -84,7 +84,8 @@ impl<'a> PageBuilder<'a> {
     ) -> Result<bool, Fault> {
         if self.entity != *entity {
             self.entity.0.clone_from(&entity.0);
-            (self.entity_hash, self.previous.1) = (ExampleHash::of_entity(entity), 0);
+            self.entity_hash = ExampleHash::of_entity(entity);
+            self.previous.1 = 0;
         }
         self.candidates.clear();
         rows.for_each_row(|index, event_time| {

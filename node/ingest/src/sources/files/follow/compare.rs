@@ -45,7 +45,8 @@ pub(super) async fn compare(
     is_resumed: bool,
 ) -> Result<Option<Comparison>, IngestError> {
     let shape = RowShape::new(&session.view, session.context.clock.now());
-    let (mut files, mut sides) = (Vec::<DataFile>::new(), Vec::<Side>::new());
+    let mut files = Vec::<DataFile>::new();
+    let mut sides = Vec::<Side>::new();
     let (current, current_side) = match scope {
         Scope::Changes => (Vec::new(), Side::Current),
         Scope::ChangedKeys => (snapshot.files().await?, Side::Current),
@@ -59,7 +60,8 @@ pub(super) async fn compare(
         sides.extend(std::iter::repeat_n(side, list.len()));
         files.extend(list);
     }
-    let (memory, budget) = (reserve_files(session, &files)?, &session.context.memory.requests);
+    let memory = reserve_files(session, &files)?;
+    let budget = &session.context.memory.requests;
     memory.grow(COMPARING, SORTER_BYTES)?;
     let _sorting = budget.reserve(
         LeaseOwner::unique(READER),
@@ -98,7 +100,8 @@ async fn add_file(
     while let Some(batch) = rows.next().await? {
         // Otherwise every row would be rejected, and deleted from the view.
         if let Some(column) = shape.missing_column(&batch) {
-            let (view, columns) = (&session.record.source.view, snapshot.columns().join("`, `"));
+            let view = &session.record.source.view;
+            let columns = snapshot.columns().join("`, `");
             let message = format!("view `{view}` requires column `{column}`, but the table has `{columns}`");
             return Err(FileReadError::new(message, "map a column to it with the source's `rename`").into());
         }
@@ -121,7 +124,8 @@ pub(in crate::sources) async fn decide(
     decider: &mut Decider,
     is_resumed: bool,
 ) -> Result<Option<Sorted<Write>>, IngestError> {
-    let (mut writes, mut is_done) = (Sorter::new(RunDirectory::of(&session.context)), false);
+    let mut writes = Sorter::new(RunDirectory::of(&session.context));
+    let mut is_done = false;
     while !is_done {
         let mut bytes = 0;
         for _ in 0..STEP_ENTRIES_MAX {

@@ -143,13 +143,16 @@ impl RowShape {
     /// The entries of a batch of a file, including its unreadable rows.
     pub(crate) fn entries(&self, batch: &Batch, side: Side, file: usize) -> Vec<Entry> {
         let columns: Vec<Option<&[Value]>> = self.fields.iter().map(|field| field.column(batch)).collect();
-        let (created_times, flags) = (batch.column(CREATED_TIME), batch.column(DELETED));
+        let created_times = batch.column(CREATED_TIME);
+        let flags = batch.column(DELETED);
         let mut entries = Vec::with_capacity(batch.rows());
         for (row, location) in batch.locations.iter().enumerate() {
             let cell = |column: Option<&[Value]>| column.map_or(Value::Null, |column| column[row].clone());
             let mut values: Vec<Value> = columns.iter().map(|column| cell(*column)).collect();
-            let (created_time, flag) = (cell(created_times), cell(flags));
-            let (created_at, is_deleted) = (timestamp(&created_time), flag == Value::Bool(true));
+            let created_time = cell(created_times);
+            let flag = cell(flags);
+            let created_at = timestamp(&created_time);
+            let is_deleted = flag == Value::Bool(true);
             // The view stores neither column. They count only if they keep the row out of it.
             values.extend(Some(created_time).filter(|time| !time.is_null() && created_at.is_none()));
             values.extend(Some(flag).filter(|flag| !matches!(flag, Value::Null | Value::Bool(false))));
@@ -219,7 +222,8 @@ impl RowShape {
         };
         let entity: Option<Vec<KeyPart>> = (0..self.keys).map(part).collect();
         let event: Option<Vec<KeyPart>> = self.event_key.iter().copied().map(part).collect();
-        let (encoded, event_time) = (encode(&values), timestamp(&values[self.keys]));
+        let encoded = encode(&values);
+        let event_time = timestamp(&values[self.keys]);
         Entry {
             id: entity.zip(event).map(|(entity, event)| EventId {
                 entity: EntityKey(entity),

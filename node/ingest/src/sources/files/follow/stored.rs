@@ -69,7 +69,9 @@ async fn versions_in_group(
     group: GroupId,
     ids: Vec<&EventId>,
 ) -> Result<Vec<Option<StoredVersion>>, Failure> {
-    let (groups, view, caller) = (&session.context.groups, &session.view, Caller::internal(READER));
+    let groups = &session.context.groups;
+    let view = &session.view;
+    let caller = Caller::internal(READER);
     let keys: Vec<Key> = ids
         .iter()
         .map(|id| Key::Event(id.entity.clone(), view.id, id.event.clone()))
@@ -77,7 +79,9 @@ async fn versions_in_group(
     let events = groups
         .get_owned(&caller, group, keys, Consistency::Linearizable)
         .await?;
-    let (mut versions, mut live, mut keys) = (Vec::new(), Vec::new(), Vec::new());
+    let mut versions = Vec::new();
+    let mut live = Vec::new();
+    let mut keys = Vec::new();
     for (index, record) in events.into_iter().enumerate() {
         let event = record.and_then(|record| Event::try_from(record).ok());
         let current = event.and_then(|event| event.current().copied());
@@ -93,10 +97,8 @@ async fn versions_in_group(
     if keys.is_empty() {
         return Ok(versions);
     }
-    let (bounds, query) = (
-        Bounds::fresh(Consistency::Linearizable),
-        Query::Rows(view.id, keys),
-    );
+    let bounds = Bounds::fresh(Consistency::Linearizable);
+    let query = Query::Rows(view.id, keys);
     let (Reply::Rows(rows), _) = group::run_query(&session.context, &caller, group, bounds, query).await?
     else {
         return Err(Failure::internal(
@@ -133,7 +135,8 @@ pub(in crate::sources) async fn add_all_rows(
             };
             let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
             caller.reserve(&context.memory.requests, READING, 2 * bytes as u64)?;
-            let (rows, shape) = (page.rows, shape.clone());
+            let rows = page.rows;
+            let shape = shape.clone();
             let entry = move |row: SpineRow| shape.stored_entry(&row.entity, row.event_time, row.values);
             let reduced = context
                 .compute
@@ -147,7 +150,8 @@ pub(in crate::sources) async fn add_all_rows(
 
 /// Whether the view has no rows.
 pub(in crate::sources) async fn is_empty(session: &IngestSession) -> Result<bool, IngestError> {
-    let (context, roots) = (&session.context, session.view.span.roots().collect());
+    let context = &session.context;
+    let roots = session.view.span.roots().collect();
     for pinned in snapshot::pin(context, &Caller::internal(READER), roots).await? {
         let mut pages = Pages::history(context, pinned, first_page(session));
         while let Some(page) = pages.next_rows(context, &Caller::internal(READER)).await? {

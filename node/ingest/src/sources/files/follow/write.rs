@@ -294,7 +294,8 @@ impl Writer<'_> {
         batch.locations = (0..events.len() as u64)
             .map(|row| RowLocation { row, line: row + 1 })
             .collect();
-        let (path, version) = (CURSOR, &self.timing.seen_at.micros().to_string());
+        let path = CURSOR;
+        let version = &self.timing.seen_at.micros().to_string();
         match self
             .send(Origin::File { path, version }, batch)
             .await?
@@ -323,7 +324,8 @@ pub(in crate::sources) async fn take_writes(
     index: usize,
     batch: &Batch,
 ) -> Result<BTreeMap<u64, Write>, FileReadError> {
-    let (mut selected, end) = (BTreeMap::new(), (index, end_of(batch)));
+    let mut selected = BTreeMap::new();
+    let end = (index, end_of(batch));
     while let Some(write) = writes.next_if(move |write| write.place < end).await? {
         selected.insert(write.place.1, write);
     }
