@@ -1,9 +1,10 @@
 //! Records which replicas have applied entries, so that a poller does not have to visit the idle ones.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_state::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A point in a node's sequence of state changes. The default precedes all of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +37,7 @@ impl Activity {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

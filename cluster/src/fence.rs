@@ -6,9 +6,9 @@
 //! Invariant: a fenced node that can reach any other node acknowledges no write later than one lease after it was fenced.
 
 use std::collections::BTreeSet;
-use std::sync::{PoisonError, RwLock};
 
 use covey_state::{GroupId, NodeId};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -41,17 +41,11 @@ impl Default for Fence {
 
 impl Fence {
     pub(crate) fn add(&self, nodes: &BTreeSet<NodeId>) {
-        self.peers
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .extend(nodes);
+        self.peers.write().extend(nodes);
     }
 
     pub(crate) fn contains(&self, node: NodeId) -> bool {
-        self.peers
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(&node)
+        self.peers.read().contains(&node)
     }
 
     /// Sets the end of the lease, unless it was revoked.

@@ -8,11 +8,12 @@
 //! taken before the frame was sent (see `Frame` in `peer.proto`), and the age is subtracted from that. A suspended follower
 //! therefore cannot mistake old messages in its socket for new ones.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::type_config::alias::WatchReceiverOf;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::consensus::{LogId, RaftMetrics, TypeConfig, Vote};
@@ -76,12 +77,12 @@ impl Freshness {
 
     /// On a follower: records that a message of `leader` has arrived.
     pub(crate) fn record_contact(&self, leader: u64) {
-        *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, Instant::now()));
+        *self.last_contact.lock() = Some((leader, Instant::now()));
     }
 
     /// Time since the last message of `leader` arrived.
     pub(crate) fn since_last_contact(&self, leader: u64) -> Option<Duration> {
-        let last_contact = *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_contact = *self.last_contact.lock();
         last_contact.and_then(|(from, at)| (from == leader).then(|| at.elapsed()))
     }
 
@@ -99,7 +100,7 @@ impl Freshness {
         if commit.leader_id != vote.leader_id {
             return;
         }
-        let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut closed = self.closed.lock();
         closed.advance(applied);
         if applied >= commit.index {
             closed.current = closed.current.max(Some(at));
@@ -114,7 +115,7 @@ impl Freshness {
         if let Some(age) = self.leader_staleness(applied) {
             return Some(age);
         }
-        let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut closed = self.closed.lock();
         closed.advance(applied);
         closed.current.map(|at| at.elapsed())
     }

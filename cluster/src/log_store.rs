@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use covey_storage::{Error as StorageError, GroupLog, LogEntry, WriteCallback};
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::blocking::blocking;
@@ -270,7 +271,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let waiting = Arc::clone(&callback);
             let corruption = self.corruption.clone();
             let done: WriteCallback = Box::new(move |outcome| {
-                let callback = waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let callback = waiting.lock().take();
                 if let Some(callback) = callback {
                     callback.io_completed(outcome.map_err(|error| corruption.io_error(&error)));
                 }

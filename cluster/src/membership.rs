@@ -20,11 +20,12 @@ mod repair;
 mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_state::topology::Placement;
 use covey_state::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub use error::MembershipError;
@@ -84,7 +85,7 @@ struct ChangeGuard {
 
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
-        lock(&self.shared.changing).remove(&self.group);
+        self.shared.changing.lock().remove(&self.group);
     }
 }
 
@@ -204,12 +205,12 @@ impl<C: PeerCalls> Membership<C> {
     }
 
     fn is_changing(&self, group: GroupId) -> bool {
-        lock(&self.shared.changing).contains(&group)
+        self.shared.changing.lock().contains(&group)
     }
 
     /// Marks a group as one whose members this node is changing, unless it is already.
     fn begin_change(&self, group: GroupId) -> Option<ChangeGuard> {
-        let began = lock(&self.shared.changing).insert(group);
+        let began = self.shared.changing.lock().insert(group);
         began.then(|| ChangeGuard {
             shared: Arc::clone(&self.shared),
             group,
@@ -224,8 +225,4 @@ fn filter_intact_voters(status: &GroupStatus, reports: &BTreeMap<NodeId, PeerRep
         report.is_some_and(|report| report.is_intact(status.group))
     };
     status.voters.iter().filter(is_intact).copied().collect()
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,11 @@
 //! Taking a view costs nothing, but while it is held the database cannot discard the data that it shows. So their number and
 //! their age are limited, also for a mark that is applied again after a restart.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::GroupId;
 use covey_storage::GroupView;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::machine::LogPosition;
@@ -88,7 +88,7 @@ impl PinnedViews {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<PinnedView>> {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner)
+        self.views.lock()
     }
 }
 

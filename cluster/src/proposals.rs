@@ -9,13 +9,14 @@
 //! Invariant: proposals enter the log in arrival order.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_state::GroupId;
 use covey_storage::GroupLog;
 use futures::StreamExt as _;
 use openraft::errors::RaftError;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::consensus::{Raft, Request};
@@ -104,7 +105,7 @@ impl Proposals {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Whether any proposals are queued. If not, marks the task as stopped.

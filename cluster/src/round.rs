@@ -4,8 +4,9 @@
 //! number of linearizable reads.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// Why a round produced no result.
@@ -65,7 +66,7 @@ impl<T: Clone + Send + 'static> Rounds<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiters<T>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

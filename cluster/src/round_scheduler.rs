@@ -7,10 +7,11 @@
 //! A round costs about as much CPU time as several entries. A batch of many groups is therefore followed by a pause of its own
 //! duration, in which the next rounds collect more entries. The busier the node, the longer the pause.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -152,7 +153,7 @@ impl RoundScheduler {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

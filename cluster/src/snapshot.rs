@@ -11,11 +11,12 @@ mod recovery;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use covey_state::GroupId;
 use covey_storage::{Encryption, GroupLog, GroupState, SnapshotManifest};
+use parking_lot::Mutex;
 
 use crate::consensus::{LogId, SnapshotMeta};
 use crate::corruption::CorruptionTracker;
@@ -84,14 +85,14 @@ impl SnapshotStore {
     /// Files ahead of the state are kept, since they mean that the state was lost.
     pub(crate) fn discard_outdated(&self, applied: Option<LogId>) {
         let outdated = |saved: &mut SavedSnapshot| saved.snapshot.meta.last_log_id <= applied;
-        if let Some(saved) = lock(&self.saved).take_if(outdated) {
+        if let Some(saved) = self.saved.lock().take_if(outdated) {
             saved.files.discard();
         }
     }
 
     /// The saved snapshot, if it is ahead of the state.
     pub(crate) fn saved(&self) -> Option<GroupSnapshot> {
-        lock(&self.saved).as_ref().map(|saved| saved.snapshot.clone())
+        self.saved.lock().as_ref().map(|saved| saved.snapshot.clone())
     }
 
     /// A snapshot of `state`, which has reached `meta`, for a member that needs one. If a snapshot is already being sent to
@@ -103,7 +104,7 @@ impl SnapshotStore {
     ) -> Result<GroupSnapshot, Error> {
         let bounds = self.log.bounds();
         let bounds = bounds.map_err(Error::storage("read the bounds of the log", self.log.id()))?;
-        let mut outgoing = lock(&self.outgoing);
+        let mut outgoing = self.outgoing.lock();
         let reusable = outgoing.as_ref().and_then(|(meta, source)| {
             let end = meta.last_log_id.map_or(0, |last| last.index + 1);
             let data = SnapshotData::from_source(source.upgrade()?);
@@ -128,7 +129,7 @@ impl SnapshotStore {
 
     /// The last entry in the snapshot that is being sent to a member, which will need the entries after it from the log.
     pub(crate) fn outgoing_index(&self) -> Option<u64> {
-        let outgoing = lock(&self.outgoing);
+        let outgoing = self.outgoing.lock();
         let (meta, source) = outgoing.as_ref()?;
         (source.strong_count() > 0).then(|| meta.last_log_id.map_or(0, |last| last.index))
     }
@@ -150,10 +151,6 @@ fn scratch(path: &Path) -> Result<SnapshotDir, Error> {
             Err(error) => return Err(Error::file("create directory", &directory)(error)),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The manifest as bytes, for a record on disk or on the wire.

@@ -4,12 +4,13 @@
 //! node a replica that has voted and been erased since.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::GroupId;
 use covey_storage::planted::{Bug, is_planted};
 use covey_storage::{Error as StorageError, GroupBatch, GroupLog, GroupState};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::probation::Probation;
@@ -50,7 +51,7 @@ impl GroupQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<GroupId>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock()
     }
 }
 

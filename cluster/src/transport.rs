@@ -17,12 +17,13 @@ mod retry_cache;
 mod snapshot_sender;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use covey_proto::peer::v1::envelope::Body;
 use covey_proto::peer::v1::peer_service_client::PeerServiceClient;
 use covey_state::{GroupId, NodeId};
 use covey_storage::Encryption;
+use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -120,7 +121,7 @@ impl Transport {
         if peer.node == self.identity.node || self.link(peer.node).is_ok_and(|link| link.peer == peer) {
             return Ok(());
         }
-        let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.write();
         if !self.fence.contains(peer.node) {
             links.insert(peer.node, Arc::new(self.open(peer)?));
         }
@@ -130,7 +131,7 @@ impl Transport {
     /// Closes the links to these nodes, and never opens them again.
     pub(crate) fn fence(&self, nodes: &BTreeSet<NodeId>) {
         self.fence.add(nodes);
-        let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.write();
         links.retain(|node, _| !nodes.contains(node));
     }
 
@@ -147,12 +148,7 @@ impl Transport {
 
     /// The peers whose address is known.
     pub(crate) fn peers(&self) -> Vec<NodeId> {
-        self.links
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .keys()
-            .copied()
-            .collect()
+        self.links.read().keys().copied().collect()
     }
 
     /// The RPC connection to a peer, which is separate from file transfers.
@@ -213,11 +209,11 @@ impl Transport {
     /// Closes every link, and drops the snapshots that were kept for another attempt.
     pub(crate) fn close(&self) {
         self.retry_cache.clear();
-        self.links.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.links.write().clear();
     }
 
     fn link(&self, node: NodeId) -> Result<Arc<Link>, Error> {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.read();
         links.get(&node).cloned().ok_or(Error::UnknownNode { node })
     }
 

@@ -7,12 +7,13 @@
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use covey_state::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::content_hash::ContentHash;
 use crate::encryption::{Encryption, Keyring};
@@ -221,7 +222,7 @@ impl ArtifactStore {
     /// Locks a chunk's bucket for replacing, touching or removing files.
     fn lock_bucket(&self, digest: Digest) -> MutexGuard<'_, ()> {
         let bucket = &self.0.bucket_locks[usize::from(digest.as_bytes()[0])];
-        bucket.lock().unwrap_or_else(PoisonError::into_inner)
+        bucket.lock()
     }
 
     /// A chunk's directory and file path. Bucketing by the first digest byte keeps directories small.

@@ -18,12 +18,13 @@ mod sizes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 use covey_state::GroupId;
+use parking_lot::Mutex;
 use rocksdb::{BlockBasedOptions, Cache, DB, DBRecoveryMode, Options};
 
 use crate::encryption::Encryption;
@@ -168,7 +169,7 @@ impl Shared {
 
     /// Bytes of recent entries that each group may keep in memory now.
     fn tail_bytes_max(&self) -> usize {
-        let groups = lock(&self.groups).len().max(1);
+        let groups = self.groups.lock().len().max(1);
         self.config
             .tail_bytes_max
             .min(self.config.tails_bytes_max / groups)
@@ -216,7 +217,7 @@ impl RaftDb {
 
     /// The log of a group, empty if the group was never written.
     pub fn group(&self, group: GroupId) -> GroupLog {
-        let mut groups = lock(&self.0.shared.groups);
+        let mut groups = self.0.shared.groups.lock();
         let cell = groups
             .entry(group)
             .or_insert_with(|| Arc::new(GroupCell::empty(group)));
@@ -225,7 +226,7 @@ impl RaftDb {
 
     /// The groups with stored data, including corrupt ones, in ascending order.
     pub fn groups(&self) -> Result<Vec<GroupId>, Error> {
-        let groups = lock(&self.0.shared.groups);
+        let groups = self.0.shared.groups.lock();
         Ok(groups
             .values()
             .filter(|cell| !cell.is_empty())
@@ -235,7 +236,7 @@ impl RaftDb {
 
     /// The approximate log size of each group, ordered by group.
     pub fn sizes(&self) -> Vec<(GroupId, u64)> {
-        let groups = lock(&self.0.shared.groups);
+        let groups = self.0.shared.groups.lock();
         groups.values().map(|cell| (cell.group, cell.bytes())).collect()
     }
 
@@ -298,11 +299,6 @@ impl Drop for Handle {
             tracing::error!("the log committer panicked");
         }
     }
-}
-
-/// Locks and ignores poisoning: the protected data is consistent between statements.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn open_options(config: &RaftDbConfig) -> Options {

@@ -34,10 +34,11 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use covey_state::{GroupId, ViewId};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Range};
 
 use crate::encryption::Encryption;
@@ -252,14 +253,14 @@ impl Shared {
 
     /// The scan hints for a group's writer.
     fn scan_hints(&self, group: GroupId) -> Arc<Mutex<ScanHints>> {
-        let mut scan_hints = self.scan_hints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scan_hints = self.scan_hints.lock();
         Arc::clone(scan_hints.entry(group).or_default())
     }
 
     /// Clears a group's scan hints after its data is replaced or erased.
     fn reset_scan_hints(&self, group: GroupId) {
         let scan_hints = self.scan_hints(group);
-        scan_hints.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        scan_hints.lock().clear();
     }
 
     /// Records that everything written so far is durable.
@@ -298,11 +299,11 @@ impl Shared {
     }
 
     fn read_gate(&self) -> RwLockReadGuard<'_, Gate> {
-        self.gate.read().unwrap_or_else(PoisonError::into_inner)
+        self.gate.read()
     }
 
     fn write_gate(&self) -> RwLockWriteGuard<'_, Gate> {
-        self.gate.write().unwrap_or_else(PoisonError::into_inner)
+        self.gate.write()
     }
 
     /// See [`GroupState::bytes_in_files`].

@@ -7,10 +7,10 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use tokio::process::{Child, Command};
 
 /// Time limit for a node to stop after SIGTERM.
@@ -176,11 +176,7 @@ pub fn free_port() -> Result<u16> {
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?;
         let port = listener.local_addr()?.port();
-        if ALLOCATED
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(port)
-        {
+        if ALLOCATED.lock().insert(port) {
             return Ok(port);
         }
     }

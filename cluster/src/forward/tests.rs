@@ -1,11 +1,11 @@
 //! Tests the leader search with scripted responses. `cluster/tests` covers it with real nodes.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use covey_storage as storage;
 use covey_storage::{GroupBatch, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -34,7 +34,7 @@ impl ScriptedCall {
     }
 
     fn next(&self) -> Option<Outcome<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.0.lock().pop_front()
     }
 }
 

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_state::GroupId;
 use futures::{StreamExt as _, TryStreamExt as _};
 use openraft::errors::{InitializeError, RaftError};
+use parking_lot::MutexGuard;
 use tokio::sync::oneshot;
 
 use super::{Inner, Stores, split};
@@ -126,11 +127,7 @@ pub(super) fn put(inner: &Inner, group: GroupId, opened: Result<Arc<Replica>, Er
             }
         }
     };
-    inner
-        .slots
-        .write()
-        .unwrap_or_else(PoisonError::into_inner)
-        .insert(group, slot);
+    inner.slots.write().insert(group, slot);
 }
 
 /// The replica of a group; opens it if necessary.
@@ -196,11 +193,7 @@ pub(super) async fn bootstrap_prepared(
 /// See [`super::Host::close_group`].
 pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Result<(), Error> {
     let _guard = inner.lifecycle_lock.lock().await;
-    let slot = inner
-        .slots
-        .write()
-        .unwrap_or_else(PoisonError::into_inner)
-        .remove(&group);
+    let slot = inner.slots.write().remove(&group);
     match (&slot, wipe) {
         (None, Wipe::Keep) => return Err(Error::NotHosted { group }),
         (Some(Slot::Running(replica)), _) => replica.stop().await,
@@ -258,10 +251,7 @@ pub(super) fn mark_diverged(inner: &Inner, group: GroupId, reason: &str) {
 }
 
 fn lock_rebuild_history(inner: &Inner) -> MutexGuard<'_, BTreeMap<GroupId, RebuildCause>> {
-    inner
-        .rebuild_history
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
+    inner.rebuild_history.lock()
 }
 
 /// Erases the data of a group that has no replica running here.
@@ -305,7 +295,7 @@ async fn erase_state(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error> {
 
 /// Filters and maps the replicas, in group order.
 pub(super) fn select<T>(inner: &Inner, pick: impl Fn(GroupId, &Slot) -> Option<T>) -> Vec<T> {
-    let slots = inner.slots.read().unwrap_or_else(PoisonError::into_inner);
+    let slots = inner.slots.read();
     slots
         .iter()
         .filter_map(|(group, slot)| pick(*group, slot))
@@ -314,7 +304,7 @@ pub(super) fn select<T>(inner: &Inner, pick: impl Fn(GroupId, &Slot) -> Option<T
 
 /// See [`super::Host::group`].
 pub(super) fn status(inner: &Inner, group: GroupId) -> Option<GroupStatus> {
-    let slots = inner.slots.read().unwrap_or_else(PoisonError::into_inner);
+    let slots = inner.slots.read();
     slots.get(&group).map(|slot| slot.status(group))
 }
 
@@ -322,7 +312,7 @@ pub(super) fn status(inner: &Inner, group: GroupId) -> Option<GroupStatus> {
 pub(super) async fn shutdown(inner: &Arc<Inner>) {
     let _guard = inner.lifecycle_lock.lock().await;
     inner.closing.send_replace(true);
-    let slots = std::mem::take(&mut *inner.slots.write().unwrap_or_else(PoisonError::into_inner));
+    let slots = std::mem::take(&mut *inner.slots.write());
     let stops = slots.into_values().map(|slot| async move {
         match slot {
             Slot::Running(replica) => replica.stop().await,

@@ -1,10 +1,11 @@
 //! Shared host state: groups, transport and cached leaders.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use covey_state::{GroupId, NodeId};
 use covey_storage::planted::{Bug, is_planted};
+use parking_lot::{Mutex, RwLock};
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -119,12 +120,7 @@ impl Inner {
 
     /// The running replica of a group.
     pub(crate) fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
-        match self
-            .slots
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&group)
-        {
+        match self.slots.read().get(&group) {
             Some(Slot::Running(replica)) => Some(Arc::clone(replica)),
             Some(Slot::Failed(_) | Slot::Corrupt(_)) | None => None,
         }
@@ -132,7 +128,7 @@ impl Inner {
 
     /// Every running replica.
     pub(crate) fn replicas(&self) -> Vec<Arc<Replica>> {
-        let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.read();
         let running = |slot: &Slot| match slot {
             Slot::Running(replica) => Some(Arc::clone(replica)),
             Slot::Failed(_) | Slot::Corrupt(_) => None,
@@ -142,12 +138,7 @@ impl Inner {
 
     /// The replica of a group, or why there is none.
     pub(crate) fn hosted(&self, group: GroupId) -> Result<Arc<Replica>, Error> {
-        match self
-            .slots
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&group)
-        {
+        match self.slots.read().get(&group) {
             Some(Slot::Running(replica)) => replica.fault().map_or_else(|| Ok(Arc::clone(replica)), Err),
             Some(Slot::Failed(reason)) => Err(Error::Stopped {
                 group,
@@ -164,29 +155,17 @@ impl Inner {
     /// The node that most likely leads a group.
     pub(crate) fn leader_guess(&self, group: GroupId) -> Option<NodeId> {
         let known = self.replica(group).and_then(|replica| replica.leader());
-        known.or_else(|| {
-            self.leaders
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .get(&group)
-                .copied()
-        })
+        known.or_else(|| self.leaders.lock().get(&group).copied())
     }
 
     /// Caches a group's leader.
     pub(crate) fn cache_leader(&self, group: GroupId, node: NodeId) {
-        self.leaders
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(group, node);
+        self.leaders.lock().insert(group, node);
     }
 
     /// Evicts a group's cached leader.
     pub(crate) fn forget_leader(&self, group: GroupId) {
-        self.leaders
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&group);
+        self.leaders.lock().remove(&group);
     }
 
     /// The members of a group as this node knows them, in random order.

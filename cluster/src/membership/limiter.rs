@@ -2,12 +2,11 @@
 //!
 //! Invariant: groups that fail repeatedly do not starve the others.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use covey_state::GroupId;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use super::lock;
 
 /// A limited number of slots.
 pub(super) struct RoundRobinLimiter {
@@ -26,7 +25,7 @@ impl RoundRobinLimiter {
 
     /// Rotates items sorted by group to start after the group that last got a slot.
     pub(super) fn rotate<T>(&self, mut pending: Vec<T>, group: impl Fn(&T) -> GroupId) -> Vec<T> {
-        let last = *lock(&self.last);
+        let last = *self.last.lock();
         let served = pending.partition_point(|item| group(item) <= last);
         pending.rotate_left(served);
         pending
@@ -35,7 +34,7 @@ impl RoundRobinLimiter {
     /// Acquires a slot that is released on drop, or returns `None` if none is free.
     pub(super) fn try_acquire(&self, group: GroupId) -> Option<OwnedSemaphorePermit> {
         let slot = Arc::clone(&self.free).try_acquire_owned().ok()?;
-        *lock(&self.last) = group;
+        *self.last.lock() = group;
         Some(slot)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use covey_state::{GroupId, NodeId};
 use futures::future::join_all;
 
-use super::{Membership, MembershipError, PeerCalls, Shared, lock};
+use super::{Membership, MembershipError, PeerCalls, Shared};
 use crate::host::RecoverySource;
 use crate::restore::Restart;
 use crate::survey::{GroupSurvey, ReplicaSurvey};
@@ -37,7 +37,7 @@ struct RecoveryMark {
 
 impl Drop for RecoveryMark {
     fn drop(&mut self) {
-        lock(&self.shared.recovering).remove(&self.group);
+        self.shared.recovering.lock().remove(&self.group);
     }
 }
 
@@ -45,7 +45,7 @@ impl<C: PeerCalls> Membership<C> {
     /// Describes the replicas on this node.
     pub fn survey(&self) -> BTreeMap<GroupId, ReplicaSurvey> {
         // Held, so that a replica is not found closed without its mark.
-        let recovering = lock(&self.shared.recovering);
+        let recovering = self.shared.recovering.lock();
         let groups = self.host.group_ids().into_iter();
         let mut found: BTreeMap<_, _> = groups
             .filter_map(|it| Some((it, self.host.survey(it)?)))
@@ -66,7 +66,7 @@ impl<C: PeerCalls> Membership<C> {
         let node = self.node();
         let me = self.calls.peer(node);
         let me = me.ok_or_else(|| MembershipError::Unavailable(format!("the address of node {node}")))?;
-        if !lock(&self.shared.recovering).insert(group) {
+        if !self.shared.recovering.lock().insert(group) {
             return Err(being_recovered(group, node));
         }
         let _mark = RecoveryMark {

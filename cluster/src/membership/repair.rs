@@ -12,7 +12,7 @@ use covey_state::{GroupId, NodeId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{Membership, MembershipAction, MembershipError, PeerCalls, filter_intact_voters, lock};
+use super::{Membership, MembershipAction, MembershipError, PeerCalls, filter_intact_voters};
 use crate::error::chain;
 use crate::host::Wipe;
 use crate::read::Consistency;
@@ -27,13 +27,16 @@ impl<C: PeerCalls> Membership<C> {
         let statuses = self.host.corrupt_groups();
         let corrupt: BTreeMap<GroupId, &GroupStatus> =
             statuses.iter().map(|status| (status.group, status)).collect();
-        lock(&self.shared.unrepaired).retain(|group, _| corrupt.contains_key(group));
+        self.shared
+            .unrepaired
+            .lock()
+            .retain(|group, _| corrupt.contains_key(group));
         for (group, status) in corrupt {
             let Err(error) = self.rebuild(status).await else {
                 continue;
             };
             let reason = chain(&error);
-            let previous = lock(&self.shared.unrepaired).insert(group, reason.clone());
+            let previous = self.shared.unrepaired.lock().insert(group, reason.clone());
             if previous.as_ref() != Some(&reason) {
                 let damage = status.corruption.as_deref();
                 tracing::error!(%group, damage, reason, "a corrupt replica cannot be rebuilt yet");

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a replica on probation does neither, however it was opened.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use covey_state::GroupId;
@@ -31,13 +30,13 @@ impl Replica {
 
     /// Whether it has a probation, and the membership at this index is older than its admission.
     pub(super) fn on_probation_at(&self, membership: Option<u64>) -> bool {
-        let probation = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
+        let probation = *self.probation.lock();
         probation.is_some_and(|probation| probation.is_active(membership))
     }
 
     /// Adopts the probation of a leader that admits this replica, unless one from a later term applies.
     pub(crate) async fn admit(&self, new: Probation) -> Result<(), Error> {
-        let earlier = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = *self.probation.lock();
         let is_accepted = match earlier {
             Some(earlier) => self.on_probation() && new.replaces(earlier),
             // A replica without any membership may have been opened without a probation, before a leader wanted to admit it.
@@ -50,20 +49,20 @@ impl Replica {
         self.campaigns.store(false, Ordering::Relaxed);
         self.raft.runtime_config().elect(false);
         save_probation(&self.log, new).await?;
-        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(new);
+        *self.probation.lock() = Some(new);
         Ok(())
     }
 
     /// Whether it is prepared: it waits until its group is bootstrapped, or until a leader admits it.
     pub(crate) fn is_prepared(&self) -> bool {
-        let probation = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
+        let probation = *self.probation.lock();
         probation == Some(Probation::UNTIL_BOOTSTRAP)
     }
 
     /// Ends the probation of a prepared replica, because its group has been bootstrapped.
     pub(crate) async fn end_probation(&self) -> Result<(), Error> {
         save_probation(&self.log, Probation::ENDED).await?;
-        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(Probation::ENDED);
+        *self.probation.lock() = Some(Probation::ENDED);
         self.allow_campaign();
         Ok(())
     }

@@ -5,9 +5,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use covey_storage::{Export, GroupState, GroupView, SnapshotManifest};
+use parking_lot::Mutex;
 
 use super::Recoveries;
 use crate::blocking::{blocking, spawn_detached};
@@ -156,7 +157,7 @@ enum Step {
 impl Source {
     /// Writes the next file, or finishes the export.
     fn step(&self) -> Result<Step, Error> {
-        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = self.progress.lock();
         let (next, step) = match std::mem::replace(&mut *progress, ExportProgress::Poisoned) {
             ExportProgress::Pending { state, view, path } => begin(state, view, path),
             ExportProgress::Running(export, dir) => write(export, dir),

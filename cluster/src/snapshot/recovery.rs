@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// How long after its last progress a transfer takes priority over writes. Exporting one file takes about a second.
@@ -147,7 +147,7 @@ impl Recoveries {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Recovery>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 }
 

@@ -6,10 +6,11 @@
 //! Invariant: one node's certificate is never accepted for another.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use covey_state::NodeId;
 use covey_tls::Subject;
+use parking_lot::RwLock;
 
 /// The known certificate name of each node. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +42,7 @@ pub(crate) enum CertificateMismatch {
 impl Certificates {
     /// Replaces the known names.
     pub(crate) fn replace(&self, known: BTreeMap<NodeId, String>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = known;
+        *self.0.write() = known;
     }
 
     /// Rejects a certificate that belongs to another subject. An unknown node may present any unclaimed certificate.
@@ -49,7 +50,7 @@ impl Certificates {
         let Some(name) = presented.node() else {
             return Err(CertificateMismatch::User(presented.to_string()));
         };
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.read();
         if let Some(expected) = known.get(&node) {
             return if expected == name {
                 Ok(())

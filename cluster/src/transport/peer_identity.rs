@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use covey_state::NodeId;
 use covey_tls::TlsConnectInfo;
+use parking_lot::Mutex;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -121,7 +122,7 @@ impl PeerVerifier {
             status.metadata_mut().insert(covey_proto::metadata::FENCED, flag);
             return Err(status);
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let newest = seen.entry(from).or_insert(incarnation);
         if incarnation < *newest {
             tracing::warn!(caller = %from, incarnation, newest, "rejected a call from an old copy of a node's data");

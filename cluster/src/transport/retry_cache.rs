@@ -1,10 +1,10 @@
 //! Retains snapshots after a failed transfer, because a retry resumes with the same files.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::snapshot::SnapshotData;
@@ -44,7 +44,7 @@ impl SnapshotRetryCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, (SnapshotData, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,11 +1,12 @@
 //! Continuous writes while nodes stop, start, transfer leadership and take snapshots.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use covey_cluster::Host;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
@@ -71,14 +72,14 @@ async fn no_acknowledged_write_is_lost_while_nodes_come_and_go() {
 }
 
 async fn restart(cluster: &mut Cluster, hosts: &Hosts, index: usize) {
-    hosts.lock().unwrap()[index] = None;
+    hosts.lock()[index] = None;
     cluster.nodes[index].stop().await;
     let survivor = (index + 1) % 3;
     cluster.nodes[survivor].put("survivor", 1).await;
     cluster.nodes[index].start().await;
     cluster.introduce();
     eventually("the group is back", || cluster.nodes[index].host().group(GROUP)).await;
-    hosts.lock().unwrap()[index] = Some(cluster.nodes[index].host().clone());
+    hosts.lock()[index] = Some(cluster.nodes[index].host().clone());
 }
 
 /// Writes new keys through any host until `stop` is set; returns those that were acknowledged.
@@ -87,7 +88,7 @@ async fn write(writer: usize, hosts: Hosts, stop: Arc<AtomicBool>) -> Vec<String
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
         number += 1;
-        let host = hosts.lock().unwrap()[(writer + number) % 3].clone();
+        let host = hosts.lock()[(writer + number) % 3].clone();
         let key = format!("w{writer}-{number}");
         let entry = Bytes::from(format!("{key}={number}"));
         let soon = Instant::now() + Duration::from_secs(2);

@@ -1,8 +1,9 @@
 //! A proxy that slows down or breaks the link to a node.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -53,7 +54,7 @@ impl Proxy {
                 };
                 client.set_nodelay(true).unwrap();
                 upstream.set_nodelay(true).unwrap();
-                tasks.lock().unwrap().spawn(forward(client, upstream, profile));
+                tasks.lock().spawn(forward(client, upstream, profile));
             }
         });
         Self { address, connections }
@@ -61,7 +62,7 @@ impl Proxy {
 
     /// Breaks every connection. New ones can be made.
     pub(crate) fn break_all(&self) {
-        self.connections.lock().unwrap().abort_all();
+        self.connections.lock().abort_all();
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_files::connection::Credentials;
 use covey_sources::kafka::ConsumerConfig;
+use parking_lot::{Mutex, MutexGuard};
 use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
@@ -115,7 +115,7 @@ impl Callbacks {
     }
 
     fn descriptions(&self) -> MutexGuard<'_, HashMap<ThreadId, String>> {
-        self.descriptions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.descriptions.lock()
     }
 }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use covey_files::FileReadError;
 use covey_sources::kafka::{self, Consumer as _, ConsumerConfig, TopicMetadata};
 use covey_state::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
@@ -183,7 +184,7 @@ impl Shared {
 
     /// The lock that an assignment of this partition holds.
     pub(super) fn turn(&self, partition: i32) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.turns.lock();
         Arc::clone(turns.entry(partition).or_default())
     }
 
@@ -224,7 +225,7 @@ impl Shared {
     }
 
     fn cause(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.cause.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cause.lock()
     }
 }
 

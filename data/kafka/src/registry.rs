@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_files::FileReadError;
 use covey_files::connection::Credentials;
 use covey_sources::http;
 use covey_sources::kafka::MissingSchema;
+use parking_lot::{Mutex, MutexGuard};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::StatusCode;
 use serde::Deserialize;
@@ -165,7 +166,7 @@ impl SchemaRegistry {
     }
 
     fn cache(&self) -> MutexGuard<'_, VecDeque<Cached>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     /// Fetches, compiles and caches a schema; `None` if the registry does not have it.

@@ -12,12 +12,13 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_files::FileReadError;
 use covey_files::address::{Address, StorageLocation, is_safe_relative_path};
 use covey_files::bucket::{BucketConnections, BucketEntry, BucketName, Identity};
+use parking_lot::Mutex;
 
 pub(crate) use self::download::NeededColumns;
 use crate::client::Client;
@@ -284,7 +285,7 @@ impl Store {
             (entry, _) => entry,
         };
         let id = (name, entry.map(|it| it.prefix.clone()).unwrap_or_default());
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let client = match clients.get(&id) {
             Some(client) => Arc::clone(client),
             None => Arc::new(Client::new(&id.0, entry)?),

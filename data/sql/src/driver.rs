@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use adbc_core::options::{AdbcVersion, OptionDatabase, OptionValue};
 use adbc_core::{Database as _, Driver as _, LOAD_FLAG_DEFAULT};
 use adbc_driver_manager::{ManagedConnection, ManagedDriver};
 use covey_sources::database::{DatabaseError, DatabaseLogin, DatabaseName, ErrorKind, Mode};
+use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::errors::redact;
@@ -54,7 +54,7 @@ pub(crate) fn encode(text: &str) -> String {
 }
 
 fn load(library: &Path) -> Result<ManagedDriver, DatabaseError> {
-    let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut loaded = LOADED.lock();
     if let Some(driver) = loaded.get(library) {
         return Ok(driver.clone());
     }

@@ -1,6 +1,6 @@
 //! Runs a connection on its own thread, with a time limit for each call.
 
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
 use adbc_core::options::IngestMode;
@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use covey_sources::database::{
     Connector, DatabaseError, DatabaseName, ErrorKind, Session, SessionConfig, TableName,
 };
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::connection::{Cancel, Connection};
@@ -169,7 +170,7 @@ impl Drop for ThreadSession {
             drop(thread::Builder::new().spawn(move || handle.try_cancel().is_ok()));
         }
         if let Some(thread) = self.thread.take() {
-            let mut abandoned = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut abandoned = ABANDONED.lock();
             abandoned.push((self.config.login.name.clone(), thread));
         }
     }
@@ -181,7 +182,7 @@ fn connect(config: &SessionConfig, cancel: watch::Sender<Cancel>) -> Result<Conn
 }
 
 fn check_abandoned(name: &DatabaseName) -> Result<(), DatabaseError> {
-    let mut abandoned = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut abandoned = ABANDONED.lock();
     abandoned.retain(|(_, thread)| !thread.is_finished());
     if abandoned.iter().filter(|(other, _)| other == name).count() < ABANDONED_MAX {
         return Ok(());

@@ -12,10 +12,11 @@ mod volume;
 mod wire;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -72,8 +73,8 @@ impl Volatile {
         self.volume().hardware.speed_up()
     }
 
-    fn volume(&self) -> std::sync::MutexGuard<'_, Volume> {
-        self.volume.lock().unwrap_or_else(PoisonError::into_inner)
+    fn volume(&self) -> parking_lot::MutexGuard<'_, Volume> {
+        self.volume.lock()
     }
 }
 

@@ -2,11 +2,11 @@
 //! read the accounts of any bank. Every read, however stale, must show the full amount of money, and the state after one of the
 //! transfers.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use covey_proto::v1::consistency::{Kind, Linearizable, Local};
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
@@ -60,14 +60,11 @@ impl Banks {
     }
 
     fn bank(&self, number: usize) -> Bank {
-        self.0[number]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0[number].lock().clone()
     }
 
     fn store(&self, number: usize, bank: Bank) {
-        *self.0[number].lock().unwrap_or_else(PoisonError::into_inner) = bank;
+        *self.0[number].lock() = bank;
     }
 
     /// Begins a transfer, or retries the pending one. Returns whether it took effect.

@@ -1,13 +1,14 @@
 //! Writes unique items through all nodes while a group is lost and recovered, and finds those that are missing afterwards.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use covey_proto::v1;
 use covey_proto::v1::consistency::{Kind, Linearizable};
 use covey_proto::v1::features_client::FeaturesClient;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Request;
@@ -72,7 +73,7 @@ impl LossProbe {
                             sent,
                             acknowledged: Instant::now(),
                         };
-                        writes.lock().unwrap_or_else(PoisonError::into_inner).push(write);
+                        writes.lock().push(write);
                     }
                     pause(THINK_TIME).await;
                 }
@@ -83,7 +84,7 @@ impl LossProbe {
 
     /// The groups that have acknowledged a write that was sent after `since`.
     pub(crate) fn groups_written(&self, since: Instant) -> BTreeSet<u64> {
-        let writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let writes = self.writes.lock();
         writes
             .iter()
             .filter(|write| write.sent > since)
@@ -94,7 +95,7 @@ impl LossProbe {
     /// Stops the writers, and returns the acknowledged writes.
     pub(crate) async fn stop(mut self) -> Vec<Write> {
         self.writers.shutdown().await;
-        std::mem::take(&mut self.writes.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.writes.lock())
     }
 }
 

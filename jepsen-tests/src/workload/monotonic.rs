@@ -1,9 +1,9 @@
 //! Items with one writer each, whose values only increase.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_proto::v1;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::catalog::CELLS;
 use crate::client::{CallError, Client, SequencedPush, rows};
@@ -52,7 +52,7 @@ impl MonotonicItems {
 
     /// Locks the writer's state of an item.
     pub(super) fn writer(&self, number: usize) -> MutexGuard<'_, WriterState> {
-        self.items[number].lock().unwrap_or_else(PoisonError::into_inner)
+        self.items[number].lock()
     }
 
     /// Writes the next value, or retries the last one if its outcome is unknown. Returns whether the write was acknowledged.

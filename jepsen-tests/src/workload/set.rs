@@ -2,13 +2,12 @@
 //!
 //! The count in the item's window shows whether a row was applied twice.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use covey_proto::v1::consistency::{Kind, Linearizable};
+use parking_lot::Mutex;
 
 use super::catalog::{COUNTED, COUNTED_COUNT};
 use super::{Workload, WorkloadKind};
@@ -65,7 +64,7 @@ impl Workload for Elements {
         let added = usize::try_from(self.added.load(Ordering::Relaxed))?;
         loop {
             let from = {
-                let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut read = self.read.lock();
                 let from = *read;
                 *read += READ_BATCH_SIZE;
                 from

@@ -7,12 +7,13 @@ mod schema;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use covey_proto::v1::features_client::FeaturesClient;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -84,7 +85,7 @@ impl Payments {
     }
 
     fn issued(&self) -> MutexGuard<'_, IssuedVersions> {
-        self.issued.lock().unwrap_or_else(PoisonError::into_inner)
+        self.issued.lock()
     }
 
     async fn push(&self, client: &mut Client) -> bool {

@@ -1,11 +1,11 @@
 //! Windows with a count and a sum: every row must count exactly once, however often its push was retried.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use covey_proto::v1::consistency::{Kind, Linearizable};
+use parking_lot::Mutex;
 use rand::Rng;
 
 use super::catalog::{COUNTED, COUNTED_COUNT, COUNTED_SUM};
@@ -32,8 +32,8 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    fn pending(&self) -> std::sync::MutexGuard<'_, Vec<(u64, u64)>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending(&self) -> parking_lot::MutexGuard<'_, Vec<(u64, u64)>> {
+        self.pending.lock()
     }
 }
 

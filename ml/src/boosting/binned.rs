@@ -173,7 +173,7 @@ fn store_error(error: io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -182,12 +182,12 @@ mod tests {
 
     impl Store for Bytes {
         fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-            self.0.lock().unwrap()[offset as usize..][..bytes.len()].copy_from_slice(bytes);
+            self.0.lock()[offset as usize..][..bytes.len()].copy_from_slice(bytes);
             Ok(())
         }
 
         fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-            bytes.copy_from_slice(&self.0.lock().unwrap()[offset as usize..][..bytes.len()]);
+            bytes.copy_from_slice(&self.0.lock()[offset as usize..][..bytes.len()]);
             Ok(())
         }
     }

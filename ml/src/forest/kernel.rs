@@ -24,7 +24,9 @@ mod pages;
 pub(crate) mod simd;
 mod walk;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::transform::Transform;
 use super::{Forest, Precision};
@@ -172,8 +174,7 @@ impl Kernel {
             columns.iter().all(|column| column.len() == rows),
             "every column has one value per row"
         );
-        // Nothing can panic while the lock is held, so poisoning is safe to ignore.
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = || self.idle.lock();
         let mut scratch = idle().pop().unwrap_or_default();
         match &*self.engine {
             Engine::Single(compiled) => compiled.predict(&self.forest, columns, predictions, &mut scratch),

@@ -1,13 +1,13 @@
 //! Out-of-core bins produce the same trees.
 
 use std::io;
-use std::sync::Mutex;
 
 use covey_ml::boosting::binned::{BinStorage, Store};
 use covey_ml::boosting::coordinator::Coordinator;
 use covey_ml::boosting::objective::Objective;
 use covey_ml::boosting::settings::Settings;
 use covey_ml::boosting::shard::ShardBuilder;
+use parking_lot::Mutex;
 
 use super::{Data, all_settings, nonlinear_label, train_distributed};
 
@@ -17,7 +17,7 @@ struct MemoryStore(Mutex<Vec<u8>>);
 
 impl Store for MemoryStore {
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut buffer = self.0.lock().unwrap();
+        let mut buffer = self.0.lock();
         let first = offset as usize;
         let end = first + bytes.len();
         let length = end.max(buffer.len());
@@ -27,7 +27,7 @@ impl Store for MemoryStore {
     }
 
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let buffer = self.0.lock().unwrap();
+        let buffer = self.0.lock();
         let found = buffer.get(offset as usize..offset as usize + bytes.len());
         bytes.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())

@@ -8,7 +8,7 @@ mod pending;
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_runtime::caller::Caller;
@@ -22,6 +22,7 @@ use covey_state::machine::validation::OBSERVATIONS_MAX;
 use covey_state::time_span::MINUTE;
 use covey_state::{ClusterFeature, Command, GroupId, RequestId, Timestamp};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Requester;
 pub(crate) use pending::{ANONYMOUS, Event, Pending};
@@ -88,11 +89,11 @@ impl AuditBuffer {
     }
 
     pub(super) fn events(&self) -> MutexGuard<'_, Pending> {
-        self.0.events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.events.lock()
     }
 
     fn uses(&self) -> MutexGuard<'_, BTreeMap<String, Timestamp>> {
-        self.0.uses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.uses.lock()
     }
 }
 

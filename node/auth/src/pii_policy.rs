@@ -5,7 +5,7 @@
 //! Invariant: while authentication is on, reading such a column requires permission and is audited.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
@@ -13,6 +13,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::governance::lineage::{Catalog, Owner, PiiColumn, Provenance};
+use parking_lot::Mutex;
 
 use super::{Authorizer, Requester};
 
@@ -220,7 +221,7 @@ impl RequestScope {
 
     fn is_hidden(&self, column: String) -> bool {
         let Some(sender) = &self.sender else { return true };
-        let mut decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut decisions = self.decisions.lock();
         let hidden = decisions.entry(column).or_insert_with_key(|column| {
             let column = Object::named(ObjectKind::Column, column);
             let is_allowed = self.may_read(&column);
@@ -237,17 +238,10 @@ impl RequestScope {
 
 impl LogCache {
     pub(super) fn get(&self, key: &LogKey) -> Option<Arc<Provenance>> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(key)
-            .cloned()
+        self.0.lock().get(key).cloned()
     }
 
     pub(super) fn insert(&self, key: LogKey, provenance: Arc<Provenance>) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, provenance);
+        self.0.lock().insert(key, provenance);
     }
 }

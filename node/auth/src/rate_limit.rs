@@ -7,11 +7,12 @@
 //! Invariant: a permit is released on drop, whatever the outcome of its request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_runtime::error::Failure;
 use covey_state::access::{Limits, Method};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Requester;
@@ -180,7 +181,7 @@ impl RateLimiter {
     }
 
     fn accounts(&self) -> MutexGuard<'_, HashMap<CallerKey, Account>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_ml::drift::noise::Noise;
 use covey_ml::drift::reference::Reference;
@@ -14,6 +14,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::Timestamp;
 use covey_state::monitoring::monitor::{DriftWindow, segment_column};
 use covey_state::registry::{ModelVersion, VersionId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::counts::SegmentedCounts;
 use super::windows::{Windows, merge};
@@ -188,9 +189,8 @@ impl References {
         Ok(segments)
     }
 
-    /// A poisoned lock is ignored, because every entry is complete.
     fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,7 +3,9 @@
 //! Invariant: the counters of a deployment that has left this node are kept until they have been flushed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Tally;
 
@@ -59,7 +61,7 @@ impl Tallies {
     }
 
     fn lock(&self) -> MutexGuard<'_, NamedTallies> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

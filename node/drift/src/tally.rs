@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_ml::drift::entities::{EntityCounts, RowKeys};
@@ -18,6 +17,7 @@ use covey_state::monitoring::monitor::{LoggedPrediction, WindowCounts, WindowDet
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
 use covey_state::{ClusterFeature, ClusterVersion, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -269,9 +269,8 @@ impl Tally {
         std::mem::take(&mut self.lock().lost)
     }
 
-    /// A poisoned lock is ignored, because counters change all at once or not at all.
     fn lock(&self) -> MutexGuard<'_, TallyState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

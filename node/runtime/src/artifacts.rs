@@ -22,7 +22,7 @@ mod upload;
 use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
@@ -33,6 +33,7 @@ use covey_storage::ArtifactStore;
 use covey_storage::artifacts::CHUNK_BYTES;
 use futures::future::BoxFuture;
 use futures::stream::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
@@ -210,11 +211,11 @@ impl Artifacts {
                 Err(failure) => confirms_absence(&failure),
             };
             let mut collected = self.ledger.is_collected(&digest);
-            let first = *self.last_source.lock().unwrap_or_else(PoisonError::into_inner);
+            let first = *self.last_source.lock();
             for node in placement::starting_at(first, &self.others()) {
                 match self.fetch(node, digest).await {
                     Ok(bytes) => {
-                        *self.last_source.lock().unwrap_or_else(PoisonError::into_inner) = node;
+                        *self.last_source.lock() = node;
                         if self.may_cache() {
                             let store = self.store.clone();
                             let chunk = bytes.clone();

@@ -4,7 +4,7 @@ mod origin;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use covey_proto::metadata::{REQUEST_ID, USER};
@@ -12,6 +12,7 @@ use covey_state::access::project::Scope;
 use covey_state::access::{Action, Method, Object, WorkOwner};
 use covey_state::jobs::job::Job;
 use covey_state::{Digest, GroupId, RequestId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tracing::Span;
@@ -304,7 +305,7 @@ impl Caller {
     }
 
     fn lock_lease(&self) -> MutexGuard<'_, Option<Lease>> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lease.lock()
     }
 
     /// The same caller, with the earlier of its deadline and this one.
@@ -424,7 +425,7 @@ mod tests {
 
     impl Write for CapturedLog {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -457,7 +458,7 @@ mod tests {
             tracing::debug_span!("request", %id).in_scope(fail);
             tracing::info_span!("request", %id).in_scope(fail);
         });
-        let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+        let text = String::from_utf8(log.0.lock().clone()).unwrap();
         let counts: Vec<usize> = text.lines().map(|line| line.matches(&id).count()).collect();
         assert_eq!(counts, [1, 1], "{text}");
     }

@@ -11,11 +11,12 @@ mod assessment;
 mod skew;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_cluster::ClockAhead;
 use covey_state::{NodeId, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -154,8 +155,8 @@ impl Clock {
             .collect()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, ClockSample>> {
-        self.shared.samples.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<NodeId, ClockSample>> {
+        self.shared.samples.lock()
     }
 }
 

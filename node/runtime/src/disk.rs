@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_state::{Command, NodeId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long a peer's disk report stays valid.
@@ -158,8 +159,8 @@ impl Disks {
         check(&voters, has_space)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, DiskState> {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, DiskState> {
+        self.shared.state.lock()
     }
 }
 

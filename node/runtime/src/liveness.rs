@@ -4,13 +4,14 @@
 //! that every node has just responded, and uses group weights only after a warm-up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1::list_groups_reply::Replica;
 use covey_state::topology::Weight;
 use covey_state::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A node that has not responded for this long should not lead groups.
@@ -82,7 +83,7 @@ impl Liveness {
 
     /// The current observations; `None` if this node does not lead the control group.
     pub fn snapshot(&self) -> Option<LivenessSnapshot> {
-        let tracker = self.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+        let tracker = self.tracker.lock();
         tracker
             .as_ref()
             .map(|tracker| tracker.snapshot(Instant::now(), self.dead_after))
@@ -91,7 +92,7 @@ impl Liveness {
     /// Adds the responses of one round. `present` are the nodes that belong to the cluster.
     pub fn record(&self, reports: &HeartbeatRound<'_>, present: &[NodeId]) {
         let now = Instant::now();
-        let mut tracker = self.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tracker = self.tracker.lock();
         tracker
             .get_or_insert_with(|| Tracker::new(now))
             .record(reports, present, now);
@@ -99,7 +100,7 @@ impl Liveness {
 
     /// Drops all observations, because this node no longer leads the control group.
     pub fn reset(&self) {
-        *self.tracker.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.tracker.lock() = None;
     }
 }
 

@@ -10,10 +10,10 @@ mod signals;
 mod usage;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use covey_state::NodeId;
 use covey_state::access::ObjectKind;
+use parking_lot::Mutex;
 use prometheus::{
     Counter, Encoder, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     IntGaugeVec, Opts, Registry, TextEncoder, exponential_buckets,
@@ -194,7 +194,7 @@ impl Metrics {
 
     /// Sets the CPU time that the process has used, in seconds.
     pub fn set_cpu_seconds(&self, seconds: f64) {
-        let counter = self.cpu_seconds.lock().unwrap_or_else(PoisonError::into_inner);
+        let counter = self.cpu_seconds.lock();
         counter.inc_by((seconds - counter.get()).max(0.0));
     }
 

@@ -5,12 +5,12 @@
 //! Invariant: a change with an unknown outcome keeps its lease until it expires, because its proposal may still commit.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use covey_proto::node::v1::LockModelsRequest;
 use covey_state::{GroupId, NodeId};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::caller::Caller;
@@ -77,11 +77,7 @@ pub async fn run<T: Send>(
 /// Serves `NodePeer.LockModels`. Returns the ID of the lease if it grants one.
 pub fn serve(context: &Context, request: &LockModelsRequest) -> Option<u64> {
     let is_leader = context.groups.leader(GroupId::CONTROL) == Some(context.groups.node());
-    let mut leases = context
-        .model_locks
-        .0
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut leases = context.model_locks.0.lock();
     match request.release {
         None if is_leader => leases.acquire(&request.project, Instant::now()),
         None => None,

@@ -4,13 +4,14 @@ mod address_book;
 mod dial;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::{Host, Peer, PeerChannel};
 use covey_proto::node::v1::node_peer_client::NodePeerClient;
 use covey_state::NodeId;
 use covey_state::topology::Node;
+use parking_lot::{Mutex, MutexGuard};
 
 use address_book::AddressBook;
 
@@ -67,19 +68,19 @@ impl Peers {
 
     /// Records a node's response time.
     pub fn record_latency(&self, node: NodeId, time: Duration) {
-        let mut round_trips = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut round_trips = self.round_trips.lock();
         let smoothed = round_trips.entry(node).or_insert(time);
         *smoothed = (*smoothed * 7 + time) / 8;
     }
 
     /// A node's smoothed response time; zero if it has not been called.
     pub fn round_trip(&self, node: NodeId) -> Duration {
-        let round_trips = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
+        let round_trips = self.round_trips.lock();
         round_trips.get(&node).copied().unwrap_or_default()
     }
 
     fn address_book(&self) -> MutexGuard<'_, AddressBook> {
-        self.address_book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.address_book.lock()
     }
 
     /// A client of the node's `NodePeer` service. The channel connects when it is first used.

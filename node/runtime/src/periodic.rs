@@ -5,10 +5,11 @@
 //! schema, `covey doctor` names the task and its last successful pass.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::node::v1::FailingTask;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -70,7 +71,7 @@ impl TaskHealth {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Failing>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

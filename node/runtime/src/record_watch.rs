@@ -7,12 +7,13 @@
 //! task also wakes it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_state::{GroupId, Key, Record};
 use futures::future::OptionFuture;
+use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -49,7 +50,7 @@ impl RecordWatch {
     /// Occurs when the record at `key` differs from `seen`, or cannot be read.
     pub fn changed(&self, group: GroupId, key: Key, seen: Option<Record>) -> RecordChange {
         let (wake, woken) = oneshot::channel();
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         let task = tasks.entry(group).or_insert_with(|| {
             let (sender, added) = mpsc::unbounded_channel();
             tokio::spawn(run(self.groups.clone(), group, self.pause, added));

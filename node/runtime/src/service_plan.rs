@@ -8,7 +8,7 @@ mod stages;
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use covey_state::DataType;
 use covey_state::catalog::revision::ServiceRef;
@@ -18,6 +18,7 @@ use covey_state::catalog::{FeatureService, InstalledView, RequestFeature, ViewSe
 use covey_state::entity::JoinKey;
 use covey_state::registry::{SignatureField, component};
 use covey_state::value::FeatureKind;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::control::ControlState;
@@ -110,7 +111,7 @@ impl CachedPlan {
 impl PlanCache {
     /// The cached plan of a service, if it was made from exactly this copy.
     pub fn get(&self, catalog: &Arc<ControlState>, service: ServiceRef<'_>) -> Option<Arc<ServicePlan>> {
-        let cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.inner.lock();
         let cached = cache
             .plans
             .get(service.name)?
@@ -121,7 +122,7 @@ impl PlanCache {
 
     /// Caches a plan that was made from this copy.
     pub fn insert(&self, catalog: Arc<ControlState>, service: ServiceRef<'_>, plan: Arc<ServicePlan>) {
-        let mut cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.inner.lock();
         if !Arc::ptr_eq(&cache.catalog, &catalog) {
             *cache = CachedPlans {
                 catalog,

@@ -6,7 +6,7 @@
 //! within that second, can exceed it. Invariant: a push over the quota is rejected as a whole, before it reaches any group.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -16,6 +16,7 @@ use covey_state::rows::count::RowCount;
 use covey_state::{GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::caller::Caller;
@@ -132,7 +133,7 @@ impl StoredRows {
     }
 
     fn account(&self, name: &str) -> Account {
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.lock();
         if accounts.len() >= CACHED_SENDERS_MAX {
             accounts.retain(|_, account| Arc::strong_count(account) > 1);
         }

@@ -6,11 +6,12 @@ mod actors;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -63,35 +64,32 @@ impl RootSupervisor {
 
     fn run_boxed(&self, name: &'static str, mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>) {
         let stopping = self.stopping.clone();
-        self.loops
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .spawn(async move {
-                loop {
-                    let ended = stopping
-                        .run_until_cancelled(AssertUnwindSafe(start()).catch_unwind())
-                        .await;
-                    match ended {
-                        None | Some(Ok(())) => return,
-                        Some(Err(_)) => tracing::error!(name, "background loop panicked; restarting it"),
-                    }
-                    if stopping
-                        // sleep: a loop that panics repeatedly should not fill the log.
-                        .run_until_cancelled(tokio::time::sleep(RESTART_DELAY))
-                        .await
-                        .is_none()
-                    {
-                        return;
-                    }
+        self.loops.lock().spawn(async move {
+            loop {
+                let ended = stopping
+                    .run_until_cancelled(AssertUnwindSafe(start()).catch_unwind())
+                    .await;
+                match ended {
+                    None | Some(Ok(())) => return,
+                    Some(Err(_)) => tracing::error!(name, "background loop panicked; restarting it"),
                 }
-            });
+                if stopping
+                    // sleep: a loop that panics repeatedly should not fill the log.
+                    .run_until_cancelled(tokio::time::sleep(RESTART_DELAY))
+                    .await
+                    .is_none()
+                {
+                    return;
+                }
+            }
+        });
     }
 
     /// Stops the loops, then the actors.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.stopping.cancel();
-            let mut loops = std::mem::take(&mut *self.loops.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut loops = std::mem::take(&mut *self.loops.lock());
             if tokio::time::timeout(STOP_TIMEOUT, async { while loops.join_next().await.is_some() {} })
                 .await
                 .is_err()

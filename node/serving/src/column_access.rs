@@ -2,8 +2,8 @@
 //!
 //! Invariant: a decision is reused only while the catalog is unchanged and the owner's token has not expired.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use covey_registry::readers::{self, Reads};
 use covey_runtime::caller::Caller;
@@ -13,6 +13,7 @@ use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::access::Action;
 use covey_state::jobs::job::Job;
+use parking_lot::RwLock;
 
 use super::ensemble::deployment_of;
 
@@ -58,7 +59,7 @@ impl ColumnAccess {
         }
         let catalog = context.control.current();
         let deployment = deployment_of(entry);
-        let cached = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let cached = self.0.read();
         if let Some(permit) = cached.as_ref()
             && permit.index == catalog.index
             && permit.deployment == deployment
@@ -73,7 +74,7 @@ impl ColumnAccess {
         permit.count();
         // Other callers share the loaded model, and must not use the permit of a job's owner.
         if catalog.deployments.contains_key(deployment) {
-            *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(permit);
+            *self.0.write() = Some(permit);
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 //! Invariants: a version is read and warmed up on low-priority threads before it becomes visible. It owns all of its memory,
 //! which is freed when it is dropped.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_ml::profile::ReferenceProfile;
 use covey_registry::readers::Reader;
@@ -16,6 +16,7 @@ use covey_runtime::context::{ComputePool, Context, Overdue};
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::{Account, LoadedModelGuard, Metrics, ModelFault};
 use covey_state::registry::{ModelVersion, VersionId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::cache::Cache;
 use super::column_access::ColumnAccess;
@@ -139,22 +140,22 @@ impl LoadedVersion {
 
     /// The measured cost of its calls.
     pub(super) fn cost_model(&self) -> MutexGuard<'_, CostModel> {
-        lock(&self.cost_model)
+        self.cost_model.lock()
     }
 
     /// Its cached predictions.
     pub(super) fn cache(&self) -> MutexGuard<'_, Cache> {
-        lock(&self.cache)
+        self.cache.lock()
     }
 
     /// Records an abandoned call.
     pub(super) fn abandon(&self, call: Overdue) {
-        lock(&self.overdue).push(call);
+        self.overdue.lock().push(call);
     }
 
     /// Whether an abandoned call is still running.
     pub(super) fn is_stuck(&self) -> bool {
-        let mut overdue = lock(&self.overdue);
+        let mut overdue = self.overdue.lock();
         overdue.retain(|call| !call.is_finished());
         !overdue.is_empty()
     }
@@ -194,9 +195,4 @@ pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc
 
 fn name(version: &ModelVersion) -> String {
     format!("version {} of model `{}`", version.number, version.model)
-}
-
-/// Ignores poisoning: a panic may leave measurements or the cache slightly off, but never invalid.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,8 @@
 //! The slot of a replica: its queue, its counts, and whether it runs.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use ractor::ActorRef;
 use tokio::sync::Notify;
 
@@ -44,8 +44,7 @@ impl ReplicaSlot {
         *self.lock() = status;
     }
 
-    /// Ignores poisoning, because no code panics while it holds the lock.
     fn lock(&self) -> MutexGuard<'_, SlotStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 }

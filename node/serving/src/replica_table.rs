@@ -2,8 +2,8 @@
 //! reads it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_drift::{Tallies, Tally};
@@ -18,6 +18,7 @@ use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::deployment::{DefaultService, Deployment};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -133,7 +134,10 @@ impl ReplicaTable {
 
     /// Records that a request found no replica of a deployment on any node.
     pub(super) fn record_miss(&self, deployment: &str) {
-        lock(&self.inner.missed).insert(deployment.to_owned(), Instant::now());
+        self.inner
+            .missed
+            .lock()
+            .insert(deployment.to_owned(), Instant::now());
     }
 
     /// The entry that may serve requests for this name.
@@ -144,12 +148,14 @@ impl ReplicaTable {
 
     /// The entry with this name, whose deployment may have been deleted. Requests use [`Self::current`].
     pub(super) fn local(&self, name: &str) -> Option<Arc<ServedDeployment>> {
-        lock(&self.inner.deployments).get(name).cloned()
+        self.inner.deployments.lock().get(name).cloned()
     }
 
     /// All deployments with replicas on this node, by name.
     pub(super) fn deployments(&self) -> Vec<(String, Arc<ServedDeployment>)> {
-        lock(&self.inner.deployments)
+        self.inner
+            .deployments
+            .lock()
             .iter()
             .map(|(name, local)| (name.clone(), Arc::clone(local)))
             .collect()
@@ -157,7 +163,7 @@ impl ReplicaTable {
 
     /// The entries of a deployment and of its additional models.
     pub(super) fn entries_of(&self, deployment: &str) -> Vec<(String, Arc<ServedDeployment>)> {
-        let all = lock(&self.inner.deployments);
+        let all = self.inner.deployments.lock();
         let prefix = format!("{deployment}/");
         let others = all
             .range(prefix.clone()..)
@@ -170,7 +176,7 @@ impl ReplicaTable {
 
     /// Removes and returns the marked deployments. The caller must [unmark](ServedDeployment::unmark) or close their entries.
     pub(super) fn take_marked(&self) -> BTreeSet<String> {
-        std::mem::take(&mut *lock(&self.inner.marked))
+        std::mem::take(&mut *self.inner.marked.lock())
     }
 
     fn select(&self, filter: &node_v1::DeploymentFilter) -> Vec<(String, Arc<ServedDeployment>)> {
@@ -180,7 +186,7 @@ impl ReplicaTable {
             .flat_map(|name| self.entries_of(name))
             .collect();
         if filter.with_busy {
-            let all = lock(&self.inner.deployments);
+            let all = self.inner.deployments.lock();
             let busy = all.iter().filter(|(_, local)| local.waiting() > 0);
             selected.extend(busy.map(|(name, local)| (name.clone(), Arc::clone(local))));
         }
@@ -196,7 +202,7 @@ impl ReplicaTable {
 
     /// The number of requests that are queued or running on this node's replicas.
     pub fn waiting(&self) -> u32 {
-        let deployments = lock(&self.inner.deployments);
+        let deployments = self.inner.deployments.lock();
         deployments.values().map(|local| local.waiting()).sum()
     }
 
@@ -205,22 +211,22 @@ impl ReplicaTable {
         let name = spec.name.clone();
         let tally = self.inner.tallies.open(deployment_of(&name));
         let local = Arc::new(ServedDeployment::new(spec, incarnation, tally, &self.inner));
-        lock(&self.inner.deployments).insert(name, Arc::clone(&local));
+        self.inner.deployments.lock().insert(name, Arc::clone(&local));
         local
     }
 
     /// Removes a deployment.
     pub(super) fn close(&self, name: &str) {
-        let closed = lock(&self.inner.deployments).remove(name);
+        let closed = self.inner.deployments.lock().remove(name);
         if let Some(local) = closed {
-            let served = lock(&local.state).loaded.take();
+            let served = local.state.lock().loaded.take();
             local.retire(served);
         }
     }
 
     /// Removes and returns the unused versions. Dropping them frees their memory, which can take longer than a request.
     pub(super) fn take_unused(&self) -> Vec<Arc<LoadedVersion>> {
-        let mut retired = lock(&self.inner.retired);
+        let mut retired = self.inner.retired.lock();
         // A version that is only in this list cannot gain new references.
         let unused = retired.extract_if(.., |loaded| Arc::strong_count(loaded) == 1);
         unused.collect()
@@ -245,7 +251,7 @@ impl ReplicaTable {
                 incarnation: local.incarnation,
             }
         };
-        let mut missed = lock(&self.inner.missed);
+        let mut missed = self.inner.missed.lock();
         missed.retain(|name, at| at.elapsed() < MISS_TTL && self.local(name).is_none());
         let missed = missed.keys().cloned().map(scaling::miss_report);
         let selected = filter.map_or_else(|| self.deployments(), |filter| self.select(filter));
@@ -293,34 +299,36 @@ impl ServedDeployment {
     /// Requests a visit of the reconciler.
     fn mark(&self, state: &mut DeploymentState) {
         if !std::mem::replace(&mut state.is_marked, true) {
-            lock(&self.marked).insert(deployment_of(&state.spec.name).to_owned());
+            self.marked
+                .lock()
+                .insert(deployment_of(&state.spec.name).to_owned());
         }
     }
 
     /// Begins a visit of the reconciler. It sees all earlier requests and switches, and a later one marks the deployment again.
     pub(super) fn unmark(&self) {
-        lock(&self.state).is_marked = false;
+        self.state.lock().is_marked = false;
     }
 
     pub(super) fn spec(&self) -> Deployment {
-        lock(&self.state).spec.clone()
+        self.state.lock().spec.clone()
     }
 
     /// Whether predictions with an id are logged. The catalog decides, because the entry receives a change only after it is acknowledged.
     pub(super) fn logs_predictions(&self, context: &Context) -> bool {
         let catalog = context.control.current();
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let declared = catalog.deployments.get(deployment_of(&state.spec.name));
         declared.is_some_and(|record| record.spec.log_predictions)
     }
 
     pub(super) fn spec_and_service(&self) -> (Deployment, Option<DefaultService>) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         (state.spec.clone(), state.service.clone())
     }
 
     pub(super) fn set_spec(&self, spec: Deployment, service: Option<DefaultService>, revision: u64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.spec != spec || state.service != service {
             self.spec_changed.notify_one();
         }
@@ -336,12 +344,12 @@ impl ServedDeployment {
 
     /// The currently serving version with its metrics.
     pub(super) fn served(&self) -> Option<ServingVersion> {
-        lock(&self.state).loaded.clone()
+        self.state.lock().loaded.clone()
     }
 
     /// Switches to another version with these metrics. Requests in progress are finished with the previous one.
     pub(super) fn switch(&self, loaded: Arc<LoadedVersion>, meter: Meter) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let previous = state.loaded.replace((loaded, Arc::new(meter)));
         state.error.clear();
         self.mark(&mut state);
@@ -354,7 +362,7 @@ impl ServedDeployment {
     fn retire(&self, served: Option<ServingVersion>) {
         if let Some((loaded, meter)) = served {
             meter.set_pending(0);
-            let mut retired = lock(&self.retired);
+            let mut retired = self.retired.lock();
             // Two deployments may have served it, and with a duplicate entry its reference count would never drop to 1.
             if !retired.iter().any(|existing| Arc::ptr_eq(existing, &loaded)) {
                 retired.push(loaded);
@@ -364,21 +372,21 @@ impl ServedDeployment {
 
     /// Records why the target version cannot be loaded, while the previous one keeps serving.
     pub(super) fn set_error(&self, error: String) {
-        lock(&self.state).error = error;
+        self.state.lock().error = error;
     }
 
     /// Why the target version cannot be loaded; empty if it can.
     pub(super) fn error(&self) -> String {
-        lock(&self.state).error.clone()
+        self.state.lock().error.clone()
     }
 
     pub(super) fn replica_slots(&self) -> Vec<Arc<ReplicaSlot>> {
-        lock(&self.state).replica_slots.clone()
+        self.state.lock().replica_slots.clone()
     }
 
     /// Adds replica slots or removes the last ones. Returns the removed slots.
     pub(super) fn resize(&self, count: usize) -> Vec<Arc<ReplicaSlot>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let retained = state.replica_slots.len().min(count);
         let removed = state.replica_slots.split_off(retained);
         state.replica_slots.resize_with(count, Arc::default);
@@ -387,7 +395,7 @@ impl ServedDeployment {
 
     /// Counts an external model's process failures as restarts of its replicas. Returns how many are new.
     pub(super) fn count_failures(&self) -> u64 {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let external = state
             .loaded
             .as_ref()
@@ -407,7 +415,8 @@ impl ServedDeployment {
 
     /// The number of requests that wait for its replicas.
     pub(super) fn waiting(&self) -> u32 {
-        lock(&self.state)
+        self.state
+            .lock()
             .replica_slots
             .iter()
             .map(|replica_slot| replica_slot.admission.waiting())
@@ -417,7 +426,7 @@ impl ServedDeployment {
     /// Updates the pending request gauge, and returns its value.
     pub(super) fn update_pending_gauge(&self) -> u32 {
         let waiting = self.waiting();
-        if let Some((_, meter)) = &lock(&self.state).loaded {
+        if let Some((_, meter)) = &self.state.lock().loaded {
             meter.set_pending(waiting);
         }
         waiting
@@ -430,7 +439,7 @@ impl ServedDeployment {
         capacity: impl Fn(u32) -> u32,
     ) -> Result<(ServingVersion, SlotReservation), AdmissionError> {
         let start = self.next.fetch_add(1, Ordering::Relaxed);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         self.mark(&mut state);
         let not_ready = || AdmissionError::NotReady(state.error.clone());
         let served = state.loaded.as_ref().ok_or_else(not_ready)?;
@@ -456,7 +465,7 @@ impl ServedDeployment {
     }
 
     fn report(&self, node: NodeId, members: &[v1::replica::Member]) -> Vec<v1::Replica> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let served = self.routing.pinned_version().or_else(|| state.loaded.clone());
         let version = served.as_ref().map_or(0, |(loaded, _)| loaded.id.number);
         let model = served.map_or_else(String::new, |(loaded, _)| loaded.id.model.clone());
@@ -505,11 +514,6 @@ fn warning(loaded: &LoadedVersion, health: &Health) -> String {
     };
     let problems: Vec<String> = workers.into_iter().chain(loaded.mismatch.clone()).collect();
     problems.join("; ")
-}
-
-/// Ignores poisoning, because no code panics while it holds a lock of the table.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

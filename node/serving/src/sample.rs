@@ -7,9 +7,9 @@
 //! returned only once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use covey_ml::Frame;
+use parking_lot::Mutex;
 
 use super::cache::{Vector, row_key};
 
@@ -31,7 +31,7 @@ impl Sample {
         if self.is_closed.load(Ordering::Relaxed) {
             return None;
         }
-        let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.rows.lock();
         for row in 0..served.rows().min(required) {
             let bits = row_key(served, row);
             if rows.len() < required && rows.iter().all(|(existing, _)| *existing != bits) {

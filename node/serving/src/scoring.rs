@@ -3,7 +3,7 @@
 //! Invariant: rows are counted if and only if they are returned to a caller that is still waiting.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use covey_drift::{LoggedColumns, ScoredBatch};
@@ -14,6 +14,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::{Account, InferenceStats, Meter, ServingMetrics};
 use covey_state::Timestamp;
+use parking_lot::Mutex;
 use prometheus::IntCounter;
 use tokio::time::Instant;
 
@@ -188,7 +189,7 @@ impl Counters {
     }
 
     fn record_predictions(&self, metrics: &ServingMetrics, deployment: &str, version: u64, rows: u64) {
-        let mut predictions = self.predictions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut predictions = self.predictions.lock();
         let counter = match predictions.take() {
             Some((cached, counter)) if cached == version => counter,
             _ => metrics

@@ -1,6 +1,5 @@
 //! Decides whether a new version can serve a deployment's current requests.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use covey_runtime::caller::Caller;
@@ -8,6 +7,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::rollout::{Progress, Stage};
+use parking_lot::Mutex;
 
 use super::adapt;
 use super::query::PredictQuery;
@@ -36,7 +36,9 @@ impl RecentRequests {
     /// Records a successful request.
     pub(super) fn record(&self, query: &PredictQuery) {
         // Under contention another request is being recorded, and a sample is enough.
-        let Ok(mut shapes) = self.0.try_lock() else { return };
+        let Some(mut shapes) = self.0.try_lock() else {
+            return;
+        };
         let raw = query.raw;
         let seen = Instant::now();
         let positional = query.tensors().map(|tensors| tensors.in_order);
@@ -70,7 +72,7 @@ impl RecentRequests {
         serving: &ModelVersion,
         next: &ModelVersion,
     ) -> Result<Option<String>, Failure> {
-        let shapes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let shapes = self.0.lock().clone();
         for shape in shapes.iter().filter(|shape| shape.seen.elapsed() < CURRENT_FOR) {
             let needed = shape.columns_of(context, caller, next).await?;
             let missing = needed.iter().find(|name| !shape.columns.contains(name));

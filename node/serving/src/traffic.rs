@@ -1,10 +1,10 @@
 //! Tracks requests to other nodes: in-flight counts, reported queue depths, and which nodes recently failed to respond.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
@@ -92,7 +92,7 @@ impl Traffic {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerLoad>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 }
 

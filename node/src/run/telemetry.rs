@@ -36,9 +36,10 @@ pub(super) fn install(config: &Config) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::io::{self, Write};
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use covey_runtime::config::Options;
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -47,7 +48,7 @@ mod tests {
 
     impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -72,7 +73,7 @@ mod tests {
             tracing::info!(target: "openraft::engine", "an inner message");
             tracing::info!("ready");
         });
-        let lines = lines.0.lock().unwrap();
+        let lines = lines.0.lock();
         String::from_utf8(lines.clone()).unwrap()
     }
 

@@ -1,6 +1,6 @@
 //! JWT authentication with an identity provider, and role bindings for its users. The JWKS comes from a file or a URL.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
@@ -9,6 +9,7 @@ use covey_client::v1;
 use covey_testkit::nodes::until;
 use covey_tls::{Callers, accept};
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value as Json, json};
@@ -127,7 +128,7 @@ async fn serve_jwks(certificates: &Certificates, keys: Arc<Mutex<String>>) -> (u
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(connection.stream.read_u8().await.unwrap());
             }
-            let keys = keys.lock().unwrap().clone();
+            let keys = keys.lock().clone();
             let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{keys}", keys.len());
             connection.stream.write_all(response.as_bytes()).await.unwrap();
             connection.stream.shutdown().await.unwrap();
@@ -154,7 +155,7 @@ async fn the_jwks_is_fetched_from_its_url_and_cached_while_the_provider_is_down(
     };
     until("the first keys are fetched", || authenticates(&before)).await;
     assert!(authenticates(&after).await.is_none());
-    *keys.lock().unwrap() = after.keys();
+    *keys.lock() = after.keys();
     until("the new keys are fetched", || authenticates(&after)).await;
 
     serving.abort();

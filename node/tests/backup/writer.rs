@@ -1,10 +1,11 @@
 //! A client that writes rows sequentially, each for a different entity, so that they spread over all groups.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_testkit::nodes::{Node, until};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::features::definitions::{NOON, integer, push, table, text, winds};
@@ -37,10 +38,7 @@ impl Writer {
         let task = tokio::spawn(async move {
             for number in 0.. {
                 match features.push(row(number)).await {
-                    Ok(_) => ack_times
-                        .lock()
-                        .unwrap()
-                        .push(jiff::Timestamp::now().as_microsecond()),
+                    Ok(_) => ack_times.lock().push(jiff::Timestamp::now().as_microsecond()),
                     Err(_) => return,
                 }
             }
@@ -50,10 +48,7 @@ impl Writer {
 
     /// Returns the number of rows acknowledged before `micros`.
     pub(crate) fn acknowledged_before(&self, micros: i64) -> usize {
-        self.acknowledged
-            .lock()
-            .unwrap()
-            .partition_point(|at| *at < micros)
+        self.acknowledged.lock().partition_point(|at| *at < micros)
     }
 
     /// Waits for twenty more rows.

@@ -1,9 +1,10 @@
 //! A local webhook receiver that records alert notifications.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use covey_testkit::nodes::until;
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -40,7 +41,7 @@ impl Receiver {
             while let Ok((stream, _)) = listener.accept().await {
                 // A killed node may disconnect mid-request.
                 if let Some(notification) = handle_request(stream).await {
-                    sink.lock().unwrap().push(notification);
+                    sink.lock().push(notification);
                 }
             }
         });
@@ -65,7 +66,7 @@ impl Receiver {
         until(
             &format!("{count} notifications report that {subject} is {state}"),
             || {
-                let received = self.received.lock().unwrap();
+                let received = self.received.lock();
                 let matching: Vec<WebhookNotification> = received.iter().filter(is_match).cloned().collect();
                 std::future::ready((matching.len() >= count).then_some(matching))
             },

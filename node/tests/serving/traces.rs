@@ -1,6 +1,6 @@
 //! A request that its client traces has a span at every node that it reaches.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use covey_testkit::nodes::until;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -11,6 +11,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
@@ -37,10 +38,7 @@ impl TraceService for Collector {
             .resource_spans
             .into_iter()
             .flat_map(|node| node.scope_spans);
-        self.0
-            .lock()
-            .unwrap()
-            .extend(scopes.flat_map(|scope| scope.spans));
+        self.0.lock().extend(scopes.flat_map(|scope| scope.spans));
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -85,7 +83,7 @@ async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_t
     ];
     for (outer, inner) in calls {
         until(&format!("{inner} within {outer}"), async || {
-            let spans = collector.0.lock().unwrap();
+            let spans = collector.0.lock();
             let child = spans.iter().find(|span| span.name == inner)?;
             let parent = spans.iter().find(|span| span.span_id == child.parent_span_id)?;
             assert_eq!(
@@ -98,7 +96,7 @@ async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_t
     }
     for step in ["read features", "score"] {
         until(step, async || {
-            let spans = collector.0.lock().unwrap();
+            let spans = collector.0.lock();
             let child = spans.iter().find(|span| span.name == step)?;
             let parent = spans.iter().find(|span| span.span_id == child.parent_span_id)?;
             let text = |text: &str| Some(Value::StringValue(text.to_owned()));
@@ -113,7 +111,7 @@ async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_t
         })
         .await;
     }
-    let spans = collector.0.lock().unwrap();
+    let spans = collector.0.lock();
     assert!(
         spans.iter().all(|span| span.trace_state == "vendor=7"),
         "{spans:?}"

@@ -5,7 +5,7 @@
 
 use std::borrow::Borrow;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_ml::frame::Frame;
 use covey_ml::training::execute::PartitionCache;
@@ -16,6 +16,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::jobs::dataset::DatasetManifest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::stored_dataset::StoredDataset;
 use super::worker::NAME;
@@ -112,7 +113,9 @@ impl TrainingRows {
         for number in partitions {
             let range = self.locate(*number)?;
             let is_cached = match &self.source {
-                Source::Decoded(frames) => frames[range.number].try_lock().is_ok_and(|frame| frame.is_some()),
+                Source::Decoded(frames) => frames[range.number]
+                    .try_lock()
+                    .is_some_and(|frame| frame.is_some()),
                 Source::OnDisk(_) => false,
             };
             if !is_cached {
@@ -138,16 +141,14 @@ impl TrainingRows {
         let read = || self.file.read(row_range(range)).map(Arc::new);
         match &self.source {
             Source::Decoded(frames) => {
-                let mut cached = frames[range.number]
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut cached = frames[range.number].lock();
                 let frame = cached.clone().map_or_else(read, Ok)?;
                 *cached = Some(Arc::clone(&frame));
                 Ok(Partition { frame, _slot: None })
             }
             Source::OnDisk(slots) => {
                 let slot = &slots[range.number % slots.len()];
-                let slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+                let slot = slot.lock();
                 Ok(Partition {
                     frame: read()?,
                     _slot: Some(slot),
@@ -166,7 +167,7 @@ impl TrainingRows {
             let start = rows.start.max(span.first);
             let end = rows.end.min(span.first + span.rows);
             if start < end {
-                let frame = frame.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+                let frame = frame.lock().clone()?;
                 slices.push(frame.slice(start - span.first..end - span.first).ok()?);
             }
         }
@@ -177,7 +178,7 @@ impl TrainingRows {
     pub(super) fn round_cache(&self, context: &Context, task: &Task) -> Option<PartitionCaches> {
         let rows = self.ranges.first().map_or(0, |range| range.total_rows as u64);
         let bytes = task.cache_bytes(rows);
-        let mut cache = self.round_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.round_cache.lock();
         cache.take_if(|(_, reserved, _)| *reserved != bytes);
         if matches!(task, Task::Report { .. }) {
             // The report is a job's last task.

@@ -5,7 +5,7 @@
 
 use std::borrow::Borrow as _;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_ml::TrainingSpec;
@@ -20,6 +20,7 @@ use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::Digest;
 use covey_state::jobs::dataset::DatasetManifest;
 use futures::future::{BoxFuture, try_join_all};
+use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
 
@@ -369,7 +370,7 @@ fn compute_partial(
     let range = rows.locate(partition)?;
     let temporary = Mutex::new(PartitionCache::default());
     let cache = cache.map_or(&temporary, |cache| &cache[range.number]);
-    let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = cache.lock();
     let rows = rows.partition(&range)?;
     encode_partial(
         &task

@@ -20,7 +20,7 @@ mod table;
 mod table_search;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use covey_cluster::ReadPoint;
@@ -41,6 +41,7 @@ use covey_state::value::vector::Similarity;
 use covey_state::{DataType, GroupId, Timestamp, ViewId};
 use covey_storage::{RowFeed, StateDb};
 use futures::future::try_join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -85,6 +86,7 @@ struct Index {
     /// The groups of the view's namespace.
     groups: Mutex<Arc<[GroupId]>>,
     feed: Arc<RowFeed>,
+    /// The standard lock is poisoned by a panic during an update, and searches then decline the incomplete table.
     table: RwLock<Table>,
     /// The entities whose row in the table is not current yet, with the time after which it is. Updated before the table.
     unsettled: Mutex<BTreeMap<EntityKey, Timestamp>>,
@@ -258,7 +260,7 @@ impl Spec {
 impl Indexes {
     fn of(ctx: &Context) -> MutexGuard<'_, Vec<Arc<Index>>> {
         let indexes: &Self = index::storage(ctx).get();
-        indexes.0.lock().unwrap_or_else(PoisonError::into_inner)
+        indexes.0.lock()
     }
 
     fn find(ctx: &Context, query: &Nearest) -> Option<Arc<Index>> {
@@ -272,7 +274,7 @@ impl Indexes {
 
 impl Index {
     fn groups(&self) -> Arc<[GroupId]> {
-        let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.groups.lock();
         Arc::clone(&*groups)
     }
 
@@ -296,7 +298,7 @@ impl Index {
 
     /// Up to `limit` of the entities whose row in the table is not current at `now`.
     fn unsettled_at(&self, now: Option<Timestamp>, limit: usize) -> Vec<EntityKey> {
-        let mut unsettled = self.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unsettled = self.unsettled.lock();
         let Some(now) = now else {
             return Vec::new();
         };
@@ -307,7 +309,7 @@ impl Index {
 
     /// Notes the time after which an entity's newest row is current.
     fn note_settling(&self, entity: &EntityKey, settled: Timestamp) {
-        let mut unsettled = self.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unsettled = self.unsettled.lock();
         if settled >= self.clock.now() {
             unsettled.insert(entity.clone(), settled);
         } else {
@@ -320,7 +322,7 @@ impl Index {
         // A change leaves the feed after the table's progress includes it, so this order misses none.
         let listed = self.feed.backlog();
         let is_tracked = self.groups().iter().all(|group| self.feed.is_tracked(*group));
-        let table = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = *self.progress.lock();
         let unlinked = table.unlinked + listed;
         let state = if is_tracked {
             crate::state_of_backlog(unlinked, table.rows)

@@ -5,7 +5,7 @@
 //! of their own: they arrive as changed rows, or as a replaced group. A split hands the parent's rows to the child.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use covey_features::group::unsettled;
@@ -20,6 +20,7 @@ use covey_state::entity::EntityKey;
 use covey_state::{Fault, GroupId, Key, Record, StateReader, ViewId};
 use covey_storage::StateDb;
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
@@ -307,7 +308,7 @@ impl Index {
     /// Follows the groups in a catalog, and returns the epoch of its slot table.
     fn update_groups(&self, catalog: &ControlState) -> u64 {
         let groups = catalog.slots.groups(self.spec.span).into();
-        *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
+        *self.groups.lock() = groups;
         catalog.slots.epoch
     }
 
@@ -498,7 +499,7 @@ impl Index {
 
     /// Updates the summary of the table. An index that did not fit keeps that state until it has loaded every group.
     pub(super) fn publish(&self, table: &Table) {
-        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = self.progress.lock();
         let rows = table.rows();
         let unlinked = table.unlinked().len();
         let state = if self.groups().iter().all(|group| table.is_loaded(*group)) {
@@ -522,7 +523,7 @@ impl Index {
         self.follow_cuts();
         drop(contents);
         self.lease.shrink_to(0);
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = Progress {
+        *self.progress.lock() = Progress {
             state,
             ..Progress::default()
         };

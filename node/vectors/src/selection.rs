@@ -3,7 +3,9 @@
 //! Invariant: before a cached selection is used, the filter is evaluated again for each slot that has changed since.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of cached selections. Each has at most this fraction of the slots, or [`SLOTS_CACHED_MIN`].
 const SELECTIONS_MAX: usize = 16;
@@ -82,7 +84,7 @@ impl Selections {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Selection>> {
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached.lock()
     }
 }
 

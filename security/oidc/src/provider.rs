@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use covey_tls::HttpsResource;
@@ -11,6 +11,7 @@ use http::{HeaderMap, StatusCode};
 use openidconnect::{
     AsyncHttpClient, AuthUrl, DeviceAuthorizationUrl, HttpRequest, HttpResponse, IssuerUrl, TokenUrl,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 
 use crate::error::{Error, printable};
@@ -155,7 +156,7 @@ impl Provider {
     }
 
     fn cached(&self) -> MutexGuard<'_, Option<Discovered>> {
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached.lock()
     }
 }
 

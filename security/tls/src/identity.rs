@@ -5,9 +5,10 @@
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
@@ -137,7 +138,7 @@ impl Identity {
 
     /// The current configuration, or the last valid one if the files do not match.
     pub(crate) fn current(&self) -> Arc<TlsConfigs> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.checked_at.elapsed() >= RELOAD_INTERVAL {
             state.checked_at = Instant::now();
             let versions = self.files.versions();

@@ -6,8 +6,9 @@ use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::operator_key::{KeyId, OperatorKey};
@@ -145,7 +146,7 @@ impl Keyring {
     /// whether the operator key changed.
     pub fn rotate(&self, key: &OperatorKey) -> Result<bool, Error> {
         // Creating or opening a file blocks until this write completes.
-        let mut keys = self.0.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.0.keys.write();
         if keys.wrapped_by == key.id() {
             return Ok(false);
         }
@@ -172,8 +173,8 @@ impl Keyring {
 }
 
 impl KeyringInner {
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, Keys> {
-        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> parking_lot::RwLockReadGuard<'_, Keys> {
+        self.keys.read()
     }
 
     /// The header and the key stream of a new file.

@@ -12,9 +12,9 @@ use std::time::Instant;
 use covey_state::GroupId;
 use rocksdb::WriteBatch;
 
+use super::Shared;
 use super::job::Job;
 use super::layout::{self, Kind};
-use super::{Shared, lock};
 use crate::checksum;
 use crate::error::Error;
 use crate::planted::{Bug, is_planted};
@@ -158,7 +158,7 @@ fn finish(shared: &Shared, jobs: Vec<Job>, outcome: &Result<(), Error>) {
 
 /// Commit markers go before the jobs, so that a group dropped by a job stays empty.
 fn add_committed(shared: &Shared, batch: &mut WriteBatch) {
-    for (group, committed) in std::mem::take(&mut *lock(&shared.committed)) {
+    for (group, committed) in std::mem::take(&mut *shared.committed.lock()) {
         let key = layout::marker_key(group, Kind::Committed);
         batch.put(key, checksum::seal(&key, committed.to_vec()));
     }

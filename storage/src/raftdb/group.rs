@@ -5,15 +5,16 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::job::{Job, Operation};
 use super::layout::{self, Kind};
 use super::memory::LogMemory;
-use super::{Backlog, Handle, LogBounds, LogEntry, WriteCallback, lock, recovery};
+use super::{Backlog, Handle, LogBounds, LogEntry, WriteCallback, recovery};
 use crate::error::{DataLocation, Error};
 use crate::files;
 use crate::planted::{Bug, is_planted};
@@ -39,33 +40,33 @@ impl GroupCell {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.memory).is_empty()
+        self.memory.lock().is_empty()
     }
 
     /// Records that the committer has written a job.
     pub(super) fn mark_written(&self, sequence: u64, tail_bytes_max: usize) {
-        lock(&self.memory).mark_written(sequence, tail_bytes_max);
+        self.memory.lock().mark_written(sequence, tail_bytes_max);
     }
 
     /// Corruption detected when the database was opened.
     pub(super) fn corruption(&self) -> Option<Error> {
-        lock(&self.memory).corruption.clone()
+        self.memory.lock().corruption.clone()
     }
 
     /// The entries that were found on disk when the log was opened, as long as nothing has been written to it.
     pub(super) fn entries_on_disk(&self) -> Option<Range<u64>> {
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         (memory.recovered_end > 0).then(|| memory.first_index()..memory.recovered_end)
     }
 
     /// The approximate size of the entries.
     pub(super) fn bytes(&self) -> u64 {
-        lock(&self.memory).sizes.bytes()
+        self.memory.lock().sizes.bytes()
     }
 
     /// Locks the in-memory state, or fails if the log is corrupt.
     fn lock_checked(&self) -> Result<MutexGuard<'_, LogMemory>, Error> {
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         match &memory.corruption {
             Some(corruption) => Err(corruption.clone()),
             None => Ok(memory),
@@ -115,7 +116,7 @@ impl GroupLog {
 
     /// The index to purge through so that at most about `keep` bytes remain, or `None` if no purge is needed.
     pub fn purge_index(&self, keep: u64) -> Option<u64> {
-        lock(&self.cell.memory).sizes.purge_index(keep)
+        self.cell.memory.lock().sizes.purge_index(keep)
     }
 
     /// Announces an imminent [`GroupLog::append`], so that the appends of other groups briefly wait to share its sync.
@@ -335,7 +336,11 @@ impl GroupLog {
     /// Stores the commit marker with the next batch of any group; it costs no sync of its own and may be lost.
     pub fn save_committed(&self, committed: Bytes) -> Result<(), Error> {
         let mut memory = self.cell.lock_checked()?;
-        lock(&self.handle.shared.committed).insert(self.cell.group, committed.clone());
+        self.handle
+            .shared
+            .committed
+            .lock()
+            .insert(self.cell.group, committed.clone());
         memory.committed = Some(committed);
         Ok(())
     }
@@ -347,7 +352,7 @@ impl GroupLog {
 
     /// See [`super::RaftDb::drop_group`]. Also clears a corrupt log.
     pub(super) fn clear(&self, done: WriteCallback) {
-        let mut memory = lock(&self.cell.memory);
+        let mut memory = self.cell.memory.lock();
         let job = Job::new(
             &self.cell,
             memory.next_sequence(),
@@ -359,7 +364,7 @@ impl GroupLog {
             return rejected.job.finish(Err(rejected.error));
         }
         memory.mark_submitted();
-        lock(&self.handle.shared.committed).remove(&self.cell.group);
+        self.handle.shared.committed.lock().remove(&self.cell.group);
         memory.clear();
     }
 

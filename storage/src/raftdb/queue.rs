@@ -1,14 +1,15 @@
 //! The committer's FIFO queue. It is shared by all groups, bounded in bytes, and never blocks the submitter.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::GroupId;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::Backlog;
 use super::job::Job;
-use super::{Backlog, lock};
 use crate::error::Error;
 
 /// How long a batch waits for announced jobs. This is about the duration of the sync that they would otherwise need.
@@ -55,12 +56,12 @@ impl Queue {
 
     /// Makes the next batch wait for a job of this group, for at most [`ANNOUNCED_WAIT_MAX`].
     pub(super) fn announce(&self, group: GroupId) {
-        lock(&self.state).announced.insert(group);
+        self.state.lock().announced.insert(group);
     }
 
     /// Enqueues a job, or returns it with an error.
     pub(super) fn push(&self, job: Job) -> Result<(), Box<RejectedJob>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(cause) = &state.failure {
             let error = Error::Stopped {
                 cause: Arc::clone(cause),
@@ -90,16 +91,12 @@ impl Queue {
 
     /// Waits for jobs and takes as many as fit into one batch; `None` once the queue is closed and empty.
     pub(super) fn next_batch(&self) -> Option<Vec<Job>> {
-        let state = lock(&self.state);
-        let state = self
-            .changed
-            .wait_while(state, |state| state.jobs.is_empty() && !state.closed)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed
+            .wait_while(&mut state, |state| state.jobs.is_empty() && !state.closed);
         let is_incomplete = |state: &mut QueueState| !state.announced.is_empty() && !state.closed;
-        let (mut state, _) = self
-            .changed
-            .wait_timeout_while(state, ANNOUNCED_WAIT_MAX, is_incomplete)
-            .unwrap_or_else(PoisonError::into_inner);
+        self.changed
+            .wait_while_for(&mut state, is_incomplete, ANNOUNCED_WAIT_MAX);
         // A job that never arrives delays only one batch.
         state.announced.clear();
         self.take_batch(state)
@@ -107,7 +104,7 @@ impl Queue {
 
     /// Like [`Queue::next_batch`], but does not wait for jobs; `None` if there are none.
     pub(super) fn try_next_batch(&self) -> Option<Vec<Job>> {
-        self.take_batch(lock(&self.state))
+        self.take_batch(self.state.lock())
     }
 
     fn take_batch(&self, mut state: MutexGuard<'_, QueueState>) -> Option<Vec<Job>> {
@@ -134,19 +131,19 @@ impl Queue {
 
     /// The failure that stopped the log, if there was one.
     pub(super) fn failure(&self) -> Option<Error> {
-        lock(&self.state).failure.as_ref().map(|cause| Error::Stopped {
+        self.state.lock().failure.as_ref().map(|cause| Error::Stopped {
             cause: Arc::clone(cause),
         })
     }
 
     /// Rejects all future jobs with `cause`.
     pub(super) fn fail(&self, cause: Error) {
-        lock(&self.state).failure.get_or_insert_with(|| Arc::new(cause));
+        self.state.lock().failure.get_or_insert_with(|| Arc::new(cause));
     }
 
     /// Signals that no more jobs will be submitted.
     pub(super) fn close(&self) {
-        lock(&self.state).closed = true;
+        self.state.lock().closed = true;
         self.changed.notify_one();
     }
 }

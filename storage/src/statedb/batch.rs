@@ -9,7 +9,7 @@ mod cut;
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::ops::{ControlFlow, Range};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::key::Table;
@@ -17,6 +17,7 @@ use covey_state::machine::clock::GroupClock;
 use covey_state::rows::read::WindowSums;
 use covey_state::topology::split::ShardState;
 use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::WriteBatch;
 
 use super::hot_cache::{HotWriteGuard, may_be_hot};
@@ -149,7 +150,7 @@ impl GroupBatch {
     }
 
     fn scan_hints(&self) -> MutexGuard<'_, ScanHints> {
-        self.scan_hints.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scan_hints.lock()
     }
 
     /// How many keys are staged.

@@ -4,10 +4,10 @@
 //! one only in the listed keys. The lock is taken before any other lock of the database.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_state::key::Table;
 use covey_state::{GroupId, Key};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{GroupView, StateDb, layout};
 
@@ -47,7 +47,7 @@ impl ControlFeed {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<BTreeSet<Vec<u8>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

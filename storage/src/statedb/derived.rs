@@ -8,7 +8,8 @@ use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::encryption::Encryption;
 use crate::error::Error;
@@ -149,7 +150,7 @@ impl DerivedFiles {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.declared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.declared.lock()
     }
 }
 

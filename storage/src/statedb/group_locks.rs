@@ -1,9 +1,9 @@
 //! Per-group locks that serialize installs and erasures.
 
 use std::collections::BTreeSet;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use covey_state::GroupId;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The groups whose data is being replaced or erased.
 #[derive(Default)]
@@ -21,16 +21,15 @@ pub(super) struct GroupLockGuard<'a> {
 impl GroupLocks {
     /// Waits until no other install or erasure of the group is in progress.
     pub(super) fn acquire(&self, group: GroupId) -> GroupLockGuard<'_> {
-        let mut locked = self
-            .released
-            .wait_while(self.lock(), |locked| locked.contains(&group))
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut locked = self.lock();
+        self.released
+            .wait_while(&mut locked, |locked| locked.contains(&group));
         locked.insert(group);
         GroupLockGuard { locks: self, group }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.locked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locked.lock()
     }
 }
 

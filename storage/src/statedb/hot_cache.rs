@@ -7,10 +7,11 @@
 //! Invariant: a lookup either misses or returns exactly what the view would read or compute from the database.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use covey_state::rows::read::WindowSums;
 use covey_state::{GroupId, Key, Timestamp};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use smallvec::SmallVec;
@@ -144,11 +145,11 @@ impl HotCache {
     }
 
     fn writes(&self) -> RwLockReadGuard<'_, Writes> {
-        self.writes.read().unwrap_or_else(PoisonError::into_inner)
+        self.writes.read()
     }
 
     fn writes_mut(&self) -> RwLockWriteGuard<'_, Writes> {
-        self.writes.write().unwrap_or_else(PoisonError::into_inner)
+        self.writes.write()
     }
 }
 

@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use covey_state::catalog::InstalledView;
 use covey_state::key::Table;
 use covey_state::machine::clock::GroupClock;
 use covey_state::time_span::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
+use parking_lot::RwLock;
 use rocksdb::Options;
 use rocksdb::compaction_filter::Decision;
 
@@ -33,7 +34,7 @@ pub(super) struct RetentionFilter(RwLock<BTreeMap<GroupId, RetentionCutoffs>>);
 impl RetentionFilter {
     /// Updates a group's retention cutoffs.
     pub(super) fn update(&self, group: GroupId, cutoffs: RetentionCutoffs) {
-        let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.0.write();
         if cutoffs.is_empty() {
             groups.remove(&group);
         } else {
@@ -45,7 +46,7 @@ impl RetentionFilter {
     }
 
     fn should_drop(&self, stored_key: &[u8], value: &[u8]) -> bool {
-        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.0.read();
         if groups.is_empty() {
             return false;
         }

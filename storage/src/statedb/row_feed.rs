@@ -4,11 +4,12 @@
 //! Whatever cannot be listed row by row ends the tracking, and the consumer must then read the whole group again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use covey_state::entity::EntityKey;
 use covey_state::topology::split::Cut;
 use covey_state::{GroupId, Key, ViewId};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::error::Error;
 
@@ -137,7 +138,7 @@ impl RowFeed {
     }
 
     fn lock(&self) -> MutexGuard<'_, Changes> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.changes.lock()
     }
 }
 
@@ -179,7 +180,7 @@ impl RowFeeds {
             changes: Mutex::default(),
             notify,
         });
-        let mut feeds = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut feeds = self.0.write();
         feeds.retain(|feed| feed.strong_count() > 0);
         feeds.push(Arc::downgrade(&feed));
         feed
@@ -187,7 +188,7 @@ impl RowFeeds {
 
     /// The feeds that have a consumer.
     pub(super) fn active(&self) -> Vec<Arc<RowFeed>> {
-        let feeds = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let feeds = self.0.read();
         feeds.iter().filter_map(Weak::upgrade).collect()
     }
 

@@ -11,11 +11,12 @@ pub(super) mod purge;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::{Arc, RwLockReadGuard};
+use std::sync::Arc;
 
 use covey_state::key::Table;
 use covey_state::topology::split::{Shard, ShardState};
 use covey_state::{GroupId, Key};
+use parking_lot::RwLockReadGuard;
 use rocksdb::{ReadOptions, WriteBatch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

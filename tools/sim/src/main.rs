@@ -5,12 +5,13 @@
 use std::io;
 use std::process::{Command, ExitCode, Output};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use covey_sim::run::{Report, Verbosity, run};
 use covey_sim::{Schedule, shrink, traffic};
+use parking_lot::Mutex;
 
 /// Number of [`WATCHDOG_INTERVAL`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
 /// something that the simulation does not advance.
@@ -222,21 +223,17 @@ fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let stop =
-                        totals.lock().unwrap_or_else(PoisonError::into_inner).failed > 0 && !keep_going;
+                    let stop = totals.lock().failed > 0 && !keep_going;
                     if seed >= end || stop || started.elapsed() > limit {
                         return;
                     }
                     let result = run_in_subprocess(seed, None);
-                    totals
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .add(seed, result);
+                    totals.lock().add(seed, result);
                 }
             });
         }
     });
-    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let totals = totals.into_inner();
     let hours = totals.seconds / 3_600.0;
     let took = started.elapsed().as_secs_f64();
     println!(

@@ -9,13 +9,14 @@ mod remote_task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::{Carrier, Peer, PeerServer, Reply};
 use covey_state::NodeId;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
@@ -269,7 +270,7 @@ impl Network {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Breaks a stream whose caller has stopped reading responses.

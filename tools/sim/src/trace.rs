@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_proto::peer::v1::Frame;
 use covey_proto::peer::v1::envelope::Body;
 use covey_state::{GroupId, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::event::Event;
 use crate::network::Direction;
@@ -138,7 +139,7 @@ impl Trace {
     }
 
     fn lock(&self) -> MutexGuard<'_, TraceState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

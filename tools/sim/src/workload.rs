@@ -6,7 +6,7 @@
 mod requests;
 mod tally;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use covey_cluster::{Consistency, Error, ReadPoint};
 use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, NodeId, Request, Timestamp};
 use covey_storage::StateDb;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::requests::RequestGenerator;
@@ -124,8 +125,7 @@ impl Workload {
 
     /// Processes completed attempts, and starts an operation on each idle client with probability `start_probability`.
     pub(crate) fn step(&mut self, now: SimTime, nodes: &[Node], start_probability: f64) {
-        let completions =
-            std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
+        let completions = std::mem::take(&mut *self.completions.lock());
         for (attempt, outcome) in completions {
             self.finish(now, attempt, outcome);
         }
@@ -334,12 +334,7 @@ impl Workload {
         op.node = node.id;
         op.incarnation = node.incarnation();
         op.in_flight = true;
-        let end = move |outcome| {
-            completions
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push((attempt, outcome))
-        };
+        let end = move |outcome| completions.lock().push((attempt, outcome));
         match &op.task {
             Task::Write(request) | Task::Replay(request) => {
                 let entry = Bytes::from(request.encode());

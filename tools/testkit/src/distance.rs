@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -42,7 +43,7 @@ impl LatencyMap {
 
     /// Assigns a process to a region.
     pub fn assign(&self, pid: u32, region: &'static str) {
-        self.processes.lock().unwrap().insert(pid, region);
+        self.processes.lock().insert(pid, region);
     }
 
     /// Starts a relay to `peer`, which is in `region`, and returns the address of the relay.
@@ -70,7 +71,7 @@ impl LatencyMap {
 
     /// The latency from the region of a connection's caller to another region.
     fn latency(&self, caller: SocketAddr, to: &'static str) -> Duration {
-        let processes = self.processes.lock().unwrap();
+        let processes = self.processes.lock();
         let inode = inode_of(caller.port());
         let owner = processes
             .iter()

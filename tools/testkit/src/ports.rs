@@ -5,7 +5,8 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 const FIRST_PORT: u16 = 20_000;
 const BLOCK_PORTS: u16 = 40;
@@ -19,7 +20,7 @@ struct Block {
 /// An unused port that no earlier call has returned, in this process or in another running one.
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<Vec<Block>> = Mutex::new(Vec::new());
-    let mut blocks = RESERVED.lock().unwrap();
+    let mut blocks = RESERVED.lock();
     loop {
         if let Some(block) = blocks.last_mut()
             && let Some(port) = block.unused.find(|port| listen(*port).is_some())

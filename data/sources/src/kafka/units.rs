@@ -3,7 +3,9 @@
 //! Invariant: the first batch that shows a column's unit decides it for all partitions and later batches.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The names of the units by column. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -29,6 +31,6 @@ impl InferredUnits {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 
@@ -57,7 +57,7 @@ pub(super) fn serve(mut device: &File, volume: &Mutex<Volume>) {
         let unique = request.unique;
         let reply = match request.operation {
             FuseOp::Sync => Some(sync(volume, request.node).map(|()| FuseReply::default())),
-            _ => handle_request(&mut locked(volume), request),
+            _ => handle_request(&mut volume.lock(), request),
         };
         let bytes = match reply {
             Some(Ok(reply)) => reply.framed(unique),
@@ -69,13 +69,9 @@ pub(super) fn serve(mut device: &File, volume: &Mutex<Volume>) {
     }
 }
 
-fn locked(volume: &Mutex<Volume>) -> MutexGuard<'_, Volume> {
-    volume.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Syncs a file or directory after the configured delay. Other requests wait meanwhile, but the power may be cut.
 fn sync(volume: &Mutex<Volume>, node: u64) -> Result<(), Errno> {
-    let pending = locked(volume).hardware.begin();
+    let pending = volume.lock().hardware.begin();
     if !pending.duration.is_zero() {
         #[allow(
             clippy::disallowed_methods,
@@ -84,7 +80,7 @@ fn sync(volume: &Mutex<Volume>, node: u64) -> Result<(), Errno> {
         // sleep: simulates a slow disk.
         std::thread::sleep(pending.duration);
     }
-    let mut volume = locked(volume);
+    let mut volume = volume.lock();
     volume.hardware.end(&pending)?;
     volume.sync(node)
 }

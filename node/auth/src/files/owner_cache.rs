@@ -3,10 +3,10 @@
 //! Invariant: an entry is only a hint. The record is read again and authorized on every use.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of cached files. Each takes about 250 bytes.
 const FILES_MAX: usize = 50_000;
@@ -22,17 +22,12 @@ pub(crate) struct OwnerCache {
 impl OwnerCache {
     pub(super) fn get(&self, file: &Artifact) -> Option<Key> {
         let known = self.entries().get(file.chunks.first()?).cloned();
-        known.or_else(|| {
-            self.last_scanned
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone()
-        })
+        known.or_else(|| self.last_scanned.lock().clone())
     }
 
     /// Notes that a range of this owner's file was requested.
     pub(super) fn expect_ranges(&self, owner: &Key) {
-        *self.last_scanned.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner.clone());
+        *self.last_scanned.lock() = Some(owner.clone());
     }
 
     /// Adds an entry. A full cache evicts the next one in hash order, which is a random one.
@@ -56,6 +51,6 @@ impl OwnerCache {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Digest, Key>> {
-        self.by_first_chunk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_first_chunk.lock()
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Invariants: builds leave half of the memory for jobs to training, and a file leaves at least as much disk space free as it takes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 use arrow_array::RecordBatch;
@@ -17,6 +17,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner};
 use covey_storage::NewFile;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::inputs::Build;
@@ -98,7 +99,7 @@ impl Spool {
 
     /// The file, and the offset of `bytes` unused bytes in it.
     fn allocate(&self, bytes: u64) -> io::Result<FilePosition> {
-        let mut state = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.file.lock();
         let (file, offset) = match &*state {
             Some((file, length)) => (Arc::clone(file), *length),
             None => {

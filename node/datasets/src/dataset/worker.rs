@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use covey_runtime::artifacts::{BatchCheckpoint, Upload, assemble};
 use covey_runtime::caller::Caller;
@@ -13,6 +13,7 @@ use covey_state::jobs::job::{DatasetBuild, Job, RegisterBuild};
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::OutputFiles;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::assembly::{self, BuildSummary, CONCURRENT_PARTS, Run};
@@ -115,7 +116,7 @@ impl LoadedBuild {
     }
 
     fn shared_run(&self, ctx: &Context, run: &Range<u64>) -> Arc<SharedRun> {
-        let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = self.runs.lock();
         runs.retain(|_, shared| shared.strong_count() > 0);
         let known = runs.entry((run.start, run.end)).or_default();
         known.upgrade().unwrap_or_else(|| {

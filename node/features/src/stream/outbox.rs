@@ -6,7 +6,6 @@
 //! Invariant: an entry is acknowledged only after every view has its events.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -19,6 +18,7 @@ use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
 use covey_state::{GroupId, Key, ViewId};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Work, derive, internal_caller, propose, stored};
@@ -210,8 +210,5 @@ fn same_stream(from: &Key, key: &Key) -> bool {
 }
 
 fn finished(ctx: &Context) -> MutexGuard<'_, Finished> {
-    ctx.derived_entries
-        .get::<Mutex<Finished>>()
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
+    ctx.derived_entries.get::<Mutex<Finished>>().lock()
 }

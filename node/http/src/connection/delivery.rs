@@ -5,12 +5,13 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::rt::Executor;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::driver::RequestQueue;
@@ -122,9 +123,8 @@ impl DeliveryTracker {
         !self.0.has_new_request.swap(false, Ordering::Relaxed) && Arc::strong_count(&self.0.connection) == 1
     }
 
-    /// Ignores poisoning, because no code panics while it holds the lock.
     fn next(&self) -> MutexGuard<'_, Option<Delivery>> {
-        self.0.next.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.next.lock()
     }
 }
 

@@ -8,12 +8,13 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures::task::AtomicWaker;
 use hyper::rt::Executor;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How many times a connection is polled before yielding to other tasks.
 const ROUNDS_MAX: usize = 8;
@@ -54,7 +55,7 @@ where
 
 impl RequestQueue {
     fn lock(&self) -> MutexGuard<'_, Vec<Request>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

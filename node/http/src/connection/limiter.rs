@@ -4,10 +4,11 @@
 //! capacity for the next. Invariant: a permit is released on drop.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_runtime::memory::open_file_limit;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// The maximum number of connections, if the open file limit allows.
@@ -74,9 +75,8 @@ impl ConnectionLimiter {
         Some(ConnectionPermit { limiter, from })
     }
 
-    /// Ignores poisoning, because no code panics while it holds the lock.
     fn counts(&self) -> MutexGuard<'_, ConnectionCounts> {
-        self.0.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.counts.lock()
     }
 }
 

@@ -7,7 +7,7 @@ mod stream;
 mod warnings;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -25,6 +25,7 @@ use covey_state::rows::source::{
 };
 use covey_state::topology::Cluster;
 use covey_state::{ClusterFeature, ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::rows::{Delivery, Origin, Written};
 pub(super) use self::stream::{is_same_batch, project};
@@ -392,7 +393,7 @@ impl IngestSession {
     }
 
     fn health(&self) -> MutexGuard<'_, ReportState> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+        self.health.lock()
     }
 }
 

@@ -4,9 +4,10 @@
 //! counted. The output is always drained, so the process never blocks on it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
@@ -51,7 +52,7 @@ impl Output {
         let readers = futures::future::join_all(self.readers.drain(..));
         // Descendants of the process may still hold the pipes open.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, readers).await;
-        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tail = self.tail.lock();
         tail.make_contiguous().join("; ")
     }
 }
@@ -97,7 +98,7 @@ impl Log {
     }
 
     fn push_tail(&self, line: &str) {
-        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tail = self.tail.lock();
         tail.push_back(line.to_owned());
         if tail.len() > TAIL_LINES {
             tail.pop_front();

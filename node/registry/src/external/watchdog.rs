@@ -2,11 +2,12 @@
 //!
 //! Invariant: the process is stopped when the watchdog is dropped.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::error::{Failure, chain};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -90,7 +91,7 @@ impl ProcessWatchdog {
             State::Ready(_) => health.ready += 1,
             State::Down(reason) => health.down.push(reason),
         }
-        if let Some((at, reason)) = &lock(&self.failures).last
+        if let Some((at, reason)) = &self.failures.lock().last
             && at.elapsed() < REPORTED_FOR
         {
             health.replaced = Some(reason.clone());
@@ -111,7 +112,7 @@ impl ProcessWatchdog {
 
     /// The number of failures since the last call.
     pub(super) fn take_failures(&self) -> u64 {
-        std::mem::take(&mut lock(&self.failures).unread)
+        std::mem::take(&mut self.failures.lock().unread)
     }
 
     /// Waits until the process is ready or the deadline passes.
@@ -176,7 +177,7 @@ impl Supervisor {
     }
 
     fn record(&self, reason: String) {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         failures.unread += 1;
         failures.last = Some((Instant::now(), reason.clone()));
         self.state.send_replace(State::Down(reason));
@@ -198,9 +199,4 @@ impl Supervisor {
             }
         }
     }
-}
-
-/// Ignores poisoning, because no code panics while it holds the lock.
-fn lock(failures: &Mutex<Failures>) -> MutexGuard<'_, Failures> {
-    failures.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,11 @@
 //! it. A record commits only after its chunks were checked, so it cannot reference a deleted one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use covey_state::Digest;
 use covey_storage::{ArtifactStore, Error};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Artifacts, Ledger, blocking};
 use crate::error::Failure;
@@ -132,7 +132,7 @@ impl IdleChunks {
     }
 
     fn marks(&self) -> MutexGuard<'_, BTreeMap<Digest, (SystemTime, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

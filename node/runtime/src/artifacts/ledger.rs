@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_state::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::replace;
@@ -133,7 +133,7 @@ impl Ledger {
 
     /// Applies a change even if it cannot be written, so that a full disk does not stop garbage collection.
     fn update(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
-        let path = self.path.lock().unwrap_or_else(PoisonError::into_inner);
+        let path = self.path.lock();
         let mut changed = self.state().clone();
         change(&mut changed);
         if changed == *self.state() {
@@ -145,7 +145,7 @@ impl Ledger {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use covey_state::Digest;
@@ -12,6 +12,7 @@ use covey_storage::artifacts::CHUNK_BYTES;
 use covey_storage::{ArtifactStore, ContentHash};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::reader::{ChunkReader, Length};
 use tokio::runtime::Handle;
@@ -186,7 +187,7 @@ impl LocalArtifact {
     }
 
     fn cache(&self) -> MutexGuard<'_, VecDeque<(usize, Bytes)>> {
-        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.cache.lock()
     }
 }
 

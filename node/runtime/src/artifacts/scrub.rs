@@ -3,12 +3,12 @@
 //! Reads detect corruption too, but an old model may go unread until its other copies are corrupt as well.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use covey_state::Digest;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Artifacts, blocking};
@@ -33,7 +33,7 @@ impl CorruptChunks {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 use tracing::Span;
 
@@ -114,7 +115,7 @@ impl Background {
     }
 
     fn overdue(&self) -> MutexGuard<'_, BTreeMap<String, Overdue>> {
-        self.overdue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.overdue.lock()
     }
 }
 

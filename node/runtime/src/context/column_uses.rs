@@ -1,8 +1,10 @@
 //! Counts the requests in which deployments use PII columns, until the audit log takes the counts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// One reader's use of a PII column.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +43,7 @@ impl ColumnUses {
     }
 
     fn counters(&self) -> MutexGuard<'_, BTreeMap<ColumnUse, Arc<AtomicU64>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,8 +3,9 @@
 //! The cache only limits their size. Its users decide whether an entry is still valid.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
@@ -27,7 +28,7 @@ struct EntryBytes;
 impl ResultCache {
     /// The result under `key`, if it is cached and has this type.
     pub fn get<T: Any + Send + Sync>(&self, key: &str) -> Option<Arc<T>> {
-        let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.0.lock();
         let (result, _) = cache.get(key)?;
         Arc::clone(result).downcast().ok()
     }
@@ -35,7 +36,7 @@ impl ResultCache {
     /// Caches a result that occupies `bytes`, evicting others if necessary.
     pub fn insert<T: Any + Send + Sync>(&self, key: String, result: Arc<T>, bytes: usize) {
         let entry: Entry = (result, bytes as u64);
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         cache.insert(key, entry);
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! Invariant: a slot is released when its work finishes or is abandoned.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The slot of some work. The thread that does the work holds a clone.
@@ -21,7 +22,7 @@ impl Slot {
 
     /// Releases the slot while the work continues.
     pub(super) fn abandon(self) -> Overdue {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.0.lock().take();
         Overdue(Arc::downgrade(&self.0))
     }
 }

@@ -5,9 +5,9 @@
 
 use std::collections::HashSet;
 use std::mem::take;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_state::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of receipts per generation. At 1 MiB per chunk, this covers about 100 GiB of uploads.
 const GENERATION_MAX: usize = 100_000;
@@ -44,7 +44,7 @@ impl UploadReceipts {
     }
 
     fn generations(&self) -> MutexGuard<'_, Generations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,13 +3,14 @@
 //! Invariant: nothing is carried over to another copy, and nothing depends on the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use covey_state::ViewId;
 use covey_state::access::project::local_name;
 use covey_state::catalog::InstalledView;
 use covey_state::governance::lineage::{Owner, PiiColumn};
 use covey_state::monitoring::monitor::Monitor;
+use parking_lot::Mutex;
 
 use super::ControlState;
 use crate::service_plan::ServicePlan;
@@ -114,12 +115,7 @@ impl ControlState {
 
     /// The features of a read that expose PII, by this copy's marks. The plan may be from an earlier copy.
     pub fn pii_features(&self, plan: &Arc<ServicePlan>) -> PiiFeatures {
-        let cache = || {
-            self.lookups
-                .pii_features
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let cache = || self.lookups.pii_features.lock();
         if let Some((traced, features)) = cache().get(&plan.service.name)
             && Arc::ptr_eq(traced, plan)
         {

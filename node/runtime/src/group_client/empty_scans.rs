@@ -3,9 +3,10 @@
 //! Invariant: a group's state changes only together with its applied index.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_state::{GroupId, Key};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::read::RangePredicate;
 
@@ -44,7 +45,7 @@ impl EmptyScans {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, EmptyRanges>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

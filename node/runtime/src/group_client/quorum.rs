@@ -4,13 +4,14 @@
 //! client requests until a quorum confirms it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_cluster::ReadPoint;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterFeature, ClusterVersion, GroupId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -80,7 +81,7 @@ impl Quorum {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, QuorumState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -195,7 +196,7 @@ impl Budget {
     }
 
     fn lock_reservations(&self) -> MutexGuard<'_, Reservations> {
-        self.0.reservations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.reservations.lock()
     }
 }
 

@@ -1,10 +1,10 @@
 //! The replication state of the artifacts in the groups that this node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_proto::v1::ArtifactHealth;
 use covey_state::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntGauge, Registry};
 
 use super::metrics_error;
@@ -64,6 +64,6 @@ impl ArtifactMetrics {
     }
 
     fn groups(&self) -> MutexGuard<'_, BTreeMap<GroupId, ArtifactHealth>> {
-        self.by_group.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_group.lock()
     }
 }

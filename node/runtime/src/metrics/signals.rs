@@ -1,9 +1,9 @@
 //! Cluster-wide gauges. The control group's leader measures them in the background, and a scrape only formats the last values.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::core::Collector as _;
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts};
@@ -121,7 +121,7 @@ impl SignalMetrics {
     }
 
     fn lock(&self) -> MutexGuard<'_, Published> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

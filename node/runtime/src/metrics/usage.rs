@@ -4,14 +4,15 @@
 //! Invariant: recording neither locks nor allocates; looking up an existing account takes a read lock.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use covey_proto::v1;
 use covey_state::access::usage::{Counters, UsageFlush};
 use covey_state::value::Content;
 use covey_state::{GroupId, RequestId, Value};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 /// The maximum number of accounts of one kind; further names are not counted.
 const ACCOUNTS_MAX: usize = 100_000;
@@ -81,7 +82,7 @@ impl Accounts {
     /// Takes the usage of the wanted objects that has not been taken before, each with its name and generation.
     pub fn take(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, u64, Counters)> {
         let mut taken = Vec::new();
-        let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let accounts = self.0.read();
         for (name, account) in accounts.iter().filter(|(name, _)| is_wanted(name)) {
             let untaken = std::mem::take(&mut account.settle().untaken);
             taken.extend(
@@ -94,12 +95,12 @@ impl Accounts {
     }
 
     fn get_or_create(&self, name: &str) -> Arc<Account> {
-        let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let accounts = self.0.read();
         if let Some(account) = accounts.get(name) {
             return Arc::clone(account);
         }
         drop(accounts);
-        let mut accounts = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.write();
         if accounts.len() < ACCOUNTS_MAX {
             Arc::clone(accounts.entry(name.to_owned()).or_default())
         } else {
@@ -113,7 +114,7 @@ impl Accounts {
             requests: account.requests.load(Ordering::Relaxed),
             moved_bytes: account.bytes.load(Ordering::Relaxed),
         };
-        let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let accounts = self.0.read();
         let named = accounts.iter();
         named
             .map(|(name, account)| (name.clone(), spent(account)))
@@ -159,7 +160,7 @@ impl Account {
 
     /// Attributes the latest usage to the current generation.
     fn settle(&self) -> MutexGuard<'_, Ledger> {
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ledger = self.ledger.lock();
         let current = Counters {
             micros: self.time_micros(),
             requests: self.requests.load(Ordering::Relaxed),

@@ -1,6 +1,6 @@
 //! Tracks which of a deployment's models serve its requests on this node.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_ml::Output;
 use covey_registry::scorer::Scorer;
@@ -12,6 +12,7 @@ use covey_state::registry::typed::OutputField;
 use covey_state::registry::{ModelVersion, embedding};
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Member};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::entries::entry;
 use super::signature;
@@ -170,9 +171,8 @@ impl ModelRouting {
         state.pending_reason = reason;
     }
 
-    /// Ignores poisoning, because no code panics while it holds the lock.
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

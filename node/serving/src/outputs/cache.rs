@@ -3,13 +3,14 @@
 //! Invariant: a version that is being replaced keeps the outputs that it has served with, because new outputs may belong to its
 //! successor.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use parking_lot::Mutex;
 
 use super::check::is_fallback;
 use super::{ModelResults, OutputPlan};
@@ -35,7 +36,7 @@ impl OutputCache {
         let Some(record) = record.filter(|record| !record.spec.outputs.is_empty()) else {
             return Ok(None);
         };
-        let mut cached = local.outputs.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = local.outputs.0.lock();
         let previous = cached
             .clone()
             .filter(|(_, plan)| is_same(plan.reader(), &loaded.version));

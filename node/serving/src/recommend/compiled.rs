@@ -2,7 +2,7 @@
 //!
 //! Invariant: a plan is reused only if everything that it was made from is the same. It holds no permission.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
@@ -10,6 +10,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::registry::SignatureField;
 use covey_state::serving::retrieval::Retrieval;
+use parking_lot::Mutex;
 
 use super::check::required_inputs;
 use super::plan::RetrievalPlan;
@@ -43,7 +44,7 @@ impl LastPlan {
         steps: &[&str],
         row: &TableRows,
     ) -> Result<Arc<CompiledPlan>, Failure> {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last = self.0.lock().clone();
         if let Some(last) = last
             && Arc::ptr_eq(&last.service, &service)
             && last.retrieval == *retrieval
@@ -70,7 +71,7 @@ impl LastPlan {
             steps: steps.iter().map(|step| (*step).to_owned()).collect(),
             columns: row.names().to_vec(),
         });
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&compiled));
+        *self.0.lock() = Some(Arc::clone(&compiled));
         Ok(compiled)
     }
 }

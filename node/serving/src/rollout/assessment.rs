@@ -5,7 +5,7 @@
 //! An automatic decision uses only comparisons that began after it became due, so the pause can delay it but not change it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_runtime::caller::Caller;
@@ -16,6 +16,7 @@ use covey_state::Timestamp;
 use covey_state::serving::comparison::Comparison;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::rollout::{ActiveRollout, Progress};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -121,7 +122,7 @@ impl Assessments {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<CacheKey, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

@@ -4,7 +4,7 @@
 //! does not bias it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_runtime::caller::Caller;
@@ -18,6 +18,7 @@ use covey_state::serving::comparison::{
 use covey_state::serving::deployment::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::{Command, Timestamp};
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
@@ -117,7 +118,7 @@ impl PairBuffer {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RolloutKey, Queue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 }
 

@@ -3,11 +3,11 @@
 //! Invariants: it has at most [`LOG_BYTES_MAX`] bytes. Verbatim copies of the job's token are redacted, so a job that prints its
 //! environment does not leak its credentials to log readers.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use covey_state::access::Secret;
 use covey_state::jobs::custom_job::LOG_BYTES_MAX;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -31,7 +31,7 @@ impl Log {
 
     /// Appends bytes, dropping the oldest if the log is full.
     pub(super) fn append(&self, bytes: &[u8]) {
-        let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut text = self.text.lock();
         let length = self.secret.len();
         let mut from = text.len().saturating_sub(length);
         text.extend_from_slice(bytes);
@@ -59,7 +59,7 @@ impl Log {
 
     /// The current contents.
     pub(super) fn text(&self) -> Vec<u8> {
-        self.text.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.text.lock().clone()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The control group's part in splits. It runs the production state machine on a map in memory, without replication.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_plan::plan;
 use covey_state::machine::output::CommandOutput;
@@ -10,6 +10,7 @@ use covey_state::{
     ClusterVersion, Command, GroupId, Key, MemoryState, Position, Record, Request, RequestId, StateReader,
     Timestamp,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{BITS_MAX, SPAN};
 
@@ -131,6 +132,6 @@ impl SplitControl {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! Sends proposals and reads from one node to a random replica of a group, and coordinates splits with them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -13,6 +13,7 @@ use covey_state::topology::split::{ShardState, SplitCommand};
 use covey_state::{Command, GroupId, NodeId, Rejection, Request};
 use covey_storage::{GroupView, StateDb};
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use super::{SPAN, SplitControl, SplitEvent};
@@ -79,7 +80,7 @@ impl Hosts {
     }
 
     fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

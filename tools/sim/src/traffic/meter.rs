@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use covey_cluster::{Carrier, Peer, PeerServer, Reply};
@@ -10,6 +10,7 @@ use covey_state::NodeId;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 
@@ -72,7 +73,7 @@ impl Meter {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Collects a reader's warnings about the rows that it stores, for the node's log and the source's status.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use covey_state::rows::source::WARNINGS_MAX;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of warnings that are remembered, so that a stream does not repeat them with every batch.
 const REMEMBERED_MAX: usize = 100;
@@ -65,6 +66,6 @@ impl Warnings {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -3,12 +3,13 @@
 //! Invariant: no source can keep another from getting its share, however many there are. Prefetching and batches have separate
 //! parts of the budget, and batches get theirs in order of arrival.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -161,7 +162,7 @@ impl SourceMemory {
     }
 
     fn busy_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.busy_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.busy_at.lock()
     }
 }
 

@@ -1,13 +1,14 @@
 //! A node's long-lived consumer of a topic, with the tasks that watch the topic's metadata and publish offsets.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_runtime::memory::Lease;
 use covey_sources::TopicName;
 use covey_sources::kafka::{Consumer, ConsumerConfig, TopicMetadata};
 use covey_state::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -119,7 +120,7 @@ impl Subscription {
 
 impl SharedStatus {
     fn lock(&self) -> MutexGuard<'_, Status> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn offsets(&self) -> Vec<(i32, i64)> {

@@ -1,7 +1,7 @@
 //! Membership RPCs over the simulated network, and each node's view of the placement.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
@@ -10,6 +10,7 @@ use covey_cluster::{Membership, Peer, PeerCalls, Probation, Step};
 use covey_state::topology::Placement;
 use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::event::Event;
@@ -55,7 +56,7 @@ impl Decisions {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, ControlState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The slot table that a node knows.
