@@ -19,9 +19,7 @@ has_mounts() { unshare --mount mount -t tmpfs tmpfs /tmp; }
 
 has_namespaces() { unshare --mount --net sh -c 'ip link add type bridge && ip link add type veth && iptables -w -P FORWARD DROP'; }
 
-has_releases() { [ "$(uname -m)" = x86_64 ] && compgen -G '../shared/compat/*/covey.zst'; }
-
-has_releases_and_faketime() { has_releases && compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
+has_releases() { deploy/releases.sh path; }
 
 # Prints the name and the reason of each ignored test.
 ignored_tests() {
@@ -37,6 +35,7 @@ while read -r name kind prerequisite; do
     grep --quiet --word-regexp "$name" <<<"$selected" || continue
     if [ "$kind" = needs ]; then
         if "has_$prerequisite" </dev/null >/dev/null 2>&1; then continue; fi
+        if [ "$prerequisite" = releases ]; then prerequisite+=': run `make released-binaries`'; fi
         report+="skipped: $name (needs $prerequisite)"$'\n'
     fi
     filter+=" & not test(/(^|::)$name\$/)"
