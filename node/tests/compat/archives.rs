@@ -1,4 +1,4 @@
-//! Opens a release's backup, its encrypted data directory, its expiring records and its source state with the built binary.
+//! Opens a release's data directories, its backup, its expiring records and its source state with the built binary.
 
 use std::path::{Path, PathBuf};
 
@@ -12,10 +12,24 @@ use crate::compat::release::{self, QuerySet, Release};
 use crate::compat::responses::assert_compatible;
 
 const BACKUP: &str = "backup.tar.zst";
-const ENCRYPTED: &str = "encrypted.tar.zst";
+pub(crate) const ENCRYPTED: &str = "encrypted.tar.zst";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_directory_of_a_release_returns_its_recorded_responses() {
+    for release in release::all() {
+        let recorded = release.recorded_responses(QuerySet::Data);
+        assert!(recorded.len() > 20, "only {} responses were read", recorded.len());
+        let root = tempfile::tempdir().unwrap();
+        let mut node = Node::new(root.path(), 1);
+        release.data(node.dir());
+        node.start(None);
+        release.wait_until_serving(&node).await;
+        assert_recorded(&release, &Terminal::new(&node), QuerySet::Data);
+        assert!(node.stop().await, "{}", node.log());
+    }
+}
 
 #[tokio::test]
-#[ignore = "needs releases"]
 async fn the_backup_of_a_release_restores_with_a_suppression_list() {
     let entry = Suppression {
         at: covey_state::Timestamp::from_micros(1),
@@ -47,7 +61,6 @@ async fn the_backup_of_a_release_restores_with_a_suppression_list() {
 }
 
 #[tokio::test]
-#[ignore = "needs releases"]
 async fn the_encrypted_incremental_backup_of_a_release_restores_completely() {
     for release in release::with_file(BACKUP) {
         let root = tempfile::tempdir().unwrap();
@@ -65,27 +78,14 @@ async fn the_encrypted_incremental_backup_of_a_release_restores_completely() {
 }
 
 #[tokio::test]
-#[ignore = "needs releases"]
 async fn the_encrypted_directory_of_a_release_opens_with_its_tokens_and_masking() {
+    let built = Path::new(env!("CARGO_BIN_EXE_covey"));
     for release in release::with_file(ENCRYPTED) {
-        let root = tempfile::tempdir().unwrap();
-        let key = release.key(root.path());
-        let mut node = Node::new(root.path(), 1).with(&["--key-file", key.to_str().unwrap()]);
-        release.extract(ENCRYPTED, node.dir());
-        // The release runs second: a rollback must work until the upgrade is finalized.
-        for covey in [env!("CARGO_BIN_EXE_covey").into(), release.covey(root.path())] {
-            node.set_binary(&covey);
-            node.start(None);
-            let terminal = Terminal::with_binary(&covey, &node);
-            wait_for_deployments(&release, &terminal, &["--token", &release.admin_token()]).await;
-            assert_recorded(&release, &terminal, QuerySet::Encrypted);
-            assert!(node.stop().await, "{}", node.log());
-        }
+        assert_encrypted_directory_opens(&release, &[built]).await;
     }
 }
 
 #[tokio::test]
-#[ignore = "needs releases_and_faketime"]
 async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
     for release in release::with_file(QuerySet::Expiring.file()) {
         let root = tempfile::tempdir().unwrap();
@@ -102,7 +102,6 @@ async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
 
 #[cfg(feature = "lake")]
 #[tokio::test]
-#[ignore = "needs releases"]
 async fn the_delta_source_of_a_release_resumes_and_catches_up() {
     for release in release::with_file(QuerySet::Resumed.file()) {
         let root = tempfile::tempdir().unwrap();
@@ -114,6 +113,22 @@ async fn the_delta_source_of_a_release_resumes_and_catches_up() {
         let terminal = Terminal::new(&node);
         wait_for_deployments(&release, &terminal, &[]).await;
         assert_recorded(&release, &terminal, QuerySet::Resumed);
+    }
+}
+
+/// Runs each binary in turn on one copy of the encrypted directory. Each must return the recorded responses.
+pub(crate) async fn assert_encrypted_directory_opens(release: &Release, binaries: &[&Path]) {
+    let root = tempfile::tempdir().unwrap();
+    let key = release.key(root.path());
+    let mut node = Node::new(root.path(), 1).with(&["--key-file", key.to_str().unwrap()]);
+    release.extract(ENCRYPTED, node.dir());
+    for &covey in binaries {
+        node.set_binary(covey);
+        node.start(None);
+        let terminal = Terminal::with_binary(covey, &node);
+        wait_for_deployments(release, &terminal, &["--token", &release.admin_token()]).await;
+        assert_recorded(release, &terminal, QuerySet::Encrypted);
+        assert!(node.stop().await, "{}", node.log());
     }
 }
 
@@ -140,7 +155,7 @@ fn with_clock_at(time: Timestamp, directory: &Path) -> PathBuf {
         .unwrap()
         .map(|entry| entry.unwrap().path().join("faketime/libfaketimeMT.so.1"))
         .find(|library| library.is_file())
-        .expect("this test needs libfaketime");
+        .expect("this test needs libfaketime; as root: apt-get install -y libfaketime");
     let script = format!(
         "#!/bin/sh\nexport LD_PRELOAD='{}' FAKETIME={:+} FAKETIME_DONT_FAKE_MONOTONIC=1\nexec '{}' \"$@\"\n",
         library.display(),

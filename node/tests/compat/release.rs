@@ -1,20 +1,20 @@
-//! The releases in the directory next to the checkout: their binaries, their stored data, and their recorded responses.
+//! The earlier releases: their stored data, their recorded responses, and their binaries.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use covey_testkit::nodes::until;
+use covey_testkit::nodes::{Node, until};
 use covey_testkit::terminal::Terminal;
 use jiff::Timestamp;
 
-use crate::compat::record;
 use crate::compat::responses::{self, CliResponse};
+use crate::compat::{fixture, record};
 
 /// The directory of the releases, relative to the package.
-const RELEASES_DIR: &str = "../../shared/compat";
-/// The CPU architecture of their binaries.
-const ARCHITECTURE: &str = "x86_64";
+const RELEASES_DIR: &str = "../compat";
+/// The script that finds their binaries, relative to the package.
+const BINARIES_SCRIPT: &str = "../deploy/releases.sh";
 /// The script that queries a cluster.
 const SCRIPT: &str = "answers.sh";
 
@@ -68,13 +68,8 @@ impl QuerySet {
     }
 }
 
-/// All releases. Fails the test if one that is recorded in the repository is missing or cannot run on this machine.
+/// All releases. Fails the test if one has a recorded interface but no data.
 pub(crate) fn all() -> Vec<Release> {
-    assert_eq!(
-        std::env::consts::ARCH,
-        ARCHITECTURE,
-        "the released binaries cannot run here"
-    );
     let directories =
         std::fs::read_dir(RELEASES_DIR).unwrap_or_else(|error| panic!("{RELEASES_DIR}: {error}"));
     let mut releases: Vec<Release> = directories
@@ -113,10 +108,22 @@ pub(crate) fn install(source: &Path, target: PathBuf, mode: &str) -> PathBuf {
 }
 
 impl Release {
-    /// Extracts the binary into a directory.
+    /// Extracts the binary into a directory. A test that calls this needs the `releases` prerequisite.
     pub(crate) fn covey(&self, into: &Path) -> PathBuf {
+        let found = Command::new(BINARIES_SCRIPT)
+            .arg("path")
+            .arg(&self.commit)
+            .output()
+            .unwrap();
+        assert!(
+            found.status.success(),
+            "{}",
+            String::from_utf8_lossy(&found.stderr)
+        );
+        let path = String::from_utf8(found.stdout).unwrap();
+        let archive = File::open(path.trim_end()).unwrap();
         let unpacked = into.join("unpacked");
-        zstd::stream::copy_decode(self.open("covey.zst"), File::create(&unpacked).unwrap()).unwrap();
+        zstd::stream::copy_decode(archive, File::create(&unpacked).unwrap()).unwrap();
         install(&unpacked, into.join(format!("covey-{}", self.commit)), "755")
     }
 
@@ -170,6 +177,17 @@ impl Release {
             .unwrap();
         zstd::stream::copy_decode(self.open(archive), tar.stdin.take().unwrap()).unwrap();
         assert!(tar.wait().unwrap().success());
+    }
+
+    /// Waits until a node on the release's data directory leads its groups and serves its models.
+    pub(crate) async fn wait_until_serving(&self, node: &Node) {
+        until("every group to have a leader", || async {
+            let status = node.status().await?;
+            (status.groups_without_leader == 0).then_some(())
+        })
+        .await;
+        fixture::wait_until_serving(node).await;
+        self.wait_for_projects(&Terminal::new(node), &[]).await;
     }
 
     /// If the release has projects, waits until every deployment in every project has a ready replica.

@@ -1,10 +1,11 @@
-//! Opens the data directory of a release with the built binary, and then with the release's own binary again.
+//! Opens the data directories of a release with the built binary, and then with the release's own binary again.
 
 use std::path::{Path, PathBuf};
 
-use covey_testkit::nodes::{Node, until};
+use covey_testkit::nodes::Node;
 use covey_testkit::terminal::Terminal;
 
+use crate::compat::archives::{ENCRYPTED, assert_encrypted_directory_opens};
 use crate::compat::fixture;
 use crate::compat::release::{self, QuerySet, Release};
 use crate::compat::responses::{CliResponse, assert_compatible, assert_compatible_after_rollback};
@@ -32,6 +33,17 @@ async fn released_data_opens_returns_the_same_responses_and_can_be_rolled_back()
         };
         fixture.assert_responses_survive_upgrade_and_rollback().await;
         fixture.assert_new_writes_survive_rollback().await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn the_encrypted_directory_of_a_release_can_be_rolled_back() {
+    let built = Path::new(env!("CARGO_BIN_EXE_covey"));
+    for release in release::with_file(ENCRYPTED) {
+        let root = tempfile::tempdir().unwrap();
+        let released = release.covey(root.path());
+        assert_encrypted_directory_opens(&release, &[built, released.as_path()]).await;
     }
 }
 
@@ -80,15 +92,7 @@ impl RollbackFixture<'_> {
     async fn start(&mut self, covey: &Path) {
         self.node.set_binary(covey);
         self.node.start(None);
-        until("every group to have a leader", || async {
-            let status = self.node.status().await?;
-            (status.groups_without_leader == 0).then_some(())
-        })
-        .await;
-        fixture::wait_until_serving(&self.node).await;
-        self.release
-            .wait_for_projects(&Terminal::new(&self.node), &[])
-            .await;
+        self.release.wait_until_serving(&self.node).await;
     }
 
     async fn stop(&mut self) {
