@@ -8,7 +8,7 @@ use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Peer;
-use crate::state_store::StateStore;
+use crate::stores::state_store::StateStore;
 
 /// The payload of a proposal.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

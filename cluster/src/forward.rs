@@ -17,7 +17,6 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::time::Instant;
 
-use crate::admission::Busy;
 use crate::config::HostConfig;
 use crate::consensus::TypeConfig;
 use crate::error::Error;
@@ -25,6 +24,7 @@ use crate::host::Inner;
 use crate::identity::Peer;
 use crate::machine::ClockAhead;
 use crate::replica::Replica;
+use crate::replication::admission::Busy;
 use crate::transport::{CallError, Transport};
 
 /// Maximum redirects followed without backoff. More than this indicates a redirect loop.

@@ -35,8 +35,8 @@ pub use repair::try_each_candidate;
 pub use split::{SplitCalls, advance_split};
 
 use crate::host::Host;
-use crate::probation::Probation;
 use crate::read::Consistency;
+use crate::recovery::probation::Probation;
 use crate::status::{GroupStatus, Role};
 use limiter::RoundRobinLimiter;
 

@@ -174,7 +174,7 @@ mod tests {
         for entry in [unknown_format, request.encode()] {
             let fault = MACHINE.apply(position(1), &entry, &mut batch).unwrap_err();
             assert!(matches!(fault, Error::Newer { .. }), "{fault}");
-            assert!(!crate::corruption::is_replica_corruption(&fault));
+            assert!(!crate::stores::corruption::is_replica_corruption(&fault));
             assert!(batch.is_empty());
         }
     }

@@ -10,11 +10,11 @@ use futures::future::{Either, select};
 use tokio::time::Instant;
 
 use crate::config::HostConfig;
+use crate::confirmation::round::RoundError;
 use crate::error::Error;
 use crate::forward::{LeaderCall, Outcome, call_leader};
 use crate::host::Inner;
 use crate::replica::Replica;
-use crate::round::RoundError;
 use crate::service;
 use crate::transport::{Priority, Transport};
 
@@ -162,7 +162,7 @@ pub(crate) async fn wait_applied(replica: &Replica, index: u64, deadline: Instan
 }
 
 /// Returns when the replica has stopped.
-async fn wait_until_stopped(metrics: &mut crate::freshness::MetricsWatch) {
+async fn wait_until_stopped(metrics: &mut crate::confirmation::freshness::MetricsWatch) {
     use openraft::async_runtime::watch::WatchReceiver as _;
     loop {
         if metrics.borrow_watched().running_state.is_err() || metrics.changed().await.is_err() {

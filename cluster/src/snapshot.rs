@@ -19,9 +19,9 @@ use covey_storage::{Encryption, GroupLog, GroupState, SnapshotManifest};
 use parking_lot::Mutex;
 
 use crate::consensus::{LogId, SnapshotMeta};
-use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::service::PartialSnapshot;
+use crate::stores::corruption::CorruptionTracker;
 use files::Source;
 use legacy::SavedSnapshot;
 

@@ -12,13 +12,13 @@ use tempfile::TempDir;
 
 use crate::config::HostConfig;
 use crate::consensus::TypeConfig;
-use crate::corruption::CorruptionTracker;
-use crate::flush::StateFlush;
-use crate::log_store::LogStore;
 use crate::machine::{LogPosition, StateMachine};
 use crate::metrics::HostMetrics;
 use crate::snapshot::SnapshotStore;
-use crate::state_store::{StateParts, StateStore};
+use crate::stores::corruption::CorruptionTracker;
+use crate::stores::flush::StateFlush;
+use crate::stores::log_store::LogStore;
+use crate::stores::state_store::{StateParts, StateStore};
 
 struct NoopMachine;
 
@@ -47,8 +47,11 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
         .unwrap();
         let config = Arc::new(HostConfig::default());
         let flush = StateFlush::new(statedb.clone());
-        let splits =
-            crate::split_watch::SplitWatch::open(statedb.group(group), raftdb.group(group), Arc::default());
+        let splits = crate::stores::split_watch::SplitWatch::open(
+            statedb.group(group),
+            raftdb.group(group),
+            Arc::default(),
+        );
         let state = StateStore::open(StateParts {
             splits: splits.unwrap(),
             node: NodeId::new(1),
@@ -56,8 +59,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
             machine: Arc::new(NoopMachine),
             snapshots: Arc::new(snapshots),
             flush: flush.clone(),
-            activity: crate::activity::Activity::default(),
-            applies: crate::apply_queue::ApplyQueue::default(),
+            activity: crate::stores::activity::Activity::default(),
+            applies: crate::stores::apply_queue::ApplyQueue::default(),
             pinned: Arc::default(),
             corruption: CorruptionTracker::default(),
             config: Arc::clone(&config),

@@ -14,7 +14,7 @@ use super::Host;
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::replica::Replica;
-use crate::retention::PurgeMode;
+use crate::stores::retention::PurgeMode;
 
 /// Poll interval while waiting for a log purge or for views to be dropped, which takes milliseconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -19,7 +19,7 @@ use crate::blocking::blocking;
 use crate::consensus::Address;
 use crate::error::{Error, chain};
 use crate::identity::Peer;
-use crate::probation::Probation;
+use crate::recovery::probation::Probation;
 use crate::replica::{Replica, save_probation};
 use crate::snapshot::SnapshotStore;
 use crate::status::{GroupStatus, Role};

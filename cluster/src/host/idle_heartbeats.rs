@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout};
 use super::Inner;
 use crate::codec;
 use crate::consensus::LogId;
-use crate::quiescence::Quiescence;
 use crate::replica::Replica;
+use crate::replication::quiescence::Quiescence;
 use crate::transport::{Priority, Transport};
 
 /// Groups per message, which keeps it on the connection for small messages.

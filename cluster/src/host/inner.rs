@@ -12,18 +12,18 @@ use tokio::time::Instant;
 
 use super::Stores;
 use super::groups::{RebuildCause, Slot};
-use crate::activity::Activity;
-use crate::admission::Admission;
-use crate::apply_queue::ApplyQueue;
 use crate::config::HostConfig;
 use crate::error::Error;
-use crate::flush::StateFlush;
 use crate::identity::Identity;
 use crate::machine::StateMachine;
 use crate::metrics::HostMetrics;
-use crate::pinned_views::PinnedViews;
 use crate::replica::Replica;
-use crate::split_watch::GroupQueue;
+use crate::replication::admission::Admission;
+use crate::stores::activity::Activity;
+use crate::stores::apply_queue::ApplyQueue;
+use crate::stores::flush::StateFlush;
+use crate::stores::pinned_views::PinnedViews;
+use crate::stores::split_watch::GroupQueue;
 use crate::transport::{PeerVerifier, Transport};
 
 /// Maximum concurrent checksum requests per node. Each reads as fast as the disk allows.

@@ -20,15 +20,15 @@ use super::split::{on_state, open_children, stopped};
 use super::{Host, Inner, Wipe, groups};
 use crate::blocking::blocking;
 use crate::codec;
-use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::identity::Peer;
-use crate::log_store::LogStore;
+use crate::recovery::restore::{self, Restart};
+use crate::recovery::salvage;
+use crate::recovery::survey::ReplicaSurvey;
 use crate::replica::Replica;
-use crate::restore::{self, Restart};
-use crate::salvage;
-use crate::split_watch::SplitWatch;
-use crate::survey::ReplicaSurvey;
+use crate::stores::corruption::CorruptionTracker;
+use crate::stores::log_store::LogStore;
+use crate::stores::split_watch::SplitWatch;
 
 /// Where the state of a recovered group comes from.
 #[derive(Debug, Clone)]

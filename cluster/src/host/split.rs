@@ -17,11 +17,11 @@ use openraft::storage::RaftLogStorage as _;
 use super::{Host, Inner, groups};
 use crate::blocking::blocking;
 use crate::codec;
-use crate::corruption::{CorruptionTracker, is_replica_corruption};
 use crate::error::{Error, chain};
-use crate::log_store::LogStore;
 use crate::replica::Replica;
-use crate::split_watch::{GroupQueue, horizon};
+use crate::stores::corruption::{CorruptionTracker, is_replica_corruption};
+use crate::stores::log_store::LogStore;
+use crate::stores::split_watch::{GroupQueue, horizon};
 use crate::throttle::ByteThrottle;
 
 /// The first pause between a child's campaigns. The other members may need a few to apply the cut.

@@ -13,7 +13,7 @@ use covey_state::topology::Placement;
 use super::{Membership, MembershipAction, MembershipError, PeerCalls};
 use crate::error::chain;
 use crate::host::Wipe;
-use crate::probation::Probation;
+use crate::recovery::probation::Probation;
 
 impl<C: PeerCalls> Membership<C> {
     /// Creates the new groups assigned to this node.

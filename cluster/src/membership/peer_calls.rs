@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use super::MembershipError;
 use crate::identity::Peer;
-use crate::probation::Probation;
+use crate::recovery::probation::Probation;
+use crate::recovery::survey::ReplicaSurvey;
 use crate::status::GroupStatus;
 use crate::steps::Step;
-use crate::survey::ReplicaSurvey;
 
 /// The seam between membership and the network: `node.v1` in production, the simulated network in `sim`.
 pub trait PeerCalls: Clone + Send + Sync + 'static {

@@ -8,8 +8,8 @@ use tokio::time::{Instant, timeout_at};
 use super::limiter::RoundRobinLimiter;
 use super::{Membership, MembershipAction, MembershipError, PeerCalls};
 use crate::error::chain;
-use crate::probation::Probation;
 use crate::read::Consistency;
+use crate::recovery::probation::Probation;
 use crate::status::{GroupStatus, Role};
 use crate::steps::{Members, Step, next_steps};
 

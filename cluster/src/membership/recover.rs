@@ -12,8 +12,8 @@ use futures::future::join_all;
 
 use super::{Membership, MembershipError, PeerCalls, Shared};
 use crate::host::RecoverySource;
-use crate::restore::Restart;
-use crate::survey::{GroupSurvey, ReplicaSurvey};
+use crate::recovery::restore::Restart;
+use crate::recovery::survey::{GroupSurvey, ReplicaSurvey};
 
 /// An order to recover a group on this node.
 #[derive(Debug, Clone)]

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::Replica;
 use crate::error::Error;
-use crate::retention::{PurgeMode, PurgeTarget, with_headroom};
 use crate::snapshot::LogState;
+use crate::stores::retention::{PurgeMode, PurgeTarget, with_headroom};
 
 impl Replica {
     pub(crate) fn log(&self) -> GroupLog {

@@ -8,12 +8,12 @@ use covey_storage::GroupLog;
 use crate::blocking::blocking;
 use crate::codec;
 use crate::consensus::LogId;
-use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::host::Inner;
 use crate::snapshot::SnapshotStore;
-use crate::split_watch::SplitWatch;
-use crate::state_store::{StateParts, StateStore};
+use crate::stores::corruption::CorruptionTracker;
+use crate::stores::split_watch::SplitWatch;
+use crate::stores::state_store::{StateParts, StateStore};
 
 /// Rejects a state that ends before the log begins: the entries in between would be missing from it.
 pub(super) fn check_no_gap(

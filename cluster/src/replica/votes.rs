@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Replica, stopped};
+use crate::confirmation::freshness::MetricsWatch;
 use crate::consensus::Raft;
 use crate::error::Error;
-use crate::freshness::MetricsWatch;
-use crate::probation::Probation;
+use crate::recovery::probation::Probation;
 
 impl Replica {
     /// Whether it may vote. For one lease after a restart of its node it may not: the node may have confirmed a leader just

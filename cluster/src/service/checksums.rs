@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use super::deadline_after;
 use crate::blocking::blocking;
-use crate::corruption::is_replica_corruption;
 use crate::error::{Error, chain};
 use crate::host::Inner;
 use crate::machine::LogPosition;
 use crate::read::wait_applied;
+use crate::stores::corruption::is_replica_corruption;
 
 /// Ranges of keys in one request.
 const RANGES_MAX: usize = 64;

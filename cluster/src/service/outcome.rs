@@ -5,11 +5,11 @@ use std::time::Duration;
 use covey_proto::peer::v1 as wire;
 use covey_state::GroupId;
 
-use crate::admission::Busy;
 use crate::codec;
 use crate::forward::Outcome;
 use crate::identity::Peer;
 use crate::machine::{ClockAhead, Committed, LogPosition};
+use crate::replication::admission::Busy;
 
 /// The outcome of a failed call: the node cannot be reached, or the call was meant for another node.
 pub(crate) fn failed<T>(status: &tonic::Status) -> Outcome<T> {

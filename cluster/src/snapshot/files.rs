@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::Recoveries;
 use crate::blocking::{blocking, spawn_detached};
-use crate::corruption::CorruptionTracker;
 use crate::error::Error;
+use crate::stores::corruption::CorruptionTracker;
 use crate::throttle::ByteThrottle;
 
 /// The consensus library's snapshot data: a view of a state, or the files that were written from one. Clones share it.

@@ -75,7 +75,7 @@ mod tests {
     use super::super::{SnapshotStore, encode_manifest};
     use super::*;
     use crate::consensus::{LeaderId, LogId, SnapshotMeta, StoredMembership};
-    use crate::corruption::CorruptionTracker;
+    use crate::stores::corruption::CorruptionTracker;
 
     const GROUP: GroupId = GroupId::new(7);
 

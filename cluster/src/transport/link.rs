@@ -17,10 +17,10 @@ use super::PeerClient;
 use super::lane::Lane;
 use super::outbox::{Call, CallError, Inbox, OutboundMessage};
 use crate::config::HostConfig;
-use crate::fence::Fence;
 use crate::identity::Peer;
 use crate::metrics::HostMetrics;
-use crate::round_scheduler::RoundScheduler;
+use crate::recovery::fence::Fence;
+use crate::replication::round_scheduler::RoundScheduler;
 
 /// Frames buffered between the link and the connection. Kept small, because priorities no longer apply there.
 const FRAME_BUFFER: usize = 2;

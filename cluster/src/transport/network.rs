@@ -21,14 +21,14 @@ use super::outbox::{CallError, OutboundMessage, Priority, ResponseHandle};
 use super::pipeline::Pipeline;
 use super::{Link, Transport};
 use crate::codec;
+use crate::confirmation::freshness::Freshness;
+use crate::confirmation::quorum_acks::QuorumAcks;
 use crate::consensus::{
     Address, AppendReply, AppendRequest, TransferReply, TransferRequest, TypeConfig, Vote, VoteReply,
     VoteRequest,
 };
 use crate::error::{Error, chain};
-use crate::freshness::Freshness;
-use crate::quiescence::Quiescence;
-use crate::quorum_acks::QuorumAcks;
+use crate::replication::quiescence::Quiescence;
 use crate::snapshot::SnapshotData;
 
 pub(super) type CallResult<T> = Result<T, RPCError<TypeConfig>>;

@@ -18,8 +18,8 @@ use tonic::{Request, Status};
 use uuid::Uuid;
 
 use super::certificates::Certificates;
-use crate::fence::Fence;
 use crate::identity::Identity;
+use crate::recovery::fence::Fence;
 
 const CLUSTER: &str = "covey-cluster";
 const FROM: &str = "covey-from";

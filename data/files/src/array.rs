@@ -20,7 +20,7 @@ use covey_values::value::list::Element;
 use covey_values::{DataType, Value};
 use parquet::errors::ParquetError;
 
-use super::encode::EncodeError;
+use crate::writers::encode::EncodeError;
 
 /// The time zone of every timestamp that is written.
 const UTC: &str = "UTC";

@@ -7,11 +7,12 @@ use covey_values::value::Content;
 use covey_values::{DataType, Value};
 use serde_json::{Map, Value as Json};
 
-use super::cell_parser::CellParser;
-use super::conventions::{Ambiguity, Conventions};
-use super::options::FormatOptions;
-use super::selection::ColumnSelection;
-use super::{FileReadError, cell};
+use crate::FileReadError;
+use crate::options::FormatOptions;
+use crate::parsing::cell;
+use crate::parsing::cell_parser::CellParser;
+use crate::parsing::conventions::{Ambiguity, Conventions};
+use crate::readers::selection::ColumnSelection;
 
 /// The maximum size of the text of a malformed row that is kept.
 const RAW_TEXT_BYTES_MAX: usize = 64 << 10;

@@ -14,9 +14,9 @@ use parquet::file::statistics::Statistics;
 use crate::array::reading::{self, Cell};
 use crate::array::type_choice::{check_type, request_type};
 use crate::batch::BadCell;
-use crate::cell_parser::{CellParser, INFINITY_IS_MISSING, Origin};
-use crate::conventions::{Conventions, Notation, Survey, item_notation};
 use crate::options::{FormatOptions, ValueOptions};
+use crate::parsing::cell_parser::{CellParser, INFINITY_IS_MISSING, Origin};
+use crate::parsing::conventions::{Conventions, Notation, Survey, item_notation};
 
 /// The prefix of the metadata keys. Each of the [`ValueOptions`] has one, also as `OPTION.COLUMN`.
 const PREFIX: &str = "covey.";
@@ -242,7 +242,7 @@ fn encode(survey: &Survey) -> String {
 
 fn scalar_type(data_type: DataType) -> DataType {
     if data_type.is_sequence() {
-        crate::sequence::item_type(Some(data_type))
+        crate::parsing::sequence::item_type(Some(data_type))
     } else {
         data_type
     }

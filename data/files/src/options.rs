@@ -7,10 +7,10 @@ use covey_values::Value;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use crate::conventions::is_read_by;
-use crate::selection::ColumnTypes;
-use crate::table_layout::{ExcludedRows, TableField};
-use crate::timestamp;
+use crate::parsing::conventions::is_read_by;
+use crate::parsing::timestamp;
+use crate::readers::selection::ColumnTypes;
+use crate::readers::table_layout::{ExcludedRows, TableField};
 
 /// The maximum length of `timestamp_format`, which the reason of each rejected value quotes.
 const FORMAT_BYTES_MAX: usize = 128;

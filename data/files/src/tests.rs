@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use covey_values::{DataType, Value};
 
-use super::*;
+use crate::*;
 
 /// Reads a file with the declared columns `shop` (string), `visits` (integer) and `at` (timestamp).
 fn read(name: &str, bytes: &[u8]) -> (Batch, Vec<String>) {

@@ -34,13 +34,13 @@ use covey_state::{Command, GroupId, Value};
 use futures::future::join;
 
 use self::comparison::{ServedPart, ShadowComparison};
-use super::ensemble::gather_scores;
-use super::fetch_reports;
-use super::outputs::OutputValues;
-use super::query::{PredictQuery, Prediction};
-use super::queue_slot::QueueSlot;
-use super::replica_table::ServedDeployment;
-use super::route::validate_and_score;
+use crate::fetch_reports;
+use crate::replicas::queue_slot::QueueSlot;
+use crate::replicas::replica_table::ServedDeployment;
+use crate::request::ensemble::gather_scores;
+use crate::request::outputs::OutputValues;
+use crate::request::query::{PredictQuery, Prediction};
+use crate::request::route::validate_and_score;
 
 pub(super) use driver::check_rollout;
 pub use driver::run as run_rollouts;
@@ -243,7 +243,7 @@ pub async fn apply_action(
         covey_registry::readers::check_target(context, caller, record).await?;
     }
     let steering = covey_state::serving::approval::DeploymentChange::Steer(order);
-    crate::approval::refresh_protection(context, caller, name, &steering).await?;
+    crate::deployments::approval::refresh_protection(context, caller, name, &steering).await?;
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
     let evidence = evidence::gather(context, record, &reports).await?;
     let change = RolloutChange::Steer {

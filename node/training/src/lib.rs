@@ -8,36 +8,12 @@
 //! Invariants: each epoch has one coordinator; the state machine rejects an older one, which then stops. The result of a job
 //! depends only on its specification and its dataset.
 
-mod checkpoint;
-mod claim;
-mod columns;
-mod coordinator;
 pub mod custom_jobs;
-mod dataset_rows;
-mod evaluate;
-mod evaluation;
-mod fan_out;
-mod finish;
-mod fitting;
-mod free_text;
-mod grower;
-mod growth;
-mod measurements;
-mod options;
-mod order;
+mod jobs;
 pub mod pipelines;
-mod progress;
-mod reporting;
-mod row_origins;
-mod runner;
-mod scored_rows;
-mod settings;
-mod spill;
-mod stored_dataset;
-mod time_split;
-mod tuning;
-mod worker;
-mod worker_pool;
+mod quality;
+mod training_data;
+mod workers;
 
 use covey_cluster::Consistency;
 use covey_registry::{readers, registry};
@@ -50,16 +26,20 @@ use covey_state::registry::VersionSpec;
 use covey_state::{Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
 
-pub use claim::Claim;
-pub use evaluate::column;
-pub use evaluation::evaluate_dataset;
-pub use fitting::serve as serve_fit;
-pub use free_text::job_warnings as free_text_warnings;
-pub use grower::grow;
-pub use options::{WEIGHT_PARAMETERS, weight_column};
-pub use progress::{collect as progress, local_progress};
-pub use runner::JobRunner;
-pub use worker::train;
+use crate::jobs::{options, settings, tuning};
+use crate::training_data::columns;
+use crate::workers::worker;
+
+pub use jobs::claim::Claim;
+pub use jobs::free_text::job_warnings as free_text_warnings;
+pub use jobs::options::{WEIGHT_PARAMETERS, weight_column};
+pub use jobs::progress::{collect as progress, local_progress};
+pub use jobs::runner::JobRunner;
+pub use quality::evaluate::column;
+pub use quality::evaluation::evaluate_dataset;
+pub use workers::fitting::serve as serve_fit;
+pub use workers::grower::grow;
+pub use workers::worker::train;
 
 /// The parts of a request that submits a job. Their numbers are fixed: a retry that finds the model in place must not use the
 /// model's part number for the job.

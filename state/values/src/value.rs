@@ -1,7 +1,7 @@
 //! Typed feature values. A view's column has one [`DataType`]; a [`Value`] is what a row holds in it.
 //!
 //! What can be done with a type, how its values are stored and how a model reads them is decided here. Each other form of a value
-//! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `data/files/src/cell.rs`, Arrow in `data/files/src/array.rs`.
+//! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `data/files/src/parsing/cell.rs`, Arrow in `data/files/src/array.rs`.
 
 mod coercion;
 mod encoding;

@@ -17,9 +17,9 @@ use covey_values::{DataType, Timestamp, Value};
 
 use super::type_choice::{BOOL8, UUID, file_type, item_field, type_name};
 use super::{is_binary, is_text};
-use crate::cell_parser::ColumnParser;
-use crate::timestamp::{self, MICROS_PER_DAY, Time};
-use crate::{cell, sequence};
+use crate::parsing::cell_parser::ColumnParser;
+use crate::parsing::timestamp::{self, MICROS_PER_DAY, Time};
+use crate::parsing::{cell, sequence};
 
 /// The maximum length of a list. Its items are converted together.
 const ITEMS_MAX: usize = 1 << 18;

@@ -6,7 +6,7 @@ use covey_values::DataType;
 use covey_values::value::list::Element;
 
 use super::{infer_type, is_binary};
-use crate::sequence;
+use crate::parsing::sequence;
 
 /// The extension type of UUIDs.
 pub(super) const UUID: &str = "arrow.uuid";

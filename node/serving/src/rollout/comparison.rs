@@ -23,12 +23,12 @@ use tokio::time::Instant;
 use super::pairs::Pairs;
 use super::split::TrafficSplit;
 use super::{RolloutRequest, Side};
-use crate::adapt::adapt_query;
-use crate::preparation::prepare;
-use crate::query::{PredictQuery, Prediction};
-use crate::queue_slot::QueueSlot;
-use crate::replica_table::ServedDeployment;
-use crate::scoring::{ScoreInput, ScoreResponse};
+use crate::replicas::queue_slot::QueueSlot;
+use crate::replicas::replica_table::ServedDeployment;
+use crate::request::adapt::adapt_query;
+use crate::request::preparation::prepare;
+use crate::request::query::{PredictQuery, Prediction};
+use crate::request::scoring::{ScoreInput, ScoreResponse};
 
 /// The upper bound on the second version's timeout.
 const SHADOW_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,7 +86,7 @@ impl ServedPart {
         };
         let part = Self {
             side,
-            query: crate::recommend::as_served(query, result.as_ref().ok()),
+            query: crate::request::recommend::as_served(query, result.as_ref().ok()),
             features: result.as_ref().ok().and_then(|result| result.features.clone()),
             outcome,
             timeout,
@@ -206,7 +206,7 @@ async fn score_shadow(
 ) -> Result<ScoreResponse, Failure> {
     if query.ranking().is_some() {
         // The first version has failed or returned no items.
-        return crate::recommend::shadow(context, caller, query, slot).await;
+        return crate::request::recommend::shadow(context, caller, query, slot).await;
     }
     let loaded = Arc::clone(&slot.loaded);
     let signature = &loaded.version.spec.signature;

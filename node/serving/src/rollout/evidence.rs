@@ -144,7 +144,7 @@ mod tests {
     use covey_state::NodeId;
 
     use super::*;
-    use crate::replica_table::tests::live;
+    use crate::replicas::replica_table::tests::live;
 
     fn record(placement: &[u64]) -> DeploymentRecord {
         DeploymentRecord {

@@ -13,7 +13,7 @@ use covey_state::serving::rollout::PPM_SCALE;
 use covey_state::time_span::DAY;
 use covey_state::{ClusterFeature, ClusterVersion};
 
-use crate::pinned::resolve;
+use crate::request::pinned::resolve;
 
 /// Why no quality limit can be evaluated without a prediction log.
 pub(super) const NOT_LOGGED: &str = "labels are joined to logged predictions only; set `log_predictions`";
@@ -155,7 +155,7 @@ mod tests {
     use covey_state::serving::rollout::Rollout;
 
     use super::*;
-    use crate::replica_table::tests::live;
+    use crate::replicas::replica_table::tests::live;
 
     fn warnings(auc_loss: f64, output: Output, version: ClusterVersion) -> Vec<String> {
         let shadow = v1::Rollout {

@@ -22,7 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
-use crate::replica_table::ReplicaTable;
+use crate::replicas::replica_table::ReplicaTable;
 
 /// How often the buffer is flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);

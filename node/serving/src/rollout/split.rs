@@ -20,10 +20,10 @@ use tokio::time::Instant;
 use super::Side;
 use super::comparison::{ComparisonCounts, ShadowComparison};
 use super::pairs::{PairBuffer, Pairs, RolloutKey};
-use crate::ensemble::{OutputSchema, deployment_of, member_entry};
-use crate::loaded::LoadedVersion;
-use crate::query::PredictQuery;
-use crate::replica_table::{ReplicaTable, ServedDeployment};
+use crate::replicas::loaded::LoadedVersion;
+use crate::replicas::replica_table::{ReplicaTable, ServedDeployment};
+use crate::request::ensemble::{OutputSchema, deployment_of, member_entry};
+use crate::request::query::PredictQuery;
 
 /// The minimum interval between comparisons: a few hundred per second are as informative as comparing every request.
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(2);

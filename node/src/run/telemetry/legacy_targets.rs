@@ -1,4 +1,4 @@
-//! Translates log filters written for earlier releases, whose modules were in other crates.
+//! Translates log filters written for earlier releases, whose modules were in other crates or directories.
 
 /// The former and the current target of each server module that logs.
 const TARGETS: &[(&str, &str)] = &[
@@ -44,24 +44,52 @@ const TARGETS: &[(&str, &str)] = &[
     ("covey_features::sources", "covey_ingest::sources"),
 ];
 
+/// The crate, the parent module and the names of the modules that log, and were at the top of their crate.
+const GROUPED: &[(&str, &str, &[&str])] = &[
+    (
+        "covey_serving",
+        "replicas",
+        &["call", "follower", "reconciler", "replica", "warm_up"],
+    ),
+    ("covey_serving", "scheduling", &["driver"]),
+    ("covey_cluster", "stores", &["log_check"]),
+    ("covey_training", "jobs", &["claim", "coordinator", "runner"]),
+    ("covey_training", "workers", &["fan_out", "worker", "worker_pool"]),
+];
+
 /// Returns `filter` with an equivalent directive added for each one that names a former target.
 pub(super) fn translate(filter: &str) -> String {
-    let mut translated = filter.to_owned();
-    for directive in filter
-        .split(',')
-        .filter(|directive| directive.starts_with("covey::") || directive.starts_with("covey_features"))
-    {
-        let (target, rest) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
-        for (former, current) in TARGETS {
-            let suffix = target
-                .strip_prefix(former)
-                .or(former.starts_with(target).then_some(""));
-            if let Some(suffix) = suffix {
-                translated += &format!(",{current}{suffix}{rest}");
-            }
+    let mut directives: Vec<String> = filter.split(',').map(str::to_owned).collect();
+    let in_crates: Vec<String> = directives.iter().flat_map(|it| in_current_crates(it)).collect();
+    directives.extend(in_crates);
+    let in_parents: Vec<String> = directives.iter().filter_map(|it| in_current_parent(it)).collect();
+    directives.extend(in_parents);
+    directives.join(",")
+}
+
+fn in_current_crates(directive: &str) -> Vec<String> {
+    if !directive.starts_with("covey::") && !directive.starts_with("covey_features") {
+        return Vec::new();
+    }
+    let (target, rest) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+    let mut translated = Vec::new();
+    for (former, current) in TARGETS {
+        if let Some(suffix) = target.strip_prefix(former) {
+            translated.push(format!("{current}{suffix}{rest}"));
+        } else if former.starts_with(target) {
+            translated.push(format!("{current}{rest}"));
         }
     }
     translated
+}
+
+fn in_current_parent(directive: &str) -> Option<String> {
+    let (crate_name, rest) = directive.split_once("::")?;
+    let module = rest.split([':', '=', '[']).next()?;
+    let (_, parent, _) = GROUPED
+        .iter()
+        .find(|(name, _, modules)| *name == crate_name && modules.contains(&module))?;
+    Some(format!("{crate_name}::{parent}::{rest}"))
 }
 
 #[cfg(test)]
@@ -73,6 +101,14 @@ mod tests {
         for (filter, added) in [
             ("info,covey=debug,covey_cluster=warn", ""),
             ("warn,covey::serving=debug", ",covey_serving=debug"),
+            (
+                "covey_serving::reconciler=debug",
+                ",covey_serving::replicas::reconciler=debug",
+            ),
+            (
+                "covey::serving::reconciler=off",
+                ",covey_serving::reconciler=off,covey_serving::replicas::reconciler=off",
+            ),
             ("covey::drift::scorer=off", ",covey_drift::scorer=off"),
             (
                 "covey_features::sources::topic=debug",

@@ -13,8 +13,9 @@ use covey_state::jobs::pipeline::Pipeline;
 use covey_state::time_span::format_time_span;
 
 use super::run::build_job_spec;
-use crate::options::Options;
-use crate::{columns, settings};
+use crate::jobs::options::Options;
+use crate::jobs::settings;
+use crate::training_data::columns;
 
 /// The longest dataset name that is still a valid name with the suffix `-holdout`.
 const DATASET_NAME_BYTES_MAX: usize = 55;

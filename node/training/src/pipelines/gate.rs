@@ -7,7 +7,7 @@ use covey_registry::comparison::record;
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::serving::comparison::{Comparison, Outcome};
 
-use crate::scored_rows::ScoredRows;
+use crate::quality::scored_rows::ScoredRows;
 
 /// The gate's decision.
 #[derive(Debug, Clone, PartialEq)]
@@ -106,7 +106,7 @@ pub(super) mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::row_origins::RowOrigins;
+    use crate::training_data::row_origins::RowOrigins;
 
     /// A pipeline with this gate.
     pub(in crate::pipelines) fn pipeline(gate_metric: &str, gate_margin: f64) -> Pipeline {

@@ -13,7 +13,7 @@ use covey_state::jobs::pipeline::Pipeline;
 use covey_state::registry::ModelVersion;
 use covey_state::{Rejection, Timestamp};
 
-use crate::evaluate::span;
+use crate::quality::evaluate::span;
 
 /// The rows of `holdout` outside the time range of the champion's training data. `None` if that range is unknown, because the
 /// version was imported without it or its training set was deleted.

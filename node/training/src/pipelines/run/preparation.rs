@@ -17,7 +17,7 @@ use covey_state::registry::ModelVersion;
 use super::{RunExecutor, Step, build_job_spec, failed_step};
 use crate::custom_jobs;
 use crate::pipelines::{champions, deployment, ranges, retest};
-use crate::row_origins::keep_join_keys;
+use crate::training_data::row_origins::keep_join_keys;
 
 impl RunExecutor {
     /// Builds the training set of the candidate, and submits the training job.

@@ -10,10 +10,10 @@ use covey_state::registry::ModelVersion;
 use covey_state::serving::comparison::Outcome;
 
 use super::{RunExecutor, Step, failed_step};
-use crate::evaluate::score_rows;
 use crate::pipelines::champions::{self, Champions};
 use crate::pipelines::gate::{self, Decision};
 use crate::pipelines::{deployment, leakage, ranges};
+use crate::quality::evaluate::score_rows;
 
 /// A candidate at its gate.
 struct Trial<'a> {
