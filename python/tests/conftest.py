@@ -10,6 +10,15 @@ from support.manual import Shell
 
 import covey
 
+# These modules have plain assertions, whose failures show their values only if pytest rewrites them.
+pytest.register_assert_rewrite(
+    "support.callers",
+    "support.guide_pages",
+    "support.inference_calls",
+    "support.part_files",
+    "support.scenarios",
+)
+
 
 @pytest.fixture(scope="session", autouse=True)
 def _isolated_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:

@@ -2,54 +2,19 @@
 
 from __future__ import annotations
 
-import http.client
-import json
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support.launcher import cli, enable_auth, wait_until
-from test_deployment_service import deploy, register
+from support.launcher import cli, wait_until
+from support.scenarios.approvals import Team, start_team
+from support.scenarios.deployments import deploy, register
 
 import covey
 
 LIVE_YAML = "kind: Deployment\nname: filed\nmodel: filed\nversion: 2\n"
-
-
-@dataclass(frozen=True)
-class Team:
-    """A node with authentication, its admin `boss`, and the engineers `eve` and `bob`."""
-
-    local: covey.Client
-    tokens: dict[str, str]
-    boss: covey.Client
-    eve: covey.Client
-    bob: covey.Client
-
-    def cli(self, user: str, command: str) -> Any:
-        return cli(self.local, *command.split(), "--token", self.tokens[user])
-
-    def post(self, user: str, path: str, body: object, method: str = "POST") -> tuple[int, str]:
-        assert self.local.node
-        connection = http.client.HTTPConnection(self.local.node.endpoint)
-        headers = {"content-type": "application/json", "authorization": f"Bearer {self.tokens[user]}"}
-        connection.request(method, path, json.dumps(body), headers)
-        response = connection.getresponse()
-        result = response.status, response.read().decode()
-        connection.close()
-        return result
-
-
-def start_team(directory: Path) -> Iterator[Team]:
-    with covey.start(directory / "node", timeout=60) as local:
-        assert local.node
-        roles = {"boss": "admin", "eve": "engineer", "bob": "engineer"}
-        tokens = enable_auth(local, **roles)
-        boss, eve, bob = (covey.connect(local.node.endpoint, token=tokens[it], timeout=60) for it in roles)
-        with boss, eve, bob:
-            yield Team(local, tokens, boss, eve, bob)
 
 
 @pytest.fixture(scope="module")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,9 +11,9 @@ from typing import Any
 import pytest
 from support.launcher import start_in, wait_until
 from support.manual import Shell
-from test_approvals import Team, start_team
-from test_changes import CARDS, deploy_first_version, train
-from test_deployment_service import register
+from support.scenarios.approvals import Team, add_token, call, start_team
+from support.scenarios.deployments import register
+from support.scenarios.risk_model import CARDS, deploy_first_version, train
 
 import covey
 
@@ -33,19 +31,6 @@ def records(team: Team, filters: str = "", user: str = "boss") -> list[dict[str,
 
 def summary(team: Team, filters: str) -> set[tuple[str, str, str]]:
     return {(each["operation"], each["object"], each["outcome"]) for each in records(team, filters)}
-
-
-def call(team: Team, user: str, method: str, request: object) -> tuple[int, str]:
-    return team.post(user, f"/covey.v1.{method}", request)
-
-
-def add_token(team: Team, name: str, role: str, project: str = "") -> None:
-    secret = hashlib.sha256(name.encode()).digest()
-    token = {"name": name, "role": role, "project": project}
-    token["secretSha256"] = hashlib.sha256(secret).hexdigest()
-    token["expiresAtMicros"] = str(int((time.time() + 3600) * 1e6))
-    assert call(team, "boss", "Access/CreateToken", token)[0] == 200
-    team.tokens[name] = f"covey_{secret.hex()}"
 
 
 def test_changes_have_their_operation_object_and_user(team: Team) -> None:

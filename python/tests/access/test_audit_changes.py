@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from support.launcher import cli, enable_auth, run
-from test_changes import deploy_first_version
+from support.scenarios.risk_model import deploy_first_version
 
 import covey
 

@@ -8,9 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from test_approvals import Team, start_team
-from test_audit import add_token, call
-from test_changes import deploy_first_version
+from support.scenarios.approvals import Team, add_token, call, start_team
+from support.scenarios.risk_model import deploy_first_version
 
 import covey
 

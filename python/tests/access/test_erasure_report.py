@@ -15,8 +15,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from sklearn.linear_model import LinearRegression
+from support.callers import Caller
 from support.launcher import cli, enable_auth, wait_until
-from test_project_scope import Caller
 
 import covey
 from covey import Column, Selection

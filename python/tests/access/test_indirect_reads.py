@@ -11,8 +11,8 @@ from typing import Any
 import pandas as pd
 import pytest
 from google.protobuf.json_format import ParseDict
+from support.callers import Caller
 from support.launcher import cli, wait_until
-from test_project_scope import Caller
 
 import covey
 from covey import Column, FeatureService, Selection

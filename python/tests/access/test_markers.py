@@ -15,6 +15,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from support.callers import token_fields
 from support.launcher import enable_auth, run, running, wait_until
 from support.markers import calls, erasure, routes
 from support.markers.calls.cluster import GROUPS, peer_calls
@@ -24,8 +25,7 @@ from support.markers.project import PARTNER, Project, plant, profile_lines
 from support.markers.request import Request
 from support.markers.sweep import Address, Attempt, Sweep, describe
 from support.markers.wire import Session, Wire, credentials
-from test_dead_letters import write
-from test_project_scope import token_fields
+from support.scenarios.file_sources import write
 
 import covey
 from covey import node

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.callers import Caller
+from support.callers import attempt as run_command
 from support.launcher import cli, connect_in, endpoint_in, wait_until
 from support.manual import Shell
-from test_project_scope import Caller
-from test_share_revocation import attempt as run_command
-from test_splits import populate
+from support.scenarios.splits import populate
 
 import covey
 from covey import Column, Deployment, FeatureService, Member, Selection

@@ -10,7 +10,7 @@ from support.noninterference.actor import Step
 from support.noninterference.roles import MEMBERS, Member
 from support.noninterference.runner import Result, compare, run_in_both
 from support.noninterference.workload import SCENARIOS, features, indirect_reads, models
-from test_releases import RELEASES, unpack_binary
+from support.releases import RELEASES, unpack_binary
 
 # Reflection also lists the services of the peer port. The marker test shows that clients cannot call them.
 PEER_PACKAGES = ("covey.node.", "covey.peer.")

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 from support import launcher
+from support.callers import Caller, alerts
 from support.launcher import cli, create_certificates, running, tls_options, wait_until
 from support.manual import commands
-from test_changes import LIVE, deploy_first_version, scores
-from test_project_scope import Caller
+from support.scenarios.risk_model import LIVE, deploy_first_version, scores
 
 import covey
 
@@ -71,11 +71,6 @@ def owners(caller: Caller) -> dict[str, tuple[str, str]]:
 
 def all_three(owner: str, state: str = "active") -> dict[str, tuple[str, str]]:
     return dict.fromkeys(("pipeline", "source", "deployment"), (owner, state))
-
-
-def alerts(caller: Caller) -> set[str]:
-    rules = caller.call("Alerting/ListAlertRules").get("rules", [])
-    return {alert["subject"] for rule in rules for alert in rule.get("raised", [])}
 
 
 def findings(caller: Caller, severity: str) -> dict[str, str]:

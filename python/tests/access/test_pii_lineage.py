@@ -14,9 +14,9 @@ import pytest
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LinearRegression
 from sklearn.pipeline import make_pipeline
+from support.callers import Caller
 from support.card_payments import read
 from support.launcher import cli, enable_auth, run, wait_until
-from test_project_scope import Caller
 
 import covey
 from covey import Column, FeatureService, Selection

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
+from support.callers import Caller
 from support.launcher import enable_auth, run
-from test_project_scope import Caller
 
 import covey
 

@@ -12,13 +12,13 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from pyarrow import flight
+from support.callers import MLFLOW, Caller, grant, ok
 from support.launcher import wait_until
-from test_project_scope import MARKER, Caller, Teams, grant
-from test_project_scope import teams as teams
+from support.scenarios.two_teams import MARKER, Teams
+from support.scenarios.two_teams import teams as teams
 
 import covey
 
-MLFLOW = "api/2.0/mlflow"
 ARTIFACTS = "api/2.0/mlflow-artifacts/artifacts"
 Login = Callable[[Caller], Any]
 
@@ -35,12 +35,6 @@ def login(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> Login:
         return importlib.import_module("mlflow").MlflowClient(uri, uri)
 
     return client
-
-
-def ok(caller: Caller, path: str, body: object = None) -> Any:
-    status, text = caller.send(path, body)
-    assert status == 200, f"{path}: {text}"
-    return json.loads(text or "null")
 
 
 def create_run(caller: Caller, experiment: str = "0") -> str:

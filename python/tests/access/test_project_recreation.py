@@ -10,8 +10,8 @@ from pathlib import Path
 import pandas as pd
 import pytest
 from sklearn.linear_model import LinearRegression
+from support.callers import Caller
 from support.launcher import cli, enable_auth, run, wait_until
-from test_project_scope import Caller
 
 import covey
 

@@ -2,31 +2,24 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-import os
-import time
-import urllib.error
-import urllib.request
 import uuid
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import grpc
 import pytest
-from support.launcher import enable_auth, run, wait_until
-from test_changes import CAPS, deploy_first_version
+from support.callers import Caller, grant, token_fields
+from support.launcher import wait_until
+from support.scenarios.risk_model import CAPS, deploy_first_version
+from support.scenarios.two_teams import MARKER, RULE, Teams
+from support.scenarios.two_teams import teams as teams
 
 import covey
 from covey.transport import api
 from covey.wire import common_pb2 as common
 from covey.wire import features_pb2 as features
 
-# The other project. Its name must not reach a member of `risk`.
-MARKER = "marker"
-RULE = {"name": "slow", "watch": "latency", "limit": 1, "repeatMicros": 3_600_000_000}
 # Each list, and whether the other project has something in it.
 LISTS = {
     "Features/GetCatalog": True,
@@ -50,88 +43,6 @@ LISTS = {
     "Cluster/ListNamespaces": False,
     "Admin/GetNode": True,
 }
-
-
-@dataclass(frozen=True)
-class Caller:
-    """Calls the API over HTTP with a token, and optionally selects a project."""
-
-    endpoint: str
-    token: str
-    project: str = ""
-    request_id: str = ""
-
-    def send(self, path: str, body: object = None) -> tuple[int, str]:
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
-        headers |= {"covey-project": self.project} if self.project else {}
-        headers |= {"covey-request-id": self.request_id} if self.request_id else {}
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(f"http://{self.endpoint}/{path}", data, headers)
-        try:
-            with urllib.request.urlopen(request, timeout=60) as response:  # noqa: S310 (the node is ours)
-                return response.status, response.read().decode()
-        except urllib.error.HTTPError as error:
-            with error:
-                return error.code, error.read().decode()
-
-    def call(self, method: str, **fields: object) -> Any:
-        status, text = self.send(f"covey.v1.{method}", fields)
-        assert status == 200, f"{method}: {text}"
-        return json.loads(text)
-
-    def fails(self, expected: int, method: str, **fields: object) -> str:
-        status, text = self.send(f"covey.v1.{method}", fields)
-        assert status == expected, f"{method}: {text}"
-        return str(json.loads(text)["message"])
-
-    def create_token(self, name: str, role: str, project: str = "") -> Caller:
-        secret = os.urandom(32)
-        self.call("Access/CreateToken", **token_fields(name, role, project, secret))
-        return Caller(self.endpoint, f"covey_{secret.hex()}")
-
-    def connect(self) -> covey.Client:
-        return covey.connect(self.endpoint, token=self.token, timeout=60)
-
-    def run(self, *words: str) -> str:
-        return run(*words, "--token", self.token, on=self.endpoint).stdout
-
-
-def token_fields(name: str, role: str, project: str, secret: bytes = b"unused") -> dict[str, object]:
-    digest, expiry = hashlib.sha256(secret).hexdigest(), int((time.time() + 3_600) * 1e6)
-    return {"name": name, "role": role, "project": project, "secretSha256": digest, "expiresAtMicros": expiry}
-
-
-@dataclass(frozen=True)
-class Teams:
-    root: Caller
-    risk: Caller
-    other: Caller
-    lake: Path
-
-
-@pytest.fixture(scope="module")
-def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
-    """Both projects have gone from definitions to a monitored deployment named `risk`."""
-    directory = tmp_path_factory.mktemp("teams")
-    lake = directory / "lake"
-    for name in ("risk", "risky", MARKER):
-        (lake / name).mkdir(parents=True)
-    options = [word for name in ("risk", "risky", MARKER) for word in ("--allow-source", str(lake / name))]
-    with covey.start(directory / "node", timeout=60, options=options) as client:
-        assert client.node
-        root = Caller(client.node.endpoint, enable_auth(client)["root"])
-        members = []
-        for number, name in enumerate(("risk", MARKER)):
-            root.call("Projects/ApplyProject", project={"name": name, "locations": [str(lake / name)]})
-            member = root.create_token(f"team-{number}", "engineer", name)
-            with member.connect() as team:
-                deploy_first_version(team)
-                team.apply(covey.Monitor(name="drift", deployment="risk", window="1d"))
-                team.predict("risk", {"id": [1], "amount": [5.0]})
-            member.call("Alerting/ApplyAlertRule", rule=RULE)
-            member.call("Tracking/CreateRun")
-            members.append(member)
-        yield Teams(root, members[0], members[1], lake)
 
 
 @pytest.mark.parametrize("method", LISTS)
@@ -282,10 +193,6 @@ def test_a_source_stops_when_its_symlink_leads_out_of_the_project(teams: Teams, 
     wait_until(lambda: "outside the `locations`" in json.dumps(teams.risk.call("Sources/ListSources")))
     teams.root.call("Sources/RemoveSource", name="risk.linked")
     link.unlink()
-
-
-def grant(action: str, kind: str, name: str) -> dict[str, list[str]]:
-    return {"actions": [action], "kinds": [kind], "names": [name]}
 
 
 def test_permission_to_predict_includes_the_schema_and_nothing_else(teams: Teams) -> None:

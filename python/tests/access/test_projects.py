@@ -15,9 +15,9 @@ from typing import Any
 import pandas as pd
 import pytest
 from support.browser import Browser, needs_chromium
+from support.callers import Caller
 from support.launcher import Node, enable_auth, run, running, wait_until
 from support.manual import ROOT, block
-from test_project_scope import Caller
 
 import covey
 from covey.offline import datasets

@@ -15,8 +15,8 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from support.launcher import output, run, running
+from support.scenarios.single_sign_on import call, make_due, secure
 from support.scripted_provider import Claims, Provider
-from test_single_sign_on import call, make_due, secure
 
 from covey.node import find_binary
 

@@ -10,7 +10,7 @@ import grpc
 import pyarrow as pa
 import pytest
 from support.launcher import cli, enable_auth, wait_until
-from test_recommendations import (
+from support.scenarios.recommendations import (
     BUDGET,
     REPUTATION,
     RETRIEVAL,

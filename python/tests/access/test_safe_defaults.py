@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 import pyarrow as pa
 import pytest
+from support.lake_tables import VIEW
 from support.launcher import start_in
 from support.manual import Shell
-from test_sources import VIEW
 
 from covey import errors
 from covey.frame import Frame

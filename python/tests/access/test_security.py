@@ -5,23 +5,14 @@ from __future__ import annotations
 import json
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support.launcher import create_certificates, enable_auth, output, run, running, tls_options
+from support.launcher import enable_auth, output, run, running, tls_options
+from support.scenarios.tls import tls_node as tls_node
 
 import covey
-
-
-@pytest.fixture(scope="module")
-def tls_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str]]:
-    """The certificate directory and the endpoint of a TLS-only node."""
-    directory = tmp_path_factory.mktemp("guarded")
-    certificates = create_certificates(directory, "alice")
-    with running(directory / "node", *tls_options(certificates)) as node:
-        yield certificates, node.endpoint
 
 
 def test_a_tls_connection_requires_the_cluster_ca(tls_node: tuple[Path, str]) -> None:

@@ -9,11 +9,9 @@ from dataclasses import dataclass
 import pandas as pd
 import pytest
 from sklearn.linear_model import LinearRegression
-from support import launcher
+from support.callers import Caller, alerts, attempt
 from support.launcher import enable_auth, wait_until
 from support.manual import commands
-from test_owners import alerts
-from test_project_scope import Caller
 
 import covey
 from covey import Column, Selection
@@ -95,11 +93,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
 def teams(cluster: Teams) -> Teams:
     cluster.risk.apply(SHARE)
     return cluster
-
-
-def attempt(caller: Caller, *words: str) -> tuple[int, str]:
-    result = launcher.run(*words, "--token", caller.token, on=caller.endpoint, code=None)
-    return result.returncode, result.stdout + result.stderr
 
 
 def build(ads: covey.Client) -> object:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import http.client
 import json
 import re
 import subprocess
@@ -20,7 +19,8 @@ import pytest
 from support import identity_provider
 from support.browser import Browser, needs_chromium, poll
 from support.identity_provider import Issuer, needs_node
-from support.launcher import create_certificates, enable_auth, output, run, running
+from support.launcher import create_certificates, output, run, running
+from support.scenarios.single_sign_on import call, make_due, secure
 
 import covey
 from covey.node import find_binary
@@ -40,25 +40,6 @@ class Scenario:
     partner: Issuer
     ca: Path
     options: list[str]
-
-
-def call(endpoint: str, method: str, token: str = "", **request: object) -> tuple[int, dict[str, Any]]:
-    """Calls the API over HTTP/1."""
-    connection = http.client.HTTPConnection(endpoint)
-    headers = {"content-type": "application/json", **({"authorization": f"Bearer {token}"} if token else {})}
-    connection.request("POST", f"/covey.v1.{method}", json.dumps(request), headers)
-    response = connection.getresponse()
-    reply = dict(json.load(response))
-    connection.close()
-    return response.status, reply
-
-
-def secure(endpoint: str) -> None:
-    for name, group in (("risk", "risk"), ("guests", "partner:guests")):
-        binding = {"name": name, "role": "viewer", "subjects": [f"group:{group}"]}
-        status, reply = call(endpoint, "Access/ApplyRoleBinding", binding=binding)
-        assert status == 200, reply
-    enable_auth(endpoint)
 
 
 @pytest.fixture(scope="module")
@@ -111,13 +92,6 @@ def log_in(cluster: Scenario, issuer: Issuer, *options: str, decision: str = "co
 
 def saved_session(contexts: Path) -> dict[str, Any]:
     return dict(json.loads(contexts.read_text())["contexts"]["default"]["session"])
-
-
-def make_due(contexts: Path) -> None:
-    """Makes the saved session need a refresh."""
-    saved = json.loads(contexts.read_text())
-    saved["contexts"]["default"]["session"] |= {"renew_at": 0, "expires_at": 0}
-    contexts.write_text(json.dumps(saved))
 
 
 def test_two_discovered_issuers_have_their_own_claims_and_names(cluster: Scenario) -> None:

@@ -12,10 +12,10 @@ import pandas as pd
 import pytest
 from support.launcher import cli, connect_in, run, start_in, wait_until
 from support.manual import Shell
-from test_dead_letters import CARD, DAY, amounts, payment, source, view, wait_for_status, write
-from test_decisions import deploy
-from test_prediction_log import logged, logging_deployment, predict
-from test_releases import RELEASES, unpack_binary
+from support.releases import RELEASES, unpack_binary
+from support.scenarios.decisions import deploy
+from support.scenarios.file_sources import CARD, DAY, amounts, payment, source, view, wait_for_status, write
+from support.scenarios.prediction_log import logged, logging_deployment, predict
 
 import covey
 from covey import Column

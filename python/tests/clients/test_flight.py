@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 import pytest
 from pyarrow import flight
 from support.card_payments import declare, deploy, fetch, hour, multiset, payments, read
+from support.flight_calls import exchanged
 from support.launcher import enable_auth
 
 import covey
@@ -28,10 +29,6 @@ def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
 
 def micros(number: int) -> int:
     return int(hour(number).timestamp()) * 1_000_000
-
-
-def exchanged(exchange: Exchange, rows: pa.Table) -> pa.Table:
-    return pa.Table.from_batches(exchange.run(rows.to_batches(70)))
 
 
 def test_the_endpoints_of_a_view_divide_one_snapshot(bank: covey.Client) -> None:

@@ -11,9 +11,9 @@ import mlflow
 import pandas as pd
 import pytest
 from sklearn.linear_model import LinearRegression
+from support.callers import MLFLOW, ok
 from support.mlflow_source import Source, predictions, using
-from test_project_protocols import MLFLOW, ok
-from test_project_scope import teams as teams
+from support.scenarios.two_teams import teams as teams
 
 import covey
 from covey import from_mlflow

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from test_releases import RECORDED, WITHOUT_PACKAGE
+from support.releases import RECORDED, WITHOUT_PACKAGE
 
 import covey
 from covey.features import store

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pytest
 from support.card_payments import SCHEMA, declare, fetch, hour, multiset, payments, read
 from support.launcher import free_address
-from test_security import tls_node  # noqa: F401 (a fixture)
+from support.scenarios.tls import tls_node  # noqa: F401 (a fixture)
 
 import covey
 from covey.spark import buckets, reading

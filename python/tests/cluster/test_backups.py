@@ -5,17 +5,14 @@ from __future__ import annotations
 import re
 import urllib.request
 
-import lightgbm
-import numpy as np
 import pytest
+from support.lake_tables import bucket as bucket
+from support.lake_tables import lake
 from support.launcher import start_in
 from support.manual import Shell
-from test_sources import VIEW, lake
-from test_sources import bucket as bucket
+from support.scenarios.backups import KEY, LOCATION, list_backups, populate, prediction, wait_for_next_second
 
 pytestmark = pytest.mark.usefixtures("bucket")
-LOCATION = "s3://lake/backups/cards"
-KEY = "--backup-key-file backup.key"
 
 
 def object_keys(shell: Shell) -> list[str]:
@@ -23,35 +20,6 @@ def object_keys(shell: Shell) -> list[str]:
     url = f"{shell.environment['AWS_ENDPOINT_URL']}/lake?list-type=2"
     with urllib.request.urlopen(url, timeout=30) as response:  # noqa: S310
         return re.findall(r"<Key>(.*?)</Key>", response.read().decode())
-
-
-def list_backups(shell: Shell, location: str = LOCATION) -> list[str]:
-    return [each["backup"] for each in shell.json(f"covey backup list {location}")]
-
-
-def wait_for_next_second(shell: Shell, backup: str) -> None:
-    """Waits for the next second, in which a backup gets another name."""
-    shell.wait_for(f"[[ $(date -u +%Y-%m-%dT%H-%M-%SZ) > {backup} ]] && echo later; true", "later")
-
-
-def populate(shell: Shell) -> None:
-    """Stores two payments and a model large enough for a multipart transfer."""
-    shell.write("all.yaml", VIEW)
-    shell.write(
-        "rows.csv", "card_id,event_time,amount\nc1,2026-01-01T00:00:00Z,5\nc2,2026-01-01T00:00:00Z,7\n"
-    )
-    rows = np.random.default_rng(1).random((3000, 3))
-    examples = lightgbm.Dataset(rows[:, :2], rows[:, 2], feature_name=["a", "b"])
-    settings = {"num_leaves": 255, "min_data_in_leaf": 1, "verbose": -1, "num_threads": 1}
-    lightgbm.train(settings, examples, 450).save_model(shell.directory / "model.txt")
-    assert (shell.directory / "model.txt").stat().st_size > 8 << 20
-    shell.run("covey apply -f all.yaml && covey feature push payments --file rows.csv")
-    shell.run("covey model import large --file model.txt --alias champion")
-    shell.run("covey deploy large --model large --alias champion")
-
-
-def prediction(shell: Shell) -> float:
-    return float(shell.json("covey predict large --raw --row a=0.3 b=0.6")[0]["prediction"])
 
 
 def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:

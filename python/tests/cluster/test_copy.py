@@ -6,7 +6,7 @@ from typing import Any
 
 from support.launcher import start_in
 from support.manual import Shell
-from test_manual import write_flights
+from support.scenarios.flight_tutorial import write_flights
 
 PREPARE = [
     "feature push origin_departures --file rows.csv",

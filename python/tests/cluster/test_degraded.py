@@ -18,7 +18,7 @@ import pytest
 from pyarrow import flight
 from support.launcher import Cluster, Node, enable_auth, eventually, run
 from support.lifecycle.checks import Invariant, require
-from test_changes import CAPS, LIVE, SERVICE, deploy_first_version
+from support.scenarios.risk_model import CAPS, LIVE, SERVICE, deploy_first_version
 
 import covey
 

@@ -12,8 +12,8 @@ from sklearn.linear_model import LinearRegression
 from support.browser import call_api
 from support.launcher import endpoint_in, start_cluster_in, start_in
 from support.manual import Shell
-from test_alerts import Hook
-from test_alerts import hook as hook
+from support.webhooks import Hook
+from support.webhooks import hook as hook
 
 import covey
 

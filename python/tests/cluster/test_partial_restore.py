@@ -17,6 +17,7 @@ import pytest
 from sklearn.linear_model import LinearRegression
 from support.launcher import connect_in, start_in
 from support.manual import Shell
+from support.scenarios.backups import back_up
 
 import covey
 
@@ -55,12 +56,6 @@ def read(client: covey.Client, view: str, card: int, *days: float) -> list[tuple
 
 def now() -> str:
     return datetime.now(timezone.utc).isoformat()
-
-
-def back_up(shell: Shell) -> Any:
-    """Creates a backup. Each second can have only one."""
-    shell.wait_for("covey backup create backups --output json > backup.json && echo done || true", "done")
-    return json.loads((shell.directory / "backup.json").read_text())
 
 
 def is_stored(text: str, directory: Path) -> bool:

@@ -10,7 +10,7 @@ import pytest
 from sklearn.linear_model import LinearRegression
 from support.launcher import connect_in, endpoint_in, shell_options, start_in, wait_until
 from support.manual import Shell
-from test_partial_restore import back_up
+from support.scenarios.backups import back_up
 
 import covey
 

@@ -3,24 +3,12 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
+from support.lake_tables import VIEW
 from support.launcher import start_in
 from support.manual import Shell
-from test_backups import KEY, list_backups
-from test_sources import VIEW
-
-STATUS = "covey backup schedule list"
-# Each test requests its backups, so the cron expression must not add any.
-RARELY = "--cron '0 0 29 2 *'"
-
-
-def finished(shell: Shell, state: str = "ok") -> Any:
-    """Waits for the state of the only schedule, and returns its status."""
-    shell.wait_for(f"{STATUS} --output json || true", f'"state": "{state}"')
-    (status,) = shell.json(STATUS)
-    return status
+from support.scenarios.backups import KEY, RARELY, STATUS, finished, list_backups
 
 
 def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from support.launcher import cli
-from test_decisions import counts, deploy, event
-from test_prediction_log import logged, logging_deployment, predict
+from support.scenarios.decisions import counts, deploy, event
+from support.scenarios.prediction_log import logged, logging_deployment, predict
 
 import covey
 

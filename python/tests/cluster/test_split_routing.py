@@ -14,10 +14,10 @@ import pyarrow as pa
 import pytest
 from pyarrow import flight
 from support.launcher import Cluster, cli, wait_until
-from test_dead_letters import write
-from test_vector_index import NOW, QUERIES, ROWS, VECTORS, expected, fill, search
-from test_vector_index import rows as vector_rows
-from test_vector_index import view as vector_view
+from support.scenarios.file_sources import write
+from support.scenarios.vector_index import NOW, QUERIES, ROWS, VECTORS, expected, fill, search
+from support.scenarios.vector_index import rows as vector_rows
+from support.scenarios.vector_index import view as vector_view
 
 import covey
 from covey import Column

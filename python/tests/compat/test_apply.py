@@ -10,7 +10,7 @@ import lightgbm
 import numpy as np
 import pytest
 from support.launcher import Cluster, cli, enable_auth, output, run, running
-from test_releases import RELEASES, unpack_binary
+from support.releases import RELEASES, unpack_binary
 
 import covey
 from covey.node import find_binary

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from support.launcher import cli, run, wait_until
-from test_releases import RELEASES, unpack_binary
-from test_single_sign_on import call
+from support.releases import RELEASES, unpack_binary
+from support.scenarios.single_sign_on import call
 
 import covey
 from covey import node

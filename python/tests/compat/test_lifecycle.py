@@ -20,7 +20,7 @@ from support.lifecycle.machines import EVENTS, MACHINES
 from support.lifecycle.registry import Step
 from support.lifecycle.runner import Run, explore, replay, replay_all
 from support.lifecycle.shrinking import shrink
-from test_releases import RELEASES, unpack_binary
+from support.releases import RELEASES, unpack_binary
 
 SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))
 SEED = int(os.environ.get("COVEY_LIFECYCLE_SEED", "0"))

@@ -21,7 +21,7 @@ from support.lifecycle.project import Project, timestamp
 from support.lifecycle.reference import DAY, HOUR, TICK
 from support.lifecycle.registry import Step
 from support.lifecycle.runner import replay
-from test_releases import RELEASES, unpack_binary
+from support.releases import RELEASES, unpack_binary
 
 import covey
 from covey.node import find_binary

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from support.databases.drivers import library
 from support.launcher import cli, wait_for
-from test_releases import RELEASES, extract
+from support.releases import RELEASES, extract
 
 import covey
 from covey.node import find_binary

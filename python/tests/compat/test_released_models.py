@@ -12,8 +12,8 @@ import pandas as pd
 import pyarrow as pa
 import pytest
 from support.launcher import cli
+from support.releases import RELEASES, unpack_binary
 from support.zoo.runner import predict
-from test_releases import RELEASES, unpack_binary
 
 import covey
 

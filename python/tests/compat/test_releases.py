@@ -3,34 +3,16 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-import pyarrow as pa
 import pytest
-from support.manual import ROOT
+from support.releases import RECORDED, RELEASES, WITHOUT_PACKAGE, extract
 
 import covey
 
-RELEASES = ROOT.parent / "shared" / "compat"
-RECORDED = ROOT / "node" / "tests" / "compat" / "released"
-WITHOUT_PACKAGE = {"77fd508"}
 PROGRAM = Path(__file__).parents[1] / "support" / "scripts" / "released_program.py"
-
-
-def unpack_binary(commit: str, directory: Path) -> Path:
-    binary, archive = directory / "covey", RELEASES / commit / "covey.zst"
-    with pa.input_stream(archive, compression="zstd") as source, binary.open("wb") as target:
-        shutil.copyfileobj(source, target)
-    binary.chmod(0o755)
-    return binary
-
-
-def extract(commit: str, name: str, directory: Path) -> None:
-    with pa.input_stream(RELEASES / commit / f"{name}.tar.zst", compression="zstd") as archive:
-        subprocess.run(["tar", "--extract"], input=archive.read(), cwd=directory, check=True)
 
 
 def run_program(packages: Path, directory: Path) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 from support.launcher import wait_until
-from test_project_quotas import CARD, Scenario, cluster  # noqa: F401 (a fixture)
+from support.scenarios.quotas import CARD, Scenario, cluster  # noqa: F401 (a fixture)
 
 import covey
 from covey.node import find_binary

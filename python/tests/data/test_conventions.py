@@ -22,8 +22,8 @@ import pandas as pd
 import polars as pl
 import pyarrow as pa
 import pytest
-from pyarrow import flight
 from sklearn.linear_model import LinearRegression
+from support.flight_calls import put
 from support.values.routes import Node
 
 import covey
@@ -95,16 +95,6 @@ def test_a_column_that_shows_no_single_unit_is_rejected_until_an_option_sets_it(
         warnings.simplefilter("error")
         node.client.push(name, table, timestamp_unit={"born": "ms"})
     assert by_user(node, name, "born") == {"1970-01-27": date(1970, 1, 27), "1990-05-01": date(1990, 5, 1)}
-
-
-def put(node: Node, name: str, table: pa.Table, batch_rows: int) -> Any:
-    """Sends a table through Flight, and returns the totals."""
-    with node.flight() as client:
-        writer, results = client.do_put(flight.FlightDescriptor.for_path(name), table.schema)
-        with writer:
-            writer.write_table(table, max_chunksize=batch_rows)
-            writer.done_writing()
-            return json.loads(results.read().to_pybytes())
 
 
 def test_the_first_batch_of_a_flight_stream_decides_for_the_later_ones(node: Node) -> None:

@@ -15,12 +15,12 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from support.lake_tables import python
 from support.topics.broker import Broker, Topic
 from support.topics.log import Partition, Record
 from support.values.columns import Column, columns
 from support.values.expected import REJECTED, stored
 from support.values.routes import READERS, WRITERS, Node, as_json, plain_values, write_feast, write_json_file
-from test_sources import python
 
 import covey
 

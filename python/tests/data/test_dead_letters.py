@@ -13,12 +13,10 @@ from typing import Any
 import pytest
 from support.launcher import cli, enable_auth, wait_until
 from support.manual import commands
+from support.scenarios.file_sources import CARD, DAY, amounts, payment, source, view, wait_for_status, write
 
 import covey
 from covey import Column
-
-DAY = "2026-01-01T00:00:00Z"
-CARD = covey.Entity(name="card", join_keys={"card": "string"})
 
 
 @pytest.fixture(scope="module")
@@ -32,35 +30,6 @@ def node(lake: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey
     with covey.start(directory, timeout=60, options=["--allow-source", str(lake)]) as client:
         client.apply(CARD)
         yield client
-
-
-def view(name: str, *columns: Column, limit: float | None = 100, **options: Any) -> covey.FeatureView:
-    amount = Column("amount", "float64", max=limit)
-    return covey.FeatureView(name=name, entity="card", columns=[amount, *columns], **options)
-
-
-def source(lake: Path, name: str, **options: Any) -> covey.Source:
-    (lake / name).mkdir(exist_ok=True)
-    return covey.Source(name=name, view=name, address=str(lake / name), every="1s", **options)
-
-
-def write(path: Path, lines: list[Any]) -> None:
-    hidden = path.with_name("_next")
-    hidden.write_text("".join(f"{it if isinstance(it, str) else json.dumps(it)}\n" for it in lines))
-    hidden.rename(path)
-
-
-def payment(card: str | None, amount: float, **fields: Any) -> dict[str, Any]:
-    return {"card": card, "amount": amount, "event_time": DAY, **fields}
-
-
-def amounts(client: covey.Client, name: str) -> list[float]:
-    query = f"select amount from history.{name} order by 1"
-    return [row["amount"] for row in cli(client, "sql", query)]
-
-
-def wait_for_status(client: covey.Client, name: str, **expected: object) -> None:
-    wait_until(lambda: expected.items() <= client.source_status(name).items())
 
 
 def findings(client: covey.Client, subject: str) -> list[str]:

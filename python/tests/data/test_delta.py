@@ -11,11 +11,11 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from support.lake_tables import python
 from support.lakehouse.view import View, as_stored, converge
 from support.lakehouse.worker import Remote, Row, Worker
 from support.launcher import start_in
 from support.manual import Shell
-from test_sources import python
 
 import covey
 

@@ -6,31 +6,19 @@ import gzip
 import json
 import re
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 from support import launcher
+from support.lake_tables import python
 from support.lakehouse.view import View, as_stored, converge
 from support.lakehouse.worker import Remote, Row, Worker
 from support.launcher import start_cluster_in
 from support.manual import Shell
-from test_sources import python
-
-START = datetime(2026, 1, 1, tzinfo=timezone.utc)
-SHOPS = ["a b", "x/y=%", None]
-
-
-def payments(numbers: Iterable[int], **columns: object) -> list[Row]:
-    return [
-        {"payment_id": n, "card_id": f"c{n % 4}", "event_time": START + timedelta(seconds=n % 5)}
-        | {"amount": float(n), "shop": SHOPS[n % 3], "items": n % 2}
-        | columns
-        for n in numbers
-    ]
+from support.scenarios.iceberg_rows import payments
 
 
 @dataclass

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterator
 from datetime import date, datetime, timezone
 from decimal import Decimal
 from typing import Any
 
-import pytest
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
-from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
-from support.launcher import start_in
-from support.manual import Shell
+from support.scenarios.kafka_formats import kafka as kafka
+from support.scenarios.kafka_formats import node as node
+from support.scenarios.kafka_formats import record, serialize, with_registry
+from support.scenarios.kafka_formats import registry as registry
 from support.topics.cluster import Covey, Kafka, Message, payment
 from support.topics.log import MILLIS
 from support.topics.registry import Registry
-from support.topics.sasl import PASSWORD, USER
 
 ALL = "card_id, payment_id, amount, shop, day, paid_at"
 PAID_AT = datetime(1971, 2, 3, 4, 5, 6, 789_012, timezone.utc)
@@ -30,49 +28,8 @@ PAID_TEXT, PAID_MICROS = "1971-02-03 04:05:06.789012", 34_401_906_789_012
 DAY = 20_455
 
 
-@pytest.fixture(scope="module")
-def kafka() -> Kafka:
-    return Kafka()
-
-
-@pytest.fixture(scope="module")
-def registry() -> Iterator[Registry]:
-    with Registry() as registry:
-        yield registry
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory, kafka: Kafka, registry: Registry) -> Iterator[Covey]:
-    brokers = f"kafka://{kafka.brokers}"
-    entries = [{"address": brokers}, {"address": registry.url, "username": USER, "password": PASSWORD}]
-    allowed = f"--allow-source {brokers} --allow-source {registry.url}"
-    with Shell(tmp_path_factory.mktemp("formats")) as shell:
-        shell.write("connections", json.dumps({"main": entries}))
-        start_in(shell, 1, f"--init kafka --connections connections {allowed}")
-        yield Covey(shell)
-
-
-def serialize(kind: Any, registry: Registry, subject: str, schema: Any, value: Any) -> bytes:
-    """Serializes a value with one of Confluent's serializers, which registers the schema."""
-    client = SchemaRegistryClient({"url": registry.url, "basic.auth.user.info": f"{USER}:{PASSWORD}"})
-    settings = {"subject.name.strategy": lambda *_: subject}
-    if kind is ProtobufSerializer:
-        serializer = kind(type(value), client, settings)
-    else:
-        serializer = kind(schema_registry_client=client, schema_str=schema, conf=settings)
-    return bytes(serializer(value, SerializationContext(subject, MessageField.VALUE)))
-
-
-def record(name: str, /, **fields: Any) -> dict[str, Any]:
-    return {"type": "record", "name": name, "fields": [{"name": it, "type": fields[it]} for it in fields]}
-
-
 def logical(base: str, name: str, **attributes: int) -> dict[str, Any]:
     return {"type": base, "logicalType": name, **attributes}
-
-
-def with_registry(registry: Registry) -> dict[str, Any]:
-    return {"schema_registry": registry.url, "connection": "main"}
 
 
 def test_avro_with_logical_types_references_and_two_schemas(

@@ -14,9 +14,9 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 from google.protobuf.descriptor import FieldDescriptor
 from support.launcher import wait_until
+from support.scenarios.kafka_formats import kafka, node, record, registry, serialize, with_registry
 from support.topics.cluster import Covey, Kafka
 from support.topics.registry import Registry
-from test_kafka_formats import kafka, node, record, registry, serialize, with_registry
 
 __all__ = ["kafka", "node", "registry"]
 

@@ -14,11 +14,11 @@ import pytest
 
 pytest.register_assert_rewrite("support.lakehouse.sequence")
 
+from support.lake_tables import python  # noqa: E402
 from support.lakehouse.operations import OPERATIONS  # noqa: E402 (after the line above)
 from support.lakehouse.sequence import Sequence  # noqa: E402
 from support.lakehouse.worker import Worker  # noqa: E402
 from support.launcher import Cluster  # noqa: E402
-from test_sources import python  # noqa: E402
 
 SEQUENCES = int(os.environ.get("COVEY_LAKE_SEQUENCES", "1"))
 SEED = int(os.environ.get("COVEY_LAKE_SEED", "0"))

@@ -12,8 +12,8 @@ import pyarrow as pa
 import pytest
 from sklearn.linear_model import LinearRegression
 from support.card_payments import read
+from support.flight_calls import exchanged
 from support.launcher import cli, enable_auth
-from test_flight import exchanged
 
 import covey
 from covey.spark.cluster import Cluster

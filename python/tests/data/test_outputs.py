@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import json
 import pickle
 import random
 import urllib.request
 from datetime import datetime, timedelta, timezone
-from pathlib import Path
 
 import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from support.lake_tables import bucket  # noqa: F401 (a fixture)
 from support.launcher import start_in
 from support.manual import Shell, commands
-from test_sources import bucket  # noqa: F401 (a fixture)
+from support.part_files import read_parts
 
 import covey
 
@@ -46,17 +45,6 @@ def build(shell: Shell, rows: int, allowed: str) -> list[str]:
     examples = "--spine-file spine.parquet --timestamp at --label fraud"
     shell.run(f"covey dataset build fraud --service fraud {examples} --part-rows 70000")
     return keys
-
-
-def read_parts(directory: Path) -> pa.Table:
-    """Reads the parts that a manifest lists, and checks them against it."""
-    tables = []
-    for part in json.loads((directory / "_manifest.json").read_text())["parts"]:
-        data = (directory / part["path"]).read_bytes()
-        tables.append(pq.read_table(pa.BufferReader(data)))
-        found = (len(data), hashlib.sha256(data).hexdigest(), len(tables[-1]))
-        assert found == (part["bytes"], part["sha256"], part["rows"])
-    return pa.concat_tables(tables)
 
 
 def test_every_way_to_read_a_multipart_dataset_gives_the_same_rows(shell: Shell) -> None:

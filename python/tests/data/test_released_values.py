@@ -10,10 +10,10 @@ import pandas as pd
 import pyarrow as pa
 import pytest
 from pyarrow import flight
+from support.flight_calls import put
 from support.topics.broker import Broker, Topic
 from support.topics.log import Partition, Record
 from support.values.routes import Node
-from test_conventions import put
 
 import covey
 from covey.spark.cluster import Cluster

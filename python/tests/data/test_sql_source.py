@@ -14,9 +14,9 @@ from support import launcher
 from support.databases.drivers import library
 from support.databases.payments import CARD, COLUMNS, START, Payments, Sqlite, node_options, wait_for
 from support.databases.postgres import Postgres, postgres
+from support.guide_pages import files
 from support.launcher import Cluster
 from support.manual import Shell, block, commands
-from test_guides import files
 
 import covey
 

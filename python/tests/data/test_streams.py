@@ -15,9 +15,9 @@ import pytest
 from google.protobuf.json_format import MessageToJson
 from pyarrow import flight
 from support.launcher import cli, enable_auth, running, wait_until
+from support.scenarios.file_sources import wait_for_status, write
 from support.topics.broker import Broker, Topic
 from support.topics.log import Partition, Record
-from test_dead_letters import wait_for_status, write
 
 import covey
 from covey import Column

@@ -14,7 +14,7 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
 from sklearn.preprocessing import StandardScaler
 from support.launcher import cli, run
-from test_decisions import post
+from support.scenarios.decisions import post
 
 import covey
 

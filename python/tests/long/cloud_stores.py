@@ -21,15 +21,14 @@ import pyarrow.parquet as pq
 import pytest
 from support.clouds.proxy import Proxy
 from support.clouds.stores import ACCOUNT_KEY, S3, WRONG, Azure, Google, Store, sas_token
+from support.lake_tables import python
 from support.lakehouse.view import View, as_stored, converge
 from support.lakehouse.worker import Remote, Row, Worker
 from support.launcher import connect_in, start_in
 from support.manual import Shell
-from test_backups import list_backups
-from test_iceberg import payments
-from test_outputs import read_parts
-from test_scheduled_backups import RARELY, finished
-from test_sources import python
+from support.part_files import read_parts
+from support.scenarios.backups import RARELY, finished, list_backups
+from support.scenarios.iceberg_rows import payments
 
 import covey
 

@@ -18,7 +18,7 @@ from support.kube import control_plane
 from support.kube.release import BACKUPS, Release, documented, runbooks
 from support.kube.sandbox import Sandbox, wait_until
 from support.manual import ROOT
-from test_releases import RELEASES, unpack_binary
+from support.releases import RELEASES, unpack_binary
 
 import covey
 

@@ -13,10 +13,10 @@ import numpy as np
 import pandas as pd
 import pytest
 from support import minio_server
+from support.lake_tables import STORE, VIEW
 from support.launcher import start_in
 from support.manual import Shell
-from test_backups import KEY, list_backups, populate, prediction, wait_for_next_second
-from test_sources import STORE, VIEW
+from support.scenarios.backups import KEY, list_backups, populate, prediction, wait_for_next_second
 
 import covey
 

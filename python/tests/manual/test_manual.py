@@ -5,21 +5,20 @@ from __future__ import annotations
 import re
 import shutil
 
-import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
 from support import environments
+from support.guide_pages import TESTED_PAGES, documented_output, files, run_page, run_step, start_node
+from support.lake_tables import python as lake_python
 from support.launcher import start_in
 from support.manual import ROOT, Shell, block, commands
+from support.scenarios.flight_tutorial import TOUR, WEB_UI, write_flights
 from support.topics.broker import Broker, Topic
 from support.topics.log import Partition, Record
-from test_guides import TESTED_PAGES, documented_output, files, run_page, run_step, start_node
-from test_sources import python as lake_python
 
 import covey
 
-TOUR, WEB_UI = "docs/getting-started/three-node-cluster.md", "docs/operations/web-ui.md"
 ROLLOUTS, VECTORS = "docs/guides/rollouts.md", "docs/guides/vector-search.md"
 EXTERNAL_MODELS = "docs/guides/external-models.md"
 DELTA, ICEBERG = "docs/guides/delta-and-iceberg.md", "docs/guides/iceberg.md"
@@ -79,21 +78,6 @@ class PendingCommands:
         """Runs the next command matching each prefix. Returns the last command's output."""
         output = [self.shell.run(self.take(prefix)) for prefix in prefixes]
         return output[-1]
-
-
-def write_flights(shell: Shell) -> None:
-    """Writes the tutorial's files: multi-hour delays, correlated flight outcomes and a model."""
-    times = pd.date_range("2013-01-01", "2013-07-02", freq="2h", tz="UTC")
-    delays = 20 * np.sin(np.arange(len(times)) / 9) + 10
-    rows = pd.DataFrame({"origin": "JFK", "event_time": times, "dep_delay": delays})
-    rows.to_csv(shell.directory / "rows.csv", index=False)
-    late = delays + np.random.default_rng(1).normal(0, 5, len(times)) > 15
-    flights = rows.assign(flight_id=rows.index.astype(str), late=late, event_time=times + pd.Timedelta("1h"))
-    flights.drop(columns="dep_delay").to_csv(shell.directory / "outcomes.csv", index=False)
-    inputs = pd.DataFrame({"origin_departures__dep_delay_mean_3h": delays})
-    model = lightgbm.train({"objective": "binary", "verbose": -1}, lightgbm.Dataset(inputs, late), 5)
-    model.save_model(shell.directory / "model.txt")
-    shell.write("definitions.yaml", block(TOUR, "yaml", "kind: Entity"))
 
 
 def test_every_page_with_commands_has_its_test() -> None:

@@ -6,9 +6,9 @@ import numpy as np
 import pandas as pd
 import pytest
 from sklearn.linear_model import LinearRegression, LogisticRegression
+from support.callers import Caller
+from support.inference_calls import post
 from support.launcher import run
-from test_project_scope import Caller
-from test_signatures import post
 
 import covey
 

@@ -11,7 +11,7 @@ import numpy as np
 import pandas as pd
 import pytest
 from support.launcher import cli
-from test_redeploy import messages
+from support.scenarios.deployments import messages
 
 import covey
 

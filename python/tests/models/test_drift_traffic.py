@@ -9,9 +9,9 @@ import numpy as np
 import pandas as pd
 import pytest
 from lightgbm import LGBMRegressor
+from support.callers import Caller
 from support.launcher import cli, wait_for
 from support.manual import Shell
-from test_project_scope import Caller
 
 import covey
 from covey.frame import Frame

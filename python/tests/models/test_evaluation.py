@@ -10,13 +10,13 @@ import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
-import test_changes as changes
 from sklearn import metrics
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.neighbors import KNeighborsClassifier
 from sklearn.preprocessing import StandardScaler
 from sklearn.tree import DecisionTreeRegressor
 from support.launcher import cli, enable_auth
+from support.scenarios import risk_model
 
 import covey
 from covey.offline.training import Trained
@@ -241,12 +241,12 @@ def test_invalid_parameters_are_rejected(
 def test_evaluation_rejects_other_definitions_and_hidden_pii(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node", timeout=60) as live:
         assert live.node
-        changes.deploy_first_version(live)
-        live.apply(changes.PERCENT, changes.DATASET)
+        risk_model.deploy_first_version(live)
+        live.apply(risk_model.PERCENT, risk_model.DATASET)
         with pytest.raises(covey.InvalidError, match=r"`risk@2` was built with other.*`used`"):
             live.evaluate("risk", "risk", alias="live")
-        cap, age = changes.CARDS.columns
-        live.apply(replace(changes.CARDS, columns=[cap, replace(age, pii=True)]))
+        cap, age = risk_model.CARDS.columns
+        live.apply(replace(risk_model.CARDS, columns=[cap, replace(age, pii=True)]))
         admin, engineer = enable_auth(live, admin="admin", engineer="engineer").values()
         with covey.connect(live.node.endpoint, token=admin) as client:
             assert client.evaluate("risk@1", "risk@1").in_sample

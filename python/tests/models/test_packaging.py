@@ -7,7 +7,6 @@ import importlib
 import shutil
 import sys
 import threading
-import zipfile
 from collections.abc import Iterator
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 
 import pandas as pd
 import pytest
+from support.wheels import write_wheel
 from support.zoo.routes import log_flavor, tracking
 from support.zoo.runner import predict
 
@@ -33,17 +33,6 @@ def price(rows):
     fee = int(files("pricing").joinpath("data/fee.txt").read_text())
     return rows["count"] * json.loads(RATES.read_text())["rate"] + fee
 """
-
-
-def write_wheel(directory: Path, name: str, rate: int) -> Path:
-    path, metadata = directory / f"{name}-1.0-py3-none-any.whl", f"{name}-1.0.dist-info"
-    directory.mkdir(parents=True, exist_ok=True)
-    with zipfile.ZipFile(path, "w") as wheel:
-        wheel.writestr(f"{name}.py", f"RATE = {rate}\n")
-        wheel.writestr(f"{metadata}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n")
-        wheel.writestr(f"{metadata}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
-        wheel.writestr(f"{metadata}/RECORD", "")
-    return path
 
 
 def multiplier(module: str) -> Any:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from typing import Any
 
 import pytest
 from support.launcher import cli, run
-from test_decisions import deploy
+from support.scenarios.decisions import deploy
+from support.scenarios.prediction_log import logged, logging_deployment, predict
 
 import covey
 
@@ -21,25 +21,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
     with covey.start(tmp_path_factory.mktemp("logs") / "node", timeout=60) as client:
         deploy(client)
         yield client
-
-
-def logging_deployment(name: str) -> covey.Deployment:
-    return covey.Deployment(name=name, model="risk", alias="live", log_predictions=True)
-
-
-def predict(client: covey.Client, name: str, numbers: range) -> list[str]:
-    ids = [f"p{number}" for number in numbers]
-    rows = {
-        "card": [1000 + number % 10 for number in numbers],
-        "shop": [1] * len(ids),
-        "amount": [float(number % 100) for number in numbers],
-    }
-    client.predict(name, rows, ids=ids, as_of="2025-06-01T12:00:00Z")
-    return ids
-
-
-def logged(client: covey.Client, name: str) -> list[dict[str, Any]]:
-    return client.prediction_log(name, flush=True).to_pylist()
 
 
 def test_a_spread_log_keeps_its_order_and_joins_labels_in_either_order(node: covey.Client) -> None:

@@ -13,7 +13,7 @@ import numpy as np
 import pandas as pd
 import pytest
 from support.launcher import enable_auth
-from test_packaging import write_wheel
+from support.wheels import write_wheel
 
 import covey
 

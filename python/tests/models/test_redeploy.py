@@ -6,15 +6,10 @@ from collections.abc import Iterator
 
 import pandas as pd
 import pytest
-from support.launcher import cli, run, wait_until
-from test_deployment_service import define, register, served
+from support.launcher import cli, wait_until
+from support.scenarios.deployments import define, messages, register, served
 
 import covey
-
-
-def messages(client: covey.Client, command: str, code: int = 0) -> str:
-    """Runs a command, checks its exit code and returns its standard error."""
-    return run(*command.split(), on=client, code=code).stderr
 
 
 def predict(client: covey.Client, name: str) -> float:

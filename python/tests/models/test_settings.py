@@ -15,9 +15,8 @@ import pandas as pd
 import pytest
 from support import launcher
 from support.launcher import cli, enable_auth, free_address
-from test_changes import DATASET, LIVE, deploy_first_version
-from test_deployment_service import register
-from test_redeploy import messages
+from support.scenarios.deployments import messages, register
+from support.scenarios.risk_model import DATASET, LIVE, deploy_first_version
 
 import covey
 

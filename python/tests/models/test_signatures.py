@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import urllib.error
 import urllib.request
 import warnings
@@ -17,6 +16,7 @@ import pytest
 from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer, OneHotEncoder, StandardScaler
+from support.inference_calls import post
 from support.launcher import cli, wait_until
 
 import covey
@@ -29,15 +29,6 @@ FIRST_ITEM = 2**62 + 1
 def deploy(client: covey.Client, name: str, model: Any, example: Any = ROWS, **options: Any) -> None:
     client.log_model(model, name=name, alias="live", example=example, **options)
     client.apply(covey.Deployment(name=name, model=name, alias="live", log_predictions=True))
-
-
-def post(client: covey.Client, path: str, body: object) -> Any:
-    assert client.node
-    data, headers = json.dumps(body).encode(), {"Content-Type": "application/json"}
-    with urllib.request.urlopen(
-        urllib.request.Request(f"http://{client.node.endpoint}{path}", data, headers)
-    ) as reply:
-        return json.load(reply)
 
 
 @pytest.fixture(scope="module")

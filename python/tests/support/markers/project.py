@@ -9,11 +9,11 @@ from typing import Any
 
 import pandas as pd
 from sklearn.linear_model import LinearRegression
-from test_dead_letters import write
 
 import covey
 from covey import Aggregate, Column, Selection
 from support.launcher import wait_until
+from support.scenarios.file_sources import write
 
 from .marker import LABEL, NUMBERS, OBJECT, OTHER, PERSON, PII, ROWS, RUNS, SCHEMA, Level, Marker
 from .wire import Fields, Session

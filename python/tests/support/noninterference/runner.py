@@ -11,9 +11,8 @@ from itertools import product
 from pathlib import Path
 from typing import TypeAlias
 
-from test_project_scope import token_fields
-
 import covey
+from support.callers import token_fields
 from support.launcher import enable_auth, run
 from support.markers.wire import Session, Wire
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
-from test_project_scope import token_fields
+from support.callers import token_fields
 
 from ..erasure import DRIFT
 from ..marker import OBJECT, PII, SCHEMA

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from test_project_scope import token_fields
-
+from support.callers import token_fields
 from support.markers.wire import credentials
 
 from .. import tasks
