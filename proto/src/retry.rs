@@ -21,6 +21,11 @@ impl RetryPolicy {
         Self { first, max }
     }
 
+    /// A delay that does not grow, for a condition that ends at a time that the number of attempts says nothing about.
+    pub const fn constant(delay: Duration) -> Self {
+        Self::new(delay, delay)
+    }
+
     /// The delay before the next retry, given the number of earlier ones.
     pub fn delay(self, retries: u32) -> Duration {
         self.first

@@ -1,41 +1,47 @@
-//! The schedule and the health of a node's background tasks.
+//! The schedule of a node's background tasks.
 //!
-//! A task is a loop of *passes*. It waits for [`Periodic::tick`], does its work, and calls [`Periodic::fail`] if a part of that failed.
-//! For example, the schema installer runs a pass after each catalog change and at least once per period. If a group keeps rejecting a
-//! schema, `covey doctor` names the task and its last successful pass.
+//! A task is a function that makes one *pass* over its work and returns a `Result`. [`Periodic::run`] calls it when it is due, and
+//! records each result in [`TaskHealth`]. For example, the schema installer runs a pass after each catalog change and at least once
+//! per period. If a group keeps rejecting a schema, `covey doctor` names the task, the node and the cause.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+mod health;
+
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
-use covey_proto::node::v1::FailingTask;
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::watch;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, SelectAll};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 
+pub use health::TaskHealth;
+
 use crate::context::Context;
-use crate::control::{ControlState, ControlWatch};
+use crate::control::ControlWatch;
+use crate::error::Failure;
 
-/// The tasks of a node whose last pass failed. Clones share them.
-#[derive(Clone, Default)]
-pub struct TaskHealth(Arc<Mutex<BTreeMap<&'static str, Failing>>>);
+/// One pass of a task, which borrows the task's state. A pass that continues after a part has failed returns its first failure.
+pub type Pass<'a> = BoxFuture<'a, Result<(), Failure>>;
 
-struct Failing {
-    since: Instant,
-    last_success: Option<Instant>,
-}
-
-/// The schedule of one task. Passes never overlap, and missed ones are not made up for.
+/// A task that has not started yet. Passes never overlap, and missed ones are not made up for.
+#[must_use]
 pub struct Periodic {
     name: &'static str,
     period: Duration,
     health: TaskHealth,
-    changes: Option<watch::Receiver<Arc<ControlState>>>,
+    wakeups: SelectAll<BoxStream<'static, ()>>,
     is_delayed: bool,
-    due: Instant,
-    /// Whether the current pass has succeeded so far; `None` between passes.
-    pass: Option<bool>,
-    last_success: Option<Instant>,
+}
+
+/// Lets a pass choose the time of the next one.
+#[derive(Default)]
+pub struct NextPass(Option<Instant>);
+
+impl NextPass {
+    /// Begins the next pass `pause` from now, or at an earlier wakeup.
+    pub fn after(&mut self, pause: Duration) {
+        self.0 = Some(Instant::now() + pause);
+    }
 }
 
 impl Context {
@@ -46,145 +52,171 @@ impl Context {
 }
 
 impl TaskHealth {
-    fn periodic(&self, name: &'static str, period: Duration) -> Periodic {
+    /// Like [`Context::periodic`], for a task that starts before the context exists.
+    pub fn periodic(&self, name: &'static str, period: Duration) -> Periodic {
         Periodic {
             name,
             period,
             health: self.clone(),
-            changes: None,
+            wakeups: SelectAll::new(),
             is_delayed: false,
-            due: Instant::now(),
-            pass: None,
-            last_success: None,
         }
-    }
-
-    /// The failing tasks, for this node's report.
-    pub fn failing(&self) -> Vec<FailingTask> {
-        let tasks = self.lock();
-        let describe = |(name, task): (&&str, &Failing)| FailingTask {
-            name: (*name).to_owned(),
-            failing_seconds: task.since.elapsed().as_secs(),
-            last_success_seconds: task.last_success.map(|at| at.elapsed().as_secs()),
-        };
-        tasks.iter().map(describe).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Failing>> {
-        self.0.lock()
     }
 }
 
 impl Periodic {
     /// Also begins a pass when the catalog changes.
-    #[must_use]
     pub fn on_change(self, control: &ControlWatch) -> Self {
-        Self {
-            changes: Some(control.changes()),
-            ..self
-        }
+        let changes = stream::unfold(control.changes(), |mut changes| async move {
+            changes.changed().await.ok()?;
+            Some(((), changes))
+        });
+        self.on_wakeup(changes)
+    }
+
+    /// Also begins a pass for each item of `wakeups`.
+    pub fn on_wakeup(mut self, wakeups: impl Stream<Item = ()> + Send + 'static) -> Self {
+        self.wakeups.push(wakeups.boxed());
+        self
     }
 
     /// Waits a whole period before each pass, including the first.
-    #[must_use]
-    pub fn delayed(self) -> Self {
-        Self {
-            is_delayed: true,
-            due: self.due + self.period,
-            ..self
-        }
+    pub const fn delayed(mut self) -> Self {
+        self.is_delayed = true;
+        self
     }
 
-    /// Marks the current pass as failed. The task logs the reason, which may name objects that a reader of the report may not see.
-    pub const fn fail(&mut self) {
-        self.pass = Some(false);
+    /// Runs `pass` on `state` until the future is dropped.
+    ///
+    /// The state is an argument because the compiler cannot prove that the future of an async closure is `Send`.
+    pub fn run<'s, S, F>(self, state: S, mut pass: F) -> BoxFuture<'s, ()>
+    where
+        S: Send + 's,
+        F: for<'a> FnMut(&'a mut S) -> Pass<'a> + Send + 's,
+    {
+        self.run_paced(state, move |state, _| pass(state))
     }
 
-    /// Schedules the next pass after `pause`.
-    pub fn postpone(&mut self, pause: Duration) {
-        self.due = Instant::now() + pause;
-    }
-
-    /// Ends the current pass, and waits until the next one is due. It can be cancelled and called again.
-    pub async fn tick(&mut self) {
-        if let Some(has_succeeded) = self.pass.take() {
-            self.end_pass(has_succeeded);
-        }
-        let changed = async {
-            match &mut self.changes {
-                Some(changes) => changes.changed().await.is_ok(),
-                None => false,
+    /// Like [`Self::run`], for a task whose passes may choose the time of the next one.
+    pub fn run_paced<'s, S, F>(mut self, mut state: S, mut pass: F) -> BoxFuture<'s, ()>
+    where
+        S: Send + 's,
+        F: for<'a> FnMut(&'a mut S, &'a mut NextPass) -> Pass<'a> + Send + 's,
+    {
+        Box::pin(async move {
+            let mut due = Instant::now();
+            if self.is_delayed {
+                due += self.period;
             }
-        };
+            loop {
+                self.wait_until(due).await;
+                let began = Instant::now();
+                let mut next = NextPass::default();
+                self.observe(pass(&mut state, &mut next)).await;
+                due = next.0.unwrap_or_else(|| self.next_due(began));
+            }
+        })
+    }
+
+    fn next_due(&self, began: Instant) -> Instant {
+        if self.is_delayed { Instant::now() + self.period } else { began + self.period }
+    }
+
+    async fn wait_until(&mut self, due: Instant) {
         tokio::select! {
             // sleep: this is the task's schedule.
-            () = sleep_until(self.due) => {}
-            true = changed => {}
+            () = sleep_until(due) => {}
+            Some(()) = self.wakeups.next() => {}
         }
-        self.postpone(self.period);
-        self.pass = Some(true);
     }
 
-    fn end_pass(&mut self, has_succeeded: bool) {
-        if self.is_delayed {
-            self.postpone(self.period);
-        }
-        let since = Instant::now();
-        let last_success = self.last_success;
-        if has_succeeded {
-            self.last_success = Some(since);
-            self.health.lock().remove(self.name);
-        } else {
-            self.health
-                .lock()
-                .entry(self.name)
-                .or_insert(Failing { since, last_success });
+    /// Records the result of a pass. A panic counts as a failure, and then reaches the supervisor, which restarts the task.
+    async fn observe(&mut self, pass: Pass<'_>) {
+        match AssertUnwindSafe(pass).catch_unwind().await {
+            Ok(result) => self.health.record(self.name, result),
+            Err(panic) => {
+                let failure = Failure::internal("running a pass", "it panicked");
+                self.health.record(self.name, Err(failure));
+                resume_unwind(panic);
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
+    use std::sync::Arc;
+
+    use futures::future::ready;
+    use tokio::sync::mpsc;
 
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
+    /// Runs a task whose passes fail if `fails` accepts their number. The channel receives the start of each pass, in seconds.
+    fn spawn(task: Periodic, fails: fn(u32) -> bool) -> mpsc::UnboundedReceiver<u64> {
+        let (sender, passes) = mpsc::unbounded_channel();
+        let started = Instant::now();
+        tokio::spawn(task.run(0, move |number| {
+            sender.send(started.elapsed().as_secs()).unwrap();
+            *number += 1;
+            let result = if fails(*number) { Err(Failure::unavailable("group 3")) } else { Ok(()) };
+            Box::pin(ready(result))
+        }));
+        passes
+    }
+
     #[tokio::test(start_paused = true)]
     async fn task_is_reported_from_its_first_failure_until_it_succeeds() {
         let health = TaskHealth::default();
-        let mut task = health.periodic("retention", MINUTE);
-        task.tick().await;
-        for _ in 0..3 {
-            task.tick().await;
-            task.fail();
+        let mut passes = spawn(health.periodic("retention", MINUTE), |number| {
+            (2..=5).contains(&number)
+        });
+        for second in [0, 60, 120, 180, 240] {
+            assert_eq!(passes.recv().await, Some(second));
         }
-        task.tick().await;
         let [failing] = &health.failing()[..] else {
             panic!("one task fails")
         };
-        assert_eq!(
-            (failing.failing_seconds, failing.last_success_seconds),
-            (180, Some(240))
-        );
-        task.tick().await;
+        assert_eq!(failing.failing_seconds, 180);
+        assert_eq!(failing.last_success_seconds, Some(240));
+        assert!(failing.cause.contains("group 3"), "{failing:?}");
+        passes.recv().await;
         assert_eq!(health.failing(), []);
     }
 
     #[tokio::test(start_paused = true)]
     async fn catalog_change_begins_a_pass_before_the_period_ends() {
         let (catalog, control) = ControlWatch::channel();
-        let mut task = TaskHealth::default()
-            .periodic("installer", MINUTE)
-            .delayed()
-            .on_change(&control);
-        assert!(task.tick().now_or_never().is_none());
+        let task = TaskHealth::default().periodic("installer", MINUTE);
+        let mut passes = spawn(task.delayed().on_change(&control), |_| false);
+        assert_eq!(passes.recv().await, Some(60));
         catalog.send_replace(Arc::default());
-        assert!(task.tick().now_or_never().is_some());
+        assert_eq!(passes.recv().await, Some(60));
         drop(catalog);
-        let began = Instant::now();
-        task.tick().await;
-        assert_eq!(began.elapsed().as_secs(), 60);
+        assert_eq!(passes.recv().await, Some(120));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pass_chooses_the_time_of_the_next_one() {
+        let (sender, mut passes) = mpsc::unbounded_channel();
+        let task = TaskHealth::default().periodic("keys", MINUTE).delayed();
+        tokio::spawn(task.run_paced(Instant::now(), move |started, next| {
+            sender.send(started.elapsed().as_secs()).unwrap();
+            next.after(5 * MINUTE);
+            Box::pin(ready(Ok(())))
+        }));
+        assert_eq!(passes.recv().await, Some(60));
+        assert_eq!(passes.recv().await, Some(360));
+    }
+
+    #[tokio::test]
+    async fn panic_is_reported_and_reaches_the_supervisor() {
+        let health = TaskHealth::default();
+        let task = health.periodic("audit", MINUTE);
+        let ended = tokio::spawn(task.run((), |()| Box::pin(async { panic!("a bug") }))).await;
+        assert!(ended.unwrap_err().is_panic());
+        assert!(health.failing()[0].cause.contains("panicked"));
     }
 }
