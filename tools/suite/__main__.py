@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from . import builds, coverage, durations, runner, schedule, tiers
+from . import builds, coverage, durations, imports, runner, schedule, tiers
 
 
 def _select(target: str, quick: tiers.Quick, areas: dict[str, tiers.Area]) -> runner.Selection:
@@ -24,7 +24,7 @@ def main() -> int | str:
     parser = argparse.ArgumentParser(prog="python3 -m tools.suite")
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("run", help="run tests").add_argument("target", choices=["quick", "all", *areas])
-    commands.add_parser("check", help="check that every test has a target and that builds share libraries")
+    commands.add_parser("check", help="check the tests' targets and imports, and that builds share libraries")
     commands.add_parser("record", help="record the durations of the last `make test-all`")
     commands.add_parser("schedule", help="list the areas in CI's order, with their expected seconds")
     arguments = parser.parse_args()
@@ -32,7 +32,8 @@ def main() -> int | str:
         case "run":
             return 0 if runner.run(_select(arguments.target, quick, areas)) else 1
         case "check":
-            return "\n".join([*coverage.problems(tiers.ROOT, quick, areas), *builds.problems()]) or 0
+            problems = [*coverage.problems(tiers.ROOT, quick, areas), *imports.problems(tiers.ROOT)]
+            return "\n".join([*problems, *builds.problems()]) or 0
         case "record":
             reports = [runner.REPORTS / "all" / name for name in ("rust.xml", "python.xml")]
             if not all(report.exists() for report in reports):

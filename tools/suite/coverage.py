@@ -5,19 +5,22 @@ from __future__ import annotations
 import re
 import tomllib
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from .tiers import NODE, PYTHON, Area, Quick, is_within
+from .tiers import NODE, PYTHON, TESTS, Area, Quick, area_files, is_within
 
 
 def problems(root: Path, quick: Quick, areas: Mapping[str, Area]) -> Iterator[str]:
     """Describes each test that no target runs, and each configured name that matches no test."""
-    suites = _suites(root)
+    python = [file for area in areas for file in area_files(root, area)]
+    suites = _rust_suites(root) | {PYTHON + file.stem: [] for file in python}
     assigned = Counter(suite for area in areas.values() for suite in area.suites)
     for suite in sorted(suites.keys() | assigned.keys()):
         if suite not in suites:
             yield f"{suite} does not exist: remove it from .config/test-tiers.toml"
+        elif assigned[suite] != 1 and suite.startswith(PYTHON):
+            yield f"{suite} is in {assigned[suite]} areas: give each file in {TESTS} its own name"
         elif assigned[suite] != 1:
             yield f"{suite} is in {assigned[suite]} areas: list it in one in .config/test-tiers.toml"
     for name in quick.required() + quick.excluded:
@@ -27,7 +30,7 @@ def problems(root: Path, quick: Quick, areas: Mapping[str, Area]) -> Iterator[st
         if is_within(name, quick.excluded):
             yield f"{name} is both a main path and excluded in .config/test-tiers.toml"
     yield from _uncompiled(root)
-    yield from _uncollected(root)
+    yield from _uncollected(root, python)
 
 
 def _crates(root: Path) -> dict[str, Path]:
@@ -42,13 +45,13 @@ def _sources(crate: Path) -> list[Path]:
     return [*crate.glob("src/**/*.rs"), *crate.glob("tests/**/*.rs")]
 
 
-def _suites(root: Path) -> dict[str, list[Path]]:
-    """Each suite with its Rust sources."""
+def _rust_suites(root: Path) -> dict[str, list[Path]]:
+    """Each Rust suite with its sources."""
     suites = {name: _sources(crate) for name, crate in _crates(root).items()}
     for module in root.glob("node/tests/*.rs"):
         if module.stem != "main":
             suites[NODE + module.stem] = [module, *module.with_suffix("").rglob("*.rs")]
-    return suites | {PYTHON + file.stem: [] for file in root.glob("python/tests/test_*.py")}
+    return suites
 
 
 def _exists(name: str, suites: Mapping[str, list[Path]]) -> bool:
@@ -71,13 +74,14 @@ def _uncompiled(root: Path) -> Iterator[str]:
                 yield f"{file.relative_to(root)} is not compiled: declare it in its parent module"
 
 
-def _uncollected(root: Path) -> Iterator[str]:
+def _uncollected(root: Path, suites: Sequence[Path]) -> Iterator[str]:
     """A Python file that is not a suite needs its own target."""
-    makefile, tests = (root / "Makefile").read_text(), root / "python" / "tests"
-    for file in sorted(set(tests.rglob("*.py")) - set(tests.glob("test_*.py"))):
+    makefile, tests = (root / "Makefile").read_text(), root / TESTS
+    for file in sorted(set(tests.rglob("*.py")) - set(suites)):
         path = file.relative_to(tests.parent)
-        if re.search(r"^ *(async )?def test_", file.read_text(), re.MULTILINE) and str(path) not in makefile:
-            yield f"python/{path} has tests that no target runs: move them to python/tests/test_NAME.py"
+        defines_tests = re.search(r"^ *(async )?def test_", file.read_text(), re.MULTILINE)
+        if (defines_tests or file.name.startswith("test_")) and str(path) not in makefile:
+            yield f"python/{path} has tests that no target runs: move them to {TESTS}/AREA/test_NAME.py"
 
 
 def crates_with_doctests(root: Path) -> list[str]:

@@ -43,5 +43,5 @@ def has_failures(report: Path) -> bool:
 
 def _name(owner: str, test: str) -> str:
     if owner.startswith("tests."):
-        return PYTHON + owner.split(".")[1]
+        return PYTHON + owner.split(".")[2]
     return f"{'node' if owner == 'covey::integration' else owner.partition('::')[0]}::{test}"

@@ -69,7 +69,7 @@ def _run_nextest(tests: str, cargo: Sequence[str], reports: Path) -> bool:
 def _run_pytest(suites: Sequence[str], markers: str, reports: Path) -> bool:
     recorded = durations.load()
     # The workers finish together if the longest files start first.
-    files = python_files(sorted(suites, key=lambda suite: -recorded.get(suite, 0.0)))
+    files = python_files(ROOT, sorted(suites, key=lambda suite: -recorded.get(suite, 0.0)))
     options = f"-m '{markers}' --junitxml '{reports / 'python.xml'}' {' '.join(files)}"
     return not files or _succeeds(
         [*_MAKE, "--assume-old=python-install", "pytest", f"PYTEST_OPTIONS={options}"]

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
-from .tiers import ROOT, Area, is_within
+from .imports import with_importers
+from .tiers import ROOT, TESTS, Area, is_within
 
 _FIRST = "compat"
 _DAY_SECONDS = 86_400
@@ -30,25 +29,11 @@ def _touched(areas: Mapping[str, Area], path: str) -> list[str]:
     """A test selects its own area, and a file that no area names selects all."""
     test = path.partition(".")[0].replace("/tests/", "/", 1).replace("/", "::")
     return (
-        [name for name, area in areas.items() if is_within(test, area.suites)]
+        [name for name in areas if path.startswith(f"{TESTS}/{name}/")]
+        or [name for name, area in areas.items() if is_within(test, area.suites)]
         or [name for name, area in areas.items() if path.startswith(tuple(area.paths))]
         or list(areas)
     )
-
-
-def with_importers(root: Path, changed: Sequence[str]) -> list[str]:
-    """Adds the Python test modules that import a changed one, directly or indirectly."""
-    imports = {
-        str(file.relative_to(root)): {
-            f"python/tests/{module}.py"
-            for module in re.findall(r"^ *(?:from|import) (\w+)", file.read_text(), re.MULTILINE)
-        }
-        for file in root.glob("python/tests/*.py")
-    }
-    selected = set(changed)
-    while added := {path for path, modules in imports.items() if modules & selected} - selected:
-        selected |= added
-    return sorted(selected)
 
 
 def expected_seconds(area: Area, durations: Mapping[str, float]) -> int:

@@ -2,7 +2,7 @@
 
 A suite is a crate (`covey-state`), a module of node/tests (`node::serving`) or a Python file
 (`python::test_kafka`). A Rust test is named by its suite and the rest of its path. Every suite is in one
-area, and the quick tier is a subset of all areas.
+area, and the quick tier is a subset of all areas. A Python file's area is its directory in python/tests.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-CONFIG = ROOT / ".config" / "test-tiers.toml"
+CONFIG = ".config/test-tiers.toml"
+TESTS = "python/tests"
 PYTHON = "python::"
 NODE = "node::"
 
@@ -52,10 +53,18 @@ class Quick:
         return self.excluded + [name for name in slow if not is_within(name, self.required())]
 
 
-def load(path: Path = CONFIG) -> tuple[Quick, dict[str, Area]]:
-    """Reads the quick tier and the areas."""
-    config = tomllib.loads(path.read_text())
-    return Quick(**config["quick"]), {name: Area(**area) for name, area in config["areas"].items()}
+def load(root: Path = ROOT) -> tuple[Quick, dict[str, Area]]:
+    """Reads the quick tier, and the areas with their Python files."""
+    config = tomllib.loads((root / CONFIG).read_text())
+    areas = {name: Area(**area) for name, area in config["areas"].items()}
+    for name, area in areas.items():
+        area.suites.extend(PYTHON + file.stem for file in area_files(root, name))
+    return Quick(**config["quick"]), areas
+
+
+def area_files(root: Path, area: str) -> list[Path]:
+    """The Python test files of an area."""
+    return sorted((root / TESTS / area).glob("test_*.py"))
 
 
 def is_within(name: str, parents: Iterable[str]) -> bool:
@@ -63,9 +72,10 @@ def is_within(name: str, parents: Iterable[str]) -> bool:
     return any(f"{name}::".startswith(f"{parent}::") for parent in parents)
 
 
-def python_files(names: Iterable[str]) -> list[str]:
+def python_files(root: Path, names: Iterable[str]) -> list[str]:
     """The files of the Python suites among `names`, relative to python/."""
-    return [f"tests/{name.removeprefix(PYTHON)}.py" for name in names if name.startswith(PYTHON)]
+    files = {PYTHON + file.stem: file for file in (root / TESTS).glob("*/test_*.py")}
+    return [str(files[name].relative_to(root / "python")) for name in names if name.startswith(PYTHON)]
 
 
 def filterset(names: Iterable[str]) -> str:

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from suite import coverage, durations, schedule
+from suite import coverage, durations, imports, schedule, tiers
 from suite.tiers import Area, Quick, filterset
 
 QUICK = Quick(3, 10, ["node::compat"], {"failover": ["node::cluster::fails_over"]})
@@ -29,13 +29,13 @@ def write(root: Path, files: dict[str, str]) -> None:
 def tree(tmp_path: Path) -> Path:
     files = {
         "Cargo.toml": 'workspace.members = ["node"]',
-        "Makefile": "spark-test:\n\tpytest tests/spark.py",
+        "Makefile": "spark-test:\n\tpytest tests/long/spark.py",
         "node/Cargo.toml": 'package.name = "covey"',
         "node/tests/main.rs": "mod cluster;\nmod compat;",
         "node/tests/cluster.rs": "#[test]\nfn fails_over() {}",
         "node/tests/compat.rs": "",
-        "python/tests/test_kafka.py": "",
-        "python/tests/spark.py": "def test_reads(): ...",
+        "python/tests/data/test_kafka.py": "",
+        "python/tests/long/spark.py": "def test_reads(): ...",
     }
     write(tmp_path, files)
     assert list(coverage.problems(tmp_path, QUICK, AREAS)) == []
@@ -45,7 +45,9 @@ def tree(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("files", "problem"),
     [
-        ({"python/tests/test_new.py": ""}, "python::test_new is in 0 areas"),
+        ({"python/tests/test_new.py": ""}, "python/tests/test_new.py has tests that no target runs"),
+        ({"python/tests/long/new.py": "def test_it(): ..."}, "python/tests/long/new.py has tests"),
+        ({"python/tests/data/kafka/test_new.py": ""}, "python/tests/data/kafka/test_new.py has tests"),
         ({"python/tests/new.py": "def test_it(): ..."}, "python/tests/new.py has tests that no target runs"),
         ({"python/tests/zoo/test_new.py": "def test_it(): ..."}, "python/tests/zoo/test_new.py has tests"),
         ({"node/tests/new.rs": ""}, "node::new is in 0 areas"),
@@ -61,6 +63,43 @@ def test_a_test_without_a_target_is_reported(tree: Path, files: dict[str, str], 
     write(tree, files)
     (found,) = coverage.problems(tree, QUICK, AREAS)
     assert found.startswith(problem)
+
+
+def test_a_python_file_is_in_the_area_of_its_directory(tree: Path) -> None:
+    config = """
+        quick = { rust_test_seconds = 3, python_file_seconds = 10, excluded = [], main_paths = {} }
+        areas.cluster = { suites = ["covey", "node::cluster"], paths = [], prerequisites = [] }
+        areas.compat = { suites = ["node::compat"], paths = [], prerequisites = [] }
+        areas.data = { suites = [], paths = [], prerequisites = [] }
+    """
+    write(tree, {tiers.CONFIG: config, "python/tests/data/test_rows.py": ""})
+    quick, areas = tiers.load(tree)
+    assert areas["data"].suites == ["python::test_kafka", "python::test_rows"]
+    assert tiers.python_files(tree, ["covey", "python::test_rows"]) == ["tests/data/test_rows.py"]
+    assert list(coverage.problems(tree, quick, areas)) == []
+
+    write(tree, {"python/tests/cluster/test_rows.py": ""})
+    (found,) = coverage.problems(tree, *tiers.load(tree))
+    assert found == "python::test_rows is in 2 areas: give each file in python/tests its own name"
+
+
+@pytest.mark.parametrize(
+    ("file", "source", "module"),
+    [
+        ("tests/data/test_rows.py", "from test_kafka import topic, broker", "test_kafka"),
+        ("tests/data/test_rows.py", "from . import test_kafka", "test_kafka"),
+        ("tests/manual/test_docs.py", "from data.test_kafka import topic", "test_kafka"),
+        ("tests/support/topics.py", "def topic():\n    import os, test_kafka as kafka", "test_kafka"),
+        ("tests/support/jobs.py", "from long import spark", "spark"),
+        ("benchmarks/sources.py", "import test_kafka", "test_kafka"),
+    ],
+)
+def test_an_import_of_a_test_module_is_reported(tree: Path, file: str, source: str, module: str) -> None:
+    write(tree, {f"python/{file}": "from support import topics\nTEXT = 'import test_kafka'"})
+    assert list(imports.problems(tree)) == []
+    write(tree, {f"python/{file}": source})
+    (found,) = imports.problems(tree)
+    assert found.startswith(f"python/{file} imports the test module {module}:")
 
 
 def test_only_rust_code_blocks_are_doctests(tree: Path) -> None:
@@ -96,7 +135,8 @@ def test_a_filterset_matches_whole_path_segments() -> None:
         ([], 0, "compat cluster data manual"),
         ([], 4, "compat data manual cluster"),
         (["docs/a.md"], 0, "compat manual cluster data"),
-        (["python/tests/test_kafka.py"], 2, "compat data manual cluster"),
+        (["python/tests/data/test_kafka.py"], 2, "compat data manual cluster"),
+        (["python/tests/manual/pages/a.txt"], 0, "compat manual cluster data"),
         (["node/tests/compat/record.rs"], 1, "compat data manual cluster"),
         (["docs/a.md", "Cargo.lock"], 0, "compat cluster data manual"),
     ],
@@ -106,23 +146,30 @@ def test_ci_runs_compatibility_then_touched_areas(changed: list[str], turn: int,
 
 
 def test_durations_of_a_pytest_report_are_per_file(tmp_path: Path) -> None:
-    write(tmp_path, {"tests/test_a.py": "def test_a(): ...\nclass TestB:\n    def test_b(self): ..."})
+    write(tmp_path, {"tests/data/test_a.py": "def test_a(): ...\nclass TestB:\n    def test_b(self): ..."})
     subprocess.run([sys.executable, "-m", "pytest", "--junitxml=report.xml"], cwd=tmp_path, check=True)
     assert list(durations.measured([tmp_path / "report.xml"])) == ["python::test_a"]
 
 
 @pytest.mark.parametrize(("body", "expected"), [("pass", False), ("assert False", True), ("(", True)])
 def test_a_failed_run_is_recognized(tmp_path: Path, body: str, expected: bool) -> None:
-    write(tmp_path, {"tests/test_a.py": f"def test_a(): {body}"})
+    write(tmp_path, {"tests/data/test_a.py": f"def test_a(): {body}"})
     subprocess.run([sys.executable, "-m", "pytest", "--junitxml=report.xml"], cwd=tmp_path, check=False)
     assert durations.has_failures(tmp_path / "report.xml") == expected
 
 
-def test_a_changed_test_module_selects_the_modules_that_import_it(tmp_path: Path) -> None:
-    sources = {"a": "", "b": "from test_a import x", "c": "import test_b", "d": "import test_ab"}
-    write(tmp_path, {f"python/tests/test_{name}.py": text for name, text in sources.items()})
-    selected = schedule.with_importers(tmp_path, ["python/tests/test_a.py"])
-    assert selected == [f"python/tests/test_{name}.py" for name in "abc"]
+def test_a_changed_support_module_selects_the_tests_that_import_it(tmp_path: Path) -> None:
+    sources = {
+        "support/topics/log.py": "",
+        "support/topics/broker.py": "from .log import Log",
+        "data/test_a.py": "from support.topics import log",
+        "models/test_b.py": "from support.topics.broker import Broker",
+        "models/test_c.py": "import support.topics.logs",
+    }
+    write(tmp_path / "python/tests", sources)
+    selected = imports.with_importers(tmp_path, ["python/tests/support/topics/log.py"])
+    expected = ["data/test_a.py", "models/test_b.py", "support/topics/log.py"]
+    assert selected == [f"python/tests/{name}" for name in expected]
 
 
 def test_short_durations_are_not_recorded(tmp_path: Path) -> None:
