@@ -145,7 +145,7 @@ impl Access {
     /// The value of `--user` if it was given on the command line. The environment variable is ignored, because it applies to all
     /// commands.
     pub(crate) fn explicit_user(&self) -> Option<String> {
-        self.user.clone().filter(|_| is_on_command_line("--user"))
+        if is_on_command_line("--user") { self.user.clone() } else { None }
     }
 
     /// The value of `--project` or its environment variable, unless it is empty.
@@ -155,8 +155,7 @@ impl Access {
 
     /// The value of `--project` if it was given on the command line.
     pub(crate) fn explicit_project(&self) -> Option<&str> {
-        self.selected_project()
-            .filter(|_| is_on_command_line("--project"))
+        if is_on_command_line("--project") { self.selected_project() } else { None }
     }
 
     /// These options for a command that covers every project that the caller may see.

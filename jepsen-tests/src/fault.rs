@@ -226,7 +226,8 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
     }
     // Splits are spread over the first two thirds of the run, so that the last groups also meet faults.
     let interval_ms = end_ms / (SPLIT_STEPS + 2);
-    for round in (0..SPLIT_STEPS).filter(|_| kinds.contains(&FaultKind::Split)) {
+    let rounds = if kinds.contains(&FaultKind::Split) { SPLIT_STEPS } else { 0 };
+    for round in 0..rounds {
         steps.push(Step {
             number: 0,
             kind: FaultKind::Split,

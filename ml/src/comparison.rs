@@ -306,7 +306,7 @@ impl Criterion {
         let gross_loss =
             (GROSS_LOSS_TOLERANCES * self.tolerance.abs()).max(GROSS_LOSS_SHARE * baseline.abs());
         let is_gross = outcome == Outcome::Fail && upper < -self.tolerance - gross_loss;
-        let days_missing = self.days_missing(coverage).filter(|_| !is_gross);
+        let days_missing = if is_gross { None } else { self.days_missing(coverage) };
         let lacks_days = spread.by_time > LIMITING_SHARE * spread.variance || difference.day_resolution > 0.0;
         let lacks_entities = spread.by_entity > LIMITING_SHARE * spread.variance
             || 1.0 - old.repetition.recip() > LIMITING_SHARE;
@@ -321,12 +321,12 @@ impl Criterion {
             upper,
             rows_needed: more(rows as u64),
             coverage,
-            days_needed: coverage
-                .days
-                .filter(|_| lacks_days)
-                .and_then(more)
-                .max(days_missing),
-            entities_needed: coverage.entities.filter(|_| lacks_entities).and_then(more),
+            days_needed: if lacks_days {
+                coverage.days.and_then(more).max(days_missing)
+            } else {
+                days_missing
+            },
+            entities_needed: if lacks_entities { coverage.entities.and_then(more) } else { None },
         }
     }
 

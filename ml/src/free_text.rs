@@ -51,7 +51,8 @@ mod tests {
     fn sentences_are_free_text_even_if_most_are_missing() {
         let sentence = |row: usize| Some(format!("where is order {row}"));
         assert!(is_detected(100, sentence));
-        assert!(is_detected(500, |row| sentence(row).filter(|_| row < 50)));
+        let rare_sentence = |row: usize| if row < 50 { sentence(row) } else { None };
+        assert!(is_detected(500, rare_sentence));
         assert!(is_detected(100, |row| Some(format!("注文{row}はどこですか"))));
     }
 

@@ -219,7 +219,9 @@ impl Preprocessor {
             match feature {
                 FittedFeature::Numeric { name, missing, .. } => {
                     numeric.push(name.clone());
-                    flags.extend(missing.then(|| format!("{name} is missing")));
+                    if *missing {
+                        flags.push(format!("{name} is missing"));
+                    }
                 }
                 FittedFeature::Categorical {
                     name,
@@ -228,8 +230,12 @@ impl Preprocessor {
                     missing,
                 } => {
                     flags.extend(categories.iter().map(|category| format!("{name} = {category}")));
-                    flags.extend(other.then(|| format!("{name} is another")));
-                    flags.extend(missing.then(|| format!("{name} is missing")));
+                    if *other {
+                        flags.push(format!("{name} is another"));
+                    }
+                    if *missing {
+                        flags.push(format!("{name} is missing"));
+                    }
                 }
             }
         }

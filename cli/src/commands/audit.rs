@@ -208,7 +208,9 @@ async fn for_each_record(
         .await?
         .into_inner();
     while let Some(page) = pages.message().await? {
-        unmatched = unmatched.filter(|_| page.records.is_empty());
+        if !page.records.is_empty() {
+            unmatched = None;
+        }
         page.records.into_iter().try_for_each(&mut on_record)?;
     }
     if let Some(operation) = unmatched {

@@ -283,7 +283,7 @@ impl Deploy {
                 }),
                 (given, base) => given.or(base),
             },
-            scaling: scaling.or(base.scaling.filter(|_| self.replicas.is_none())),
+            scaling: if self.replicas.is_some() { scaling } else { scaling.or(base.scaling) },
         })
     }
 }

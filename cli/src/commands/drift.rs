@@ -388,7 +388,10 @@ fn describe_reference(reference: Option<DriftReference>) -> String {
 /// A monitor's threshold for a statistic. Tables leave out the stored ones that the default rule replaces.
 fn threshold(monitor: &Monitor, statistic: Statistic, output: Output) -> Option<f64> {
     let is_replaced = monitor.defaults.thresholds && matches!(statistic.name, "psi" | "js");
-    (statistic.threshold)(monitor).filter(|_| output == Output::Json || !is_replaced)
+    if is_replaced && output != Output::Json {
+        return None;
+    }
+    (statistic.threshold)(monitor)
 }
 
 async fn monitors(client: &Client, output: Output) -> Result<Listing, CliError> {

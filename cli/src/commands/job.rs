@@ -118,9 +118,12 @@ impl Job {
 /// Prints the problems that make a trained version's metrics misleading, if its report exists and the caller may read it.
 async fn print_report_warnings(client: &Client, job: &v1::Job) {
     let is_training = |spec: &&v1::JobSpec| spec.batch.is_none() && spec.run.is_none() && job.build.is_none();
-    let Some(spec) = job.spec.as_ref().filter(is_training).filter(|_| job.version > 0) else {
+    let Some(spec) = job.spec.as_ref().filter(is_training) else {
         return;
     };
+    if job.version == 0 {
+        return;
+    }
     let request = v1::GetVersionRequest {
         model: spec.model.clone(),
         which: Some(Which::Number(job.version)),
@@ -287,7 +290,9 @@ fn listing(jobs: &[v1::Job]) -> Listing {
         "by",
     ];
     let has_progress = jobs.iter().any(|job| job.progress.is_some());
-    headers.extend(has_progress.then_some("progress"));
+    if has_progress {
+        headers.push("progress");
+    }
     headers.push("owner");
     let mut listing = Listing::new(&headers);
     for job in jobs {
@@ -307,13 +312,13 @@ fn listing(jobs: &[v1::Job]) -> Listing {
             timestamp_json(job.submitted_at_micros),
             job.submitted_by.clone().into(),
         ];
-        let progress = job.progress.as_ref().map(stage_text).unwrap_or_default();
-        listing.row(
-            fields
-                .into_iter()
-                .chain(has_progress.then(|| Json::from(progress)))
-                .chain([Json::from(job.owner.clone())]),
-        );
+        let mut fields = Vec::from(fields);
+        if has_progress {
+            let progress = job.progress.as_ref().map(stage_text).unwrap_or_default();
+            fields.push(Json::from(progress));
+        }
+        fields.push(Json::from(job.owner.clone()));
+        listing.row(fields);
     }
     listing
 }

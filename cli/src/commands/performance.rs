@@ -267,7 +267,9 @@ fn parts(window: &v1::Performance) -> Vec<Part<'_>> {
 fn table(parts: &[Part<'_>], titles: &[&str], rows: impl Fn(&Part<'_>) -> Vec<Vec<Json>>) -> Listing {
     let has_segments = parts.iter().any(|part| part.segment.is_some());
     let mut headers = [&["window", "model", "version", "labels"][..], titles].concat();
-    headers.extend(has_segments.then_some("segment"));
+    if has_segments {
+        headers.push("segment");
+    }
     let mut listing = Listing::new(&headers);
     for part in parts {
         for cells in rows(part) {

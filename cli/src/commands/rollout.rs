@@ -83,7 +83,7 @@ impl Rollout {
         let status = client.serving().steer_rollout(request).await?.into_inner();
         let name = &steer.deployment;
         let is_promotion = matches!(action, Order::Promote | Order::PromoteFully);
-        let load_error = last_load_error(&status).filter(|_| is_promotion);
+        let load_error = if is_promotion { last_load_error(&status) } else { None };
         let replicas = match load_error {
             Some(_) => find(&client, name).await?.replicas,
             None => Vec::new(),

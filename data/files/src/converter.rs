@@ -85,8 +85,11 @@ impl Converter {
     ) -> Result<Self, String> {
         let mut converter = Self::new(head.schema())?;
         converter.parser.origin = Origin::File;
+        if converter.is_surveyed {
+            return Ok(converter);
+        }
         let times = columns.filter(|(.., target)| item_notation(*target) == Notation::Time);
-        for (name, position, _) in times.filter(|_| !converter.is_surveyed) {
+        for (name, position, _) in times {
             let schema = head.parquet_schema();
             let leaf = (0..schema.num_columns()).find(|leaf| schema.get_column_root_idx(*leaf) == position);
             let (Some(leaf), field) = (leaf, head.schema().field(position)) else {
@@ -121,10 +124,9 @@ impl Converter {
     pub fn target(&self, field: &Field, declared: Option<DataType>) -> Result<DataType, String> {
         // The destination rejects each list in a scalar column by itself, and accepts the nulls.
         let is_list = request_type(field).is_some_and(DataType::is_sequence);
-        let declared = declared.map(|it| {
-            request_type(field)
-                .filter(|_| is_list && !it.is_sequence())
-                .unwrap_or(it)
+        let declared = declared.map(|it| match request_type(field) {
+            Some(own) if is_list && !it.is_sequence() => own,
+            _ => it,
         });
         let target = declared.or_else(|| self.types.get(field.name()).copied());
         let target = target.or_else(|| request_type(field));

@@ -30,10 +30,10 @@ impl Decoder for MessageDecoder {
 
     fn first_framed(&self, messages: &[RawMessage]) -> Option<i64> {
         let is_framed = |message: &&RawMessage| message.value.as_deref().and_then(unframe).is_some();
-        let first = messages
-            .iter()
-            .find(is_framed)
-            .filter(|_| self.config.format.is_none());
+        if self.config.format.is_some() {
+            return None;
+        }
+        let first = messages.iter().find(is_framed);
         first.map(|message| message.offset)
     }
 
@@ -64,7 +64,7 @@ fn schema_ids(config: &DecoderConfig, messages: &[RawMessage]) -> Vec<(usize, u3
     let needs_keys = config.selection.renames_from("$key") || !config.identity.is_empty();
     let mut firsts = BTreeMap::new();
     for (index, message) in messages.iter().enumerate() {
-        let key = message.key.as_deref().filter(|_| needs_keys);
+        let key = if needs_keys { message.key.as_deref() } else { None };
         for (id, _) in message
             .value
             .as_deref()

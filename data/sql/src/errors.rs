@@ -33,7 +33,12 @@ pub(crate) fn convert(error: &Error, login: &DatabaseLogin) -> DatabaseError {
     };
     // PostgreSQL and SQLite use secrets only to connect. Their errors quote the user's query, so hiding a match would confirm a guess.
     let may_leak = matches!(login.name, DatabaseName::Other { .. });
-    DatabaseError::new(kind, redact(&error.message, settings(login).filter(|_| may_leak)))
+    let message = if may_leak {
+        redact(&error.message, settings(login))
+    } else {
+        redact(&error.message, std::iter::empty())
+    };
+    DatabaseError::new(kind, message)
 }
 
 /// A message as one bounded line, without the values of these options.

@@ -118,8 +118,13 @@ mod tests {
         assert_eq!(offsets(), ["+90000", "+89970", "+90000"]);
         clocks.set_skew(2, 0).unwrap();
         assert_eq!(offsets(), ["+90000"; 3]);
-        let more = (0..=DAYS_MAX).filter(|_| clocks.next_day().unwrap());
-        assert_eq!(more.count() as i64, DAYS_MAX - 1);
+        let mut more = 0;
+        for _ in 0..=DAYS_MAX {
+            if clocks.next_day().unwrap() {
+                more += 1;
+            }
+        }
+        assert_eq!(more, DAYS_MAX - 1);
         assert_eq!(clocks.ahead(), DAYS_MAX * DAY);
     }
 }

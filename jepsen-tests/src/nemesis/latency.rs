@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     fn acknowledged(count: usize, fastest_ms: u64) -> WriteLatencies {
-        let fastest = Some(Duration::from_millis(fastest_ms)).filter(|_| count > 0);
+        let fastest = (count > 0).then(|| Duration::from_millis(fastest_ms));
         WriteLatencies {
             count,
             fastest,

@@ -244,7 +244,10 @@ impl ImportedModel {
         buffer: &'buffer mut [&'frame [f64]],
     ) -> Option<&'buffer [&'frame [f64]]> {
         let is_plain = matches!(self.scorer, Scorer::Forest(_)) && frame.columns().len() == self.inputs.len();
-        let buffer = buffer.get_mut(..self.inputs.len()).filter(|_| is_plain)?;
+        if !is_plain {
+            return None;
+        }
+        let buffer = buffer.get_mut(..self.inputs.len())?;
         for (slot, column) in buffer.iter_mut().zip(frame.columns()) {
             let ColumnValues::Float(values) = &column.values else {
                 return None;

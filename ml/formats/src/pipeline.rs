@@ -73,8 +73,12 @@ impl Pipeline {
 
     /// Explains the estimator's margins. An input's contribution is the sum over the columns derived from it.
     pub(crate) fn explain(&self, model: &ImportedModel, frame: &Frame) -> Result<Explanation> {
-        let estimator = self.steps.iter().find_map(Step::estimator);
-        let Some(estimator) = estimator.filter(|_| !self.margins.is_empty()) else {
+        let estimator = if self.margins.is_empty() {
+            None
+        } else {
+            self.steps.iter().find_map(Step::estimator)
+        };
+        let Some(estimator) = estimator else {
             return Err(unexplained(
                 "its prediction does not come from a single tree model",
             ));

@@ -176,9 +176,12 @@ impl Margins {
         let mut shares = Vec::new();
         for pool in pools {
             let (start, end) = pool.ends;
-            for margin in [Some(start), (start < end).then_some(end)].into_iter().flatten() {
-                margins.push(margin);
-                shares.push(ratio(pool.positive, pool.total).clamp(floor, 1.0 - floor));
+            let share = ratio(pool.positive, pool.total).clamp(floor, 1.0 - floor);
+            margins.push(start);
+            shares.push(share);
+            if start < end {
+                margins.push(end);
+                shares.push(share);
             }
         }
         Calibration::Isotonic { margins, shares }

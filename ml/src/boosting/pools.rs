@@ -170,7 +170,9 @@ impl Tallies {
                 .zip(partition.labels)
                 .enumerate()
             {
-                if let Some(index) = index.filter(|_| partition.held_out.get(row) != Some(&true)) {
+                if let Some(index) = index
+                    && partition.held_out.get(row) != Some(&true)
+                {
                     let (rows, labels) = &mut slots[index * FOLDS + fold(row)];
                     *rows = *rows + 1;
                     *labels = *labels + label;

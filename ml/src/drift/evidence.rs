@@ -176,7 +176,8 @@ fn share_tests(table: &Table) -> Vec<Test> {
         .collect();
     let value_change_min = if shares.len() <= FEW_VALUES { RARE_CHANGE_MIN } else { VALUE_CHANGE_MIN };
     let mut below = Cell::default();
-    for cell in table.cells.iter().filter(|_| table.is_ordered) {
+    let ordered_cells = if table.is_ordered { &table.cells[..] } else { &[] };
+    for cell in ordered_cells {
         below += *cell;
         let share = Share::new(below, rows).rarer_side();
         let is_tail = share.reference() <= TAIL_SHARE_MAX;

@@ -104,7 +104,7 @@ impl<'a> Rule<'a> {
         if thresholds.twofold_shares && !has_new && (adjusted.drifted || !has_gap) {
             return adjusted;
         }
-        drift.fault = adjusted.fault.filter(|_| drift.drifted);
+        drift.fault = if drift.drifted { adjusted.fault } else { None };
         drift
     }
 
@@ -124,7 +124,11 @@ impl<'a> Rule<'a> {
         let range = self.range.unwrap_or(Range::NONE);
         let (reference, current) = Cells::pair(counts);
         let has_changed = unusual.iter().any(|test| test.reason != Reason::Missing);
-        let broken = fault::of_values(counts, &reference, &current, &range).filter(|_| has_changed);
+        let broken = if has_changed {
+            fault::of_values(counts, &reference, &current, &range)
+        } else {
+            None
+        };
         let has_usual_values = broken.is_none() && range.covers_values(&reference, &current);
         unusual.retain(|test| match test.reason {
             Reason::Missing => !range.covers_missing(table.missing),

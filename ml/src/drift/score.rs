@@ -110,8 +110,11 @@ impl Conditions<'_> {
     /// extrapolates. So far values still count if the prediction has drifted and no used input explains that.
     fn weigh(&self, mut drift: FeatureDrift, is_unexplained: bool) -> FeatureDrift {
         if let Some(reliance) = self.reliance.and_then(|known| known.get(&drift.feature)) {
-            drift.fault = drift.fault.filter(|_| *reliance >= USED_RELIANCE);
-            drift.has_far_values &= *reliance >= USED_RELIANCE || is_unexplained;
+            let is_used = *reliance >= USED_RELIANCE;
+            if !is_used {
+                drift.fault = None;
+            }
+            drift.has_far_values &= is_used || is_unexplained;
             drift.is_large_shift &= *reliance >= IMPORTANT_RELIANCE;
         }
         drift

@@ -107,11 +107,10 @@ impl ClassSums {
 
     /// Per-class recall and precision, such as `recall:fraud`. Empty if there are too many classes.
     pub(super) fn by_name(&self, names: &[String]) -> BTreeMap<String, f64> {
-        let classes = self
-            .classes
-            .iter()
-            .zip(names)
-            .filter(|_| names.len() <= PER_CLASS_METRICS_MAX);
+        if names.len() > PER_CLASS_METRICS_MAX {
+            return BTreeMap::new();
+        }
+        let classes = self.classes.iter().zip(names);
         let metrics = classes.flat_map(|(class, name)| {
             let recall = class.recall().map(|value| (format!("recall:{name}"), value));
             let precision = class

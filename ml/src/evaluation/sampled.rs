@@ -30,8 +30,9 @@ impl EvaluationSums {
         outputs: &ModelOutputs,
         sampling: Option<Sampling>,
     ) -> Result<EvaluationSums> {
-        let Some(sampling) = sampling.filter(|_| output != Output::Cluster) else {
-            return EvaluationSums::of(output, labels, outputs);
+        let sampling = match sampling {
+            Some(sampling) if output != Output::Cluster => sampling,
+            _ => return EvaluationSums::of(output, labels, outputs),
         };
         check_size("label vector", outputs.predictions.len(), labels.len())?;
         check_size("label vector", labels.len(), stored_labels.len())?;

@@ -238,7 +238,9 @@ impl Encoder {
                         design
                             .numeric
                             .push(if missing { 0.0 } else { (value - slot.mean) / slot.scale });
-                        design.set.extend(slot.missing.filter(|_| missing));
+                        if missing {
+                            design.set.extend(slot.missing);
+                        }
                     }
                     Source::Categorical(slot, values) => design.set.extend(slot.column(values.at(row))),
                 }

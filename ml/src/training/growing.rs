@@ -144,7 +144,9 @@ pub(super) fn report_rows<'a>(
     if let Some(split) = spec.algorithm.test_split() {
         let mut mask = split.test_mask(partition, span.first)?;
         let classes = spec.algorithm.classes().len();
-        if let Some(label) = spec.label.as_ref().filter(|_| classes > 0) {
+        if let Some(label) = &spec.label
+            && classes > 0
+        {
             // The report's tables have no entry for a class that occurs only in test rows.
             let labels = spec.numeric_labels(partition, label)?;
             for (is_included, class) in mask.iter_mut().zip(labels.iter()) {

@@ -227,7 +227,10 @@ impl Algorithm {
     /// Sets the start of the validation rows from `times`, the values of `column` in order, without the test rows.
     pub fn with_timestamps(self, column: &str, times: &[f64]) -> Algorithm {
         let is_sorted = times.is_sorted_by(|one, next| one.total_cmp(next).is_le());
-        let Some(train_rows) = count_training_rows(&self, times.len()).filter(|_| !is_sorted) else {
+        if is_sorted {
+            return self;
+        }
+        let Some(train_rows) = count_training_rows(&self, times.len()) else {
             return self;
         };
         Algorithm::Dated {

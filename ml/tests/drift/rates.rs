@@ -151,9 +151,12 @@ fn shifts() -> [(Shape, Shape, usize); 9] {
 fn unchanged_columns_are_flagged_in_at_most_one_window_in_a_hundred() {
     for (shape, ..) in shifts() {
         let mut scenario = Scenario::new(&[shape], TRAINING_ROWS);
-        let alarms = (0..600)
-            .filter(|_| flags_any(&scenario.report(&[shape], (250, 1.0))))
-            .count();
+        let mut alarms = 0;
+        for _ in 0..600 {
+            if flags_any(&scenario.report(&[shape], (250, 1.0))) {
+                alarms += 1;
+            }
+        }
         assert!(alarms <= 6, "{shape:?}: {alarms} of 600");
         assert!(
             !flags_any(&scenario.report(&[shape], (100_000, 1.0))),

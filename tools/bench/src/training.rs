@@ -102,7 +102,9 @@ fn compare() -> Result<Vec<(String, f64)>> {
         if *set == "rare_3_percent" {
             others.extend(compare_k_means(&trainers)?);
         }
-        if let Some(recipe) = recipe.as_ref().filter(|_| set.starts_with("rare")) {
+        if let Some(recipe) = recipe.as_ref()
+            && set.starts_with("rare")
+        {
             others.extend(compare_trees_and_forests(&trainers, set, recipe)?);
         }
     }

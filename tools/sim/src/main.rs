@@ -290,9 +290,11 @@ fn bugs(seeds: u64) -> bool {
 
 fn shrink_seed(seed: u64) -> bool {
     let property = |output: &Output| {
-        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        let property = stdout.split(": ").nth(2).map(str::to_owned);
-        property.filter(|_| !output.status.success())
+        if output.status.success() {
+            return None;
+        }
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        stdout.split(": ").nth(2).map(str::to_owned)
     };
     let Some(violated) = run_in_subprocess(seed, None).ok().as_ref().and_then(property) else {
         println!("seed {seed} holds");

@@ -123,7 +123,10 @@ impl Trace {
             (Direction::Reply, Body::VoteReply(reply)) => {
                 let was_pending = state.pending_votes.remove(&request_key);
                 drop(state);
-                if let Some(vote) = reply.vote.filter(|_| was_pending && reply.granted) {
+                if let Some(vote) = reply.vote
+                    && was_pending
+                    && reply.granted
+                {
                     self.event_in(
                         group,
                         Event::Granted {

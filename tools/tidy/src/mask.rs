@@ -76,7 +76,9 @@ fn token(rest: &str, previous: char) -> (Kind, usize) {
     if rest.starts_with("/*") {
         return (Kind::Comment, block_comment_length(rest));
     }
-    if let Some(length) = raw_string_length(rest).filter(|_| !is_word_character(previous)) {
+    if let Some(length) = raw_string_length(rest)
+        && !is_word_character(previous)
+    {
         return (Kind::Literal, length);
     }
     if rest.starts_with('"') {

@@ -15,7 +15,9 @@ pub(super) fn listing(manifests: &[v1::DatasetManifest]) -> Listing {
     let some_erased = manifests
         .iter()
         .any(|manifest| manifest.erased_at_micros.is_some());
-    headers.extend(some_erased.then_some("erased"));
+    if some_erased {
+        headers.push("erased");
+    }
     let mut listing = Listing::new(&headers);
     for manifest in manifests {
         let spec = manifest.spec.clone().unwrap_or_default();

@@ -85,7 +85,9 @@ impl Inputs {
             .unwrap_or_default();
         for input in signature.inputs.into_iter().chain(signature.candidate_inputs) {
             let data_type = declared_type(input.data_type, input.element, input.dimension).ok();
-            inputs.keys.extend(input.join_key.then(|| input.name.clone()));
+            if input.join_key {
+                inputs.keys.push(input.name.clone());
+            }
             inputs
                 .types
                 .extend(data_type.map(|data_type| (input.name, data_type)));
@@ -123,7 +125,9 @@ impl Inputs {
                 batch.reparse(name, data_type);
             }
         }
-        if let Some(ids) = self.id_column.as_ref().filter(|_| !self.id_is_input) {
+        if let Some(ids) = &self.id_column
+            && !self.id_is_input
+        {
             batch.reparse(ids, DataType::String);
         }
         let Some(time) = &self.time else {
@@ -154,8 +158,8 @@ impl Inputs {
         if others.is_empty() || !rows.names.is_empty() {
             return Ok(others);
         }
-        let time = self.time.as_ref().filter(|_| !self.time_is_input);
-        let ids = self.id_column.as_ref().filter(|_| !self.id_is_input);
+        let time = if self.time_is_input { None } else { self.time.as_ref() };
+        let ids = if self.id_is_input { None } else { self.id_column.as_ref() };
         let is_read = |name: &&String| Some(*name) != time && Some(*name) != ids;
         let read: Vec<&str> = self.types.keys().filter(is_read).map(String::as_str).collect();
         Err(CliError::rejected(

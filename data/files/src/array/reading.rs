@@ -158,9 +158,9 @@ pub(crate) fn read(
         (ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Date64, _) => {
             return times(array, target, parser);
         }
-        _ => match item_field(field.data_type()).filter(|_| target.is_sequence()) {
-            Some(item) => return lists(item, array, target, parser),
-            None => return Err(unsupported()),
+        _ => match item_field(field.data_type()) {
+            Some(item) if target.is_sequence() => return lists(item, array, target, parser),
+            _ => return Err(unsupported()),
         },
     })
 }
@@ -361,7 +361,7 @@ fn lists(
         return Ok(map(rows, |range| {
             let numbers = numbers.slice(range.start, range.len());
             let is_complete = numbers.null_count() == 0 && numbers.len() == usize::from(dimension);
-            let vector = Vector::new(numbers.values()).filter(|_| is_complete);
+            let vector = if is_complete { Vector::new(numbers.values()) } else { None };
             vector.map(Value::Vector).ok_or_else(|| {
                 cell_error(match numbers.len() {
                     count if count == usize::from(dimension) => {

@@ -70,8 +70,10 @@ pub fn model_input_type(field: &Field, declared: DataType) -> DataType {
     };
     let has_spellings =
         storage.is_floating() || storage.is_temporal() || file_type(field) == Some(DataType::Bool);
-    let own = file_type(field).filter(|_| declared == DataType::String && has_spellings);
-    own.unwrap_or(declared)
+    match file_type(field) {
+        Some(own) if declared == DataType::String && has_spellings => own,
+        _ => declared,
+    }
 }
 
 /// Whether any value of a field can be read as this type.

@@ -65,7 +65,7 @@ impl FromStr for Address {
         }
         let path = path.trim_end_matches('/');
         let is_safe = path.is_empty() || is_safe_relative_path(path);
-        if let Some(name) = bucket.filter(|_| is_safe) {
+        if is_safe && let Some(name) = bucket {
             let prefix = path.to_owned();
             return Ok(Self::Directory(StorageLocation::Bucket { name, prefix }));
         }

@@ -87,7 +87,7 @@ fn infer_value(text: &str, decimal: Decimal) -> Value {
     let digits = text.trim_start_matches(['-', '+']);
     let is_code = digits.starts_with('0') && digits.len() > 1 && !digits.starts_with("0.");
     let is_number = !is_code && digits.starts_with(|first: char| first.is_ascii_digit() || first == '.');
-    if let Some(integer) = text.parse().ok().filter(|_| is_number) {
+    if is_number && let Ok(integer) = text.parse() {
         return Value::Int64(integer);
     }
     match text.parse::<f64>() {

@@ -66,8 +66,10 @@ pub(crate) fn parse_i64(text: &str, decimal: Decimal) -> Result<i64, String> {
     let text = normalize(text, true, decimal)?;
     let float: f64 = text.parse().map_err(|_| not_a_number())?;
     if let Some((mantissa, _)) = text.split_once(['e', 'E']) {
-        let integer = exact_integer(float).filter(|_| !is_changed_by_float(&text));
-        let integer = integer.ok_or_else(not_an_integer)?;
+        let integer = exact_integer(float).ok_or_else(not_an_integer)?;
+        if is_changed_by_float(&text) {
+            return Err(not_an_integer());
+        }
         return if is_rounded(&text, mantissa, integer.unsigned_abs()) {
             Err(lost_digits())
         } else {

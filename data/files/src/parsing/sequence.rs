@@ -28,17 +28,16 @@ pub(crate) fn format_bytes(bytes: &[u8]) -> String {
 
 fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = digits.as_bytes().as_chunks::<2>();
+    if !rest.is_empty() {
+        return None;
+    }
     let digit = |digit: u8| {
         char::from(digit)
             .to_digit(16)
             .and_then(|digit| u8::try_from(digit).ok())
     };
     let byte = |[high, low]: &[u8; 2]| Some(digit(*high)? << 4 | digit(*low)?);
-    pairs
-        .iter()
-        .map(byte)
-        .collect::<Option<_>>()
-        .filter(|_| rest.is_empty())
+    pairs.iter().map(byte).collect()
 }
 
 /// Parses a list or vector.

@@ -53,7 +53,9 @@ impl Time {
     pub(crate) fn days(self, zone: Option<&TimeZone>) -> Result<i32, String> {
         let micros = self.timestamp(None)?.micros();
         let in_zone = || {
-            let zone = zone.filter(|_| matches!(self, Self::Instant(_)))?;
+            let (Self::Instant(_), Some(zone)) = (self, zone) else {
+                return None;
+            };
             let offset = zone.to_offset(jiff::Timestamp::from_microsecond(micros).ok()?);
             Some(micros + i64::from(offset.seconds()) * 1_000_000)
         };
@@ -104,8 +106,9 @@ pub fn parse(text: &str) -> Result<Timestamp, String> {
 /// Parses a time by the conventions of its column.
 pub(crate) fn parse_with(text: &str, conventions: &Conventions) -> Result<Time, String> {
     let text = text.trim();
-    let number = Number::new(text).filter(|_| conventions.has_numeric_times());
-    if let Some(number) = number {
+    if let Some(number) = Number::new(text)
+        && conventions.has_numeric_times()
+    {
         return number.read(conventions.unit.of(number)?);
     }
     if let Some(format) = &conventions.format {

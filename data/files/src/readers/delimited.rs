@@ -280,7 +280,9 @@ impl DelimitedReader {
         };
         let mut line = String::new();
         for (index, bytes) in record.iter().enumerate() {
-            line.extend((index > 0).then_some(delimiter));
+            if index > 0 {
+                line.push(delimiter);
+            }
             line.push_str(&quoted(bytes));
         }
         line

@@ -81,7 +81,7 @@ impl DuplicateCounter {
         let times = event_times.filter(is_timed).map(|column| column.words.as_slice());
         let mut hashes = vec![self.hasher.hash_one(""); rows.metadata.rows()];
         for (name, column) in columns() {
-            let defaults = event_times.filter(|_| name == CREATED_TIME);
+            let defaults = if name == CREATED_TIME { event_times } else { None };
             self.add_hashes(self.hasher.hash_one(name), column, defaults, &mut hashes);
         }
         let times = times.unwrap_or_default().iter().map(|it| it.cast_signed());
@@ -181,7 +181,7 @@ impl DuplicateCounter {
         let takes_all = batch.names == columns;
         for (name, values) in all.filter(|(name, _)| takes_all || columns.contains(name)) {
             let seed = self.hasher.hash_one(name);
-            let defaults = batch.column(EVENT_TIME).filter(|_| name == CREATED_TIME);
+            let defaults = if name == CREATED_TIME { batch.column(EVENT_TIME) } else { None };
             for (row, (hash, value)) in hashes.iter_mut().zip(values).enumerate() {
                 if defaults.is_none_or(|times| times[row] != *value) {
                     *hash = hash.wrapping_add(self.hash_value(seed, value));

@@ -229,7 +229,9 @@ fn tokens(text: &str) -> Vec<&str> {
             _ if is_word(first) => (rest.find(|it| !is_word(it)).unwrap_or(rest.len()), false),
             _ => (first.len_utf8(), false),
         };
-        tokens.extend((!is_comment).then_some(&rest[..length]));
+        if !is_comment {
+            tokens.push(&rest[..length]);
+        }
         rest = rest[length..].trim_start();
     }
     tokens

@@ -36,7 +36,9 @@ impl FileResolver for Imports {
 fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error> {
     let from_source =
         |text: &str| Ok::<_, Error>(File::from_source(name, text)?.file_descriptor_proto().clone());
-    if let Some(bytes) = (!text.contains(' ')).then(|| from_base64(&text.into())).flatten() {
+    if !text.contains(' ')
+        && let Some(bytes) = from_base64(&text.into())
+    {
         let mut file = FileDescriptorProto::decode(&*bytes).map_err(Error::new)?;
         file.name = Some(name.to_owned());
         editions::lower_descriptor(&mut file, &bytes).map_err(Error::new)?;

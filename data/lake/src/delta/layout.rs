@@ -200,9 +200,7 @@ impl Deletes for DeletionVector {
 }
 
 fn table_field(field: &StructField, mode: ColumnMappingMode) -> TableField {
-    let id = field
-        .column_mapping_id()
-        .filter(|_| mode == ColumnMappingMode::Id);
+    let id = if mode == ColumnMappingMode::Id { field.column_mapping_id() } else { None };
     TableField {
         name: field.name().clone(),
         id: id.and_then(|id| i32::try_from(id).ok()),

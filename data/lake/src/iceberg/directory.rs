@@ -151,8 +151,10 @@ fn leaves(versions: &Versions, newest: u64, metadata: &Metadata) -> BTreeSet<Met
     let log = metadata.metadata_log.iter();
     let logged: BTreeSet<&str> = log.map(|entry| file_name(&entry.metadata_file)).collect();
     let unlogged = |version: u64| -> Vec<MetadataFile> {
-        let files = versions.get(&version).filter(|_| version < newest);
-        let files = files.into_iter().flatten();
+        if version >= newest {
+            return Vec::new();
+        }
+        let files = versions.get(&version).into_iter().flatten();
         let files = files.filter(|file| !logged.contains(file_name(&file.path)));
         files.cloned().collect()
     };

@@ -86,7 +86,10 @@ impl VersionHint {
 /// The files that may be newer than the hinted one. `v7` and `00007-<uuid>` are numbered separately, so each form has one.
 fn candidates(entries: &[Entry], hinted: &MetadataFile) -> Vec<MetadataFile> {
     let highest = |has_uuid: bool| {
-        let number = |path: &str| version(path).filter(|_| file_name(path).contains('-') == has_uuid);
+        let number = |path: &str| {
+            let has_form = file_name(path).contains('-') == has_uuid;
+            if has_form { version(path) } else { None }
+        };
         let higher = entries
             .iter()
             .filter(|entry| number(&entry.path) > number(&hinted.path));

@@ -249,7 +249,7 @@ impl PartitionSpec {
 impl PartitionField {
     /// The id of the column whose value is the partition value.
     pub(super) fn identity_source(&self) -> Option<i32> {
-        self.source_id.filter(|_| self.transform == "identity")
+        if self.transform == "identity" { self.source_id } else { None }
     }
 }
 

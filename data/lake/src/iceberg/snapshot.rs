@@ -307,9 +307,12 @@ impl Snapshot for IcebergSnapshot {
     async fn commits_since(&self, base: &TableVersion) -> Result<Option<Vec<Commit>>, FileReadError> {
         let table = self.table();
         let runs = runs(&table.metadata, base.number, self.version.number);
-        let Some(runs) = runs.filter(|_| table.contains(base)) else {
+        let Some(runs) = runs else {
             return Ok(None);
         };
+        if !table.contains(base) {
+            return Ok(None);
+        }
         let mut commits = Vec::new();
         let mut files = 0;
         let mut before = table.manifests(base.number).await?;

@@ -41,7 +41,7 @@ pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> R
     }
     let mut config = read(environment, "AWS_CONFIG_FILE", "config")?;
     let sections = [
-        config.remove("default").filter(|_| name == "default"),
+        if name == "default" { config.remove("default") } else { None },
         config.remove(&format!("profile {name}")),
         read(environment, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?.remove(name),
     ];
@@ -76,9 +76,8 @@ pub(super) fn configure(settings: &mut Settings, environment: &Environment) -> R
             name.as_str(),
         ];
         settings.process = Some(CredentialProcess::new(name, "aws", &arguments));
-    } else if let Some(command) = profile
-        .get("credential_process")
-        .filter(|_| !profile.contains_key(KEYS[0]))
+    } else if let Some(command) = profile.get("credential_process")
+        && !profile.contains_key(KEYS[0])
     {
         settings.process = Some(CredentialProcess::new(name, "/bin/sh", &["-c", command.as_str()]));
     }

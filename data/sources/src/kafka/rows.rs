@@ -76,11 +76,10 @@ impl Draft {
             time_columns: events::time_columns(selection, &config.options),
             rows: RowDecoder::new(selection.clone(), &config.options).with_units(&config.units.get()),
             entries: Vec::with_capacity(messages.len()),
-            events: messages
-                .iter()
-                .filter(|_| config.envelope.is_some())
-                .map(event)
-                .collect(),
+            events: match config.envelope {
+                Some(_) => messages.iter().map(event).collect(),
+                None => Vec::new(),
+            },
             last_deletion: None,
             counts: Counts::default(),
         };

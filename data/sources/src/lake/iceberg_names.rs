@@ -23,7 +23,8 @@ pub fn version(path: &str) -> Option<u64> {
         None if in_metadata => stem.trim_start_matches('v').parse().ok(),
         None => stem.strip_prefix('v')?.parse().ok(),
         Some(_) if is_uuid(stem) => None,
-        Some((number, rest)) => number.parse().ok().filter(|_| in_metadata || is_uuid(rest)),
+        Some((number, rest)) if in_metadata || is_uuid(rest) => number.parse().ok(),
+        Some(_) => None,
     }
 }
 

@@ -67,7 +67,10 @@ pub(super) fn accept(queue: u16, id: u32) -> Vec<u8> {
 pub(super) fn parse(mut bytes: &[u8]) -> Vec<KernelMessage> {
     let mut messages = Vec::new();
     while let Some(length) = u32_at(bytes, 0).map(|length| length as usize) {
-        let Some(message) = bytes.get(..length).filter(|_| length >= HEADER) else {
+        if length < HEADER {
+            break;
+        }
+        let Some(message) = bytes.get(..length) else {
             break;
         };
         messages.extend(parse_one(message));

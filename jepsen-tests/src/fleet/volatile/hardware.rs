@@ -46,7 +46,7 @@ impl DiskHardware {
     /// Ends a sync after its duration. Fails if the power is off, or was off since the sync began.
     pub(super) fn end(&self, pending: &PendingSync) -> Result<(), Errno> {
         let powered = !self.off && self.cuts == pending.cuts;
-        powered.then_some(()).ok_or(Errno::IO)
+        if powered { Ok(()) } else { Err(Errno::IO) }
     }
 
     /// Cuts the power, so that nothing becomes durable.

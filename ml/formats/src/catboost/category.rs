@@ -323,7 +323,9 @@ fn hashes(column: &Column, rows: Range<usize>, missing: Option<u32>) -> Result<V
         }
         ColumnValues::Float(numbers) => {
             let hash = |(row, number): (usize, &f64)| {
-                if let Some(hash) = missing.filter(|_| number.is_nan()) {
+                if let Some(hash) = missing
+                    && number.is_nan()
+                {
                     return Ok(hash);
                 }
                 if number.fract() != 0.0 || number.abs() > NUMBER_MAX {

@@ -292,10 +292,10 @@ mod tests {
             Some("multiclass") => "kind",
             Some(_) => "amount",
         };
-        let numbers = is_multiclass
-            .then(|| ("num_class".to_owned(), 3.0))
-            .into_iter()
-            .collect();
+        let mut numbers = std::collections::BTreeMap::new();
+        if is_multiclass {
+            numbers.insert("num_class".to_owned(), 3.0);
+        }
         let words = words.into_iter().collect();
         let spec = TrainingSpec {
             algorithm: Algorithm::from_parameters(algorithm, &numbers, &words, 1).unwrap(),

@@ -78,10 +78,11 @@ const LAYERS: [(&str, &[&str]); 24] = [
 ];
 
 pub(super) fn attributes_of(node: &Node<'_>) -> Option<&'static [&'static str]> {
+    if !matches!(node.domain, "" | "ai.onnx") {
+        return None;
+    }
     let layer = LAYERS.iter().find(|(operator, _)| *operator == node.operator);
-    layer
-        .filter(|_| matches!(node.domain, "" | "ai.onnx"))
-        .map(|(_, attributes)| *attributes)
+    layer.map(|(_, attributes)| *attributes)
 }
 
 /// Whether `tract` computes this operator.

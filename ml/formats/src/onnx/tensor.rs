@@ -153,10 +153,10 @@ pub(super) fn resolve_axis(axis: i64, rank: usize) -> OperatorResult<usize> {
 /// The element count of a shape. `None` if the rank is too high or the product of its nonzero dimensions overflows.
 pub(super) fn shape_size(shape: &[usize]) -> Option<usize> {
     let product = |product: usize, size: &usize| product.checked_mul((*size).max(1));
-    let total = shape
-        .iter()
-        .try_fold(1, product)
-        .filter(|_| shape.len() <= RANK_MAX)?;
+    if shape.len() > RANK_MAX {
+        return None;
+    }
+    let total = shape.iter().try_fold(1, product)?;
     Some(if shape.contains(&0) { 0 } else { total })
 }
 

@@ -90,7 +90,7 @@ impl TreeReader {
         let mut next = 0;
         for (node, (first, size)) in file.categories_nodes.iter().zip(parts) {
             // Each part follows the one before it, so that none is read twice.
-            let end = first.checked_add(*size).filter(|_| *first == next);
+            let end = if *first == next { first.checked_add(*size) } else { None };
             let part = end.and_then(|end| file.categories.get(*first..end));
             let part = part.ok_or_else(|| format!("node {node} has {size} categories from {first}"))?;
             next += size;

@@ -138,7 +138,10 @@ pub(crate) fn fuzz(target: &Target) {
                 let is_model = outcome.starts_with("scored");
                 scored += u64::from(is_model);
                 let new = kinds.insert(kind(&outcome)) || is_model && random.below(8) == 0;
-                if let Some(document) = document.filter(|_| new && file.len() < ENTRY_BYTES_MAX) {
+                if let Some(document) = document
+                    && new
+                    && file.len() < ENTRY_BYTES_MAX
+                {
                     corpus.insert(document, is_model, &mut random);
                 }
             }

@@ -61,10 +61,10 @@ impl MinimumVoters {
         configs: &BTreeSet<VoterConfig>,
         replication: usize,
     ) -> Result<(), String> {
-        for config in configs.iter().filter(|_| self.fully_replicated) {
+        for config in configs {
             let missing = self.evicted.iter().map(|(node, _)| *node);
             let counted: BTreeSet<NodeId> = config.iter().copied().chain(missing).collect();
-            if counted.len() < replication {
+            if self.fully_replicated && counted.len() < replication {
                 return Err(format!("entry {index} has too few voters: {config:?}"));
             }
         }

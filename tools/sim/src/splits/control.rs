@@ -112,7 +112,10 @@ impl SplitControl {
                 .filter(|(shard, _)| shard.bits < BITS_MAX)
                 .min();
             let started = table.epoch + table.pending.len() as u64;
-            let Some((shard, group)) = widest.filter(|_| started < wanted) else {
+            if started >= wanted {
+                return Ok(());
+            }
+            let Some((shard, group)) = widest else {
                 return Ok(());
             };
             self.execute(Command::Split(SplitCommand::Reserve(group, shard)))?;

@@ -167,7 +167,10 @@ impl Simulation {
             let mut recovering = None;
             for (group, survey) in &surveys {
                 let nodes: Vec<NodeId> = survey.0.keys().copied().collect();
-                let rival = self.rng.pick(&nodes).copied().filter(|_| self.rng.gen_bool(0.3));
+                let rival = match self.rng.pick(&nodes).copied() {
+                    Some(node) if self.rng.gen_bool(0.3) => Some(node),
+                    _ => None,
+                };
                 recovering = survey.best().map(|(node, _)| node);
                 for node in recovering.into_iter().chain(rival) {
                     self.order_recovery(node, *group, lost);

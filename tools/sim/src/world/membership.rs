@@ -79,7 +79,7 @@ impl Membership {
     /// The membership of a running node, once its passes have started.
     pub(super) fn of(&self, node: &Node) -> Option<covey_cluster::Membership<SimPeerCalls>> {
         let is_started = node.is_up() && self.started_incarnations.get(&node.id) == Some(&node.incarnation());
-        self.decisions.members_of(node.id).filter(|_| is_started)
+        if is_started { self.decisions.members_of(node.id) } else { None }
     }
 
     /// Whether no replica is waiting to be rebuilt.
@@ -211,7 +211,10 @@ impl Membership {
             .placements()
             .get(&GROUP)
             .and_then(|placement| placement.maker);
-        let Some(creator) = maker.filter(|_| !self.setup_sent) else {
+        if self.setup_sent {
+            return;
+        }
+        let Some(creator) = maker else {
             return;
         };
         let creator = nodes.iter().find(|node| node.id == creator);

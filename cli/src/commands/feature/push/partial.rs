@@ -55,14 +55,12 @@ fn check_file(reader: &Reader, name: &str, mut file: TableFile) -> Result<(), Cl
     let mut checked_keys = Vec::new();
     while let Some(batch) = file.next_batch()? {
         let keys = file.ignored_columns();
-        let Some(line) = batch
-            .locations
-            .first()
-            .map(|it| it.line)
-            .filter(|_| keys != checked_keys)
-        else {
+        let Some(line) = batch.locations.first().map(|it| it.line) else {
             continue;
         };
+        if keys == checked_keys {
+            continue;
+        }
         let mut columns = columns(&reader.columns, name, &keys)?;
         // A missing key or timestamp is not a value to keep.
         columns.retain(|it| {

@@ -180,9 +180,11 @@ impl Reader {
             }
             sequence += 1;
         }
-        let notices = file.notes().into_iter().chain(filter.skipped_note());
-        let notices = notices.chain(is_first.then(|| "the file has no rows".to_owned()));
-        let notices: Vec<String> = notices.map(|text| source.annotate(text)).collect();
+        let mut notices: Vec<String> = file.notes().into_iter().chain(filter.skipped_note()).collect();
+        if is_first {
+            notices.push("the file has no rows".to_owned());
+        }
+        let notices: Vec<String> = notices.into_iter().map(|text| source.annotate(text)).collect();
         send(&source, FilteredBatch::default(), sequence, notices);
         Ok(())
     }
@@ -249,15 +251,15 @@ impl Reader {
             }
         }
         let has_deleted_rows = rows.is_parquet() && rows.rows().is_none();
-        parts.extend(
-            entry
-                .filter(|_| has_deleted_rows)
-                .map(|entry| entry.version.clone()),
-        );
+        if has_deleted_rows && let Some(entry) = entry {
+            parts.push(entry.version.clone());
+        }
         if self.options.format != FormatOptions::default() {
             parts.push(format!("{:?}", self.options.format));
         }
-        parts.extend(self.partial.then(|| "partial".to_owned()));
+        if self.partial {
+            parts.push("partial".to_owned());
+        }
         Ok(parts)
     }
 }

@@ -51,7 +51,9 @@ impl Survey {
             conventions.dates = self.dates.get(column).copied().unwrap_or_default();
         }
         let votes = self.units.get(column).filter(|votes| !votes.is_empty());
-        if let Some(votes) = votes.filter(|_| given.unit == Unit::Unknown) {
+        if let Some(votes) = votes
+            && given.unit == Unit::Unknown
+        {
             conventions.unit = votes.unit().map_or(Unit::Conflicting, Unit::Shown);
         }
         conventions

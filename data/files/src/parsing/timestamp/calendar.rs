@@ -145,9 +145,11 @@ fn parse_date(text: &str, order: Option<DateOrder>) -> Result<Date, String> {
         return Err(invalid_timestamp());
     };
     let number = |text: &str| {
-        text.parse::<i8>()
-            .ok()
-            .filter(|_| is_digits(text, text.len()) && text.len() <= 2)
+        if is_digits(text, text.len()) && text.len() <= 2 {
+            text.parse::<i8>().ok()
+        } else {
+            None
+        }
     };
     match (name_index(first, &MONTHS), name_index(second, &MONTHS)) {
         (Some(month), _) => return date(third, month, second),

@@ -59,8 +59,10 @@ impl RowKeys {
             };
             let nulls = nulls.flatten();
             for (row, (key, part)) in keys.iter_mut().zip(parts).enumerate() {
-                match part.filter(|_| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row))) {
+                let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
+                match part {
                     None => key.push(0),
+                    Some(_) if is_null => key.push(0),
                     Some(bytes) => {
                         key.push(1);
                         key.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());

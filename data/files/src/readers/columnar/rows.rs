@@ -80,7 +80,7 @@ impl ParquetRowReader {
             selectable: names,
             columns,
             excluded: options.excluded.clone(),
-            rows: rows.filter(|_| options.excluded.is_none()),
+            rows: if options.excluded.is_none() { rows } else { None },
             rows_decoded: 0,
             pending: None,
         })
@@ -226,7 +226,10 @@ impl SelectedColumn {
         parser: &mut CellParser,
     ) -> Result<bool, FileReadError> {
         let is_plain = self.column.default.is_none() && !self.column.is_nested;
-        let Some(stored) = self.column.stored.as_ref().filter(|_| is_plain) else {
+        if !is_plain {
+            return Ok(false);
+        }
+        let Some(stored) = self.column.stored.as_ref() else {
             return Ok(false);
         };
         let array = stored.extract(records)?.0;
@@ -245,7 +248,9 @@ impl SelectedColumn {
             (default, _) => vec![Ok(default.clone().unwrap_or(Value::Null)); records.num_rows()],
         };
         // A required field has an arbitrary value where its struct is null.
-        if let Some(nulls) = nulls.flatten().filter(|_| self.column.is_nested) {
+        if let Some(nulls) = nulls.flatten()
+            && self.column.is_nested
+        {
             let null_cells = cells
                 .iter_mut()
                 .zip(nulls.iter())

@@ -68,12 +68,13 @@ impl ObjectMapper {
         batch.begin_row(location);
         let mut put = |batch: &mut Batch, (position, target): (usize, Option<DataType>), json: &Json| {
             let parsed = cell::from_json(json, target, &mut parser.column(&batch.names[position]));
-            let float = json
-                .as_f64()
-                .filter(|_| parsed.is_err() && target == Some(DataType::String));
+            let is_rejected_string = parsed.is_err() && target == Some(DataType::String);
             batch.put(position, parsed, || text_of(json));
             // A string column would accept the text of a rejected number.
-            if let Some((number, last)) = float.zip(batch.columns[position].last_mut()) {
+            if is_rejected_string
+                && let Some(number) = json.as_f64()
+                && let Some(last) = batch.columns[position].last_mut()
+            {
                 *last = Value::Float64(number);
             }
         };

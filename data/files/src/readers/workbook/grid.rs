@@ -156,8 +156,8 @@ impl Grid {
             if range.bottom < row || range.left > range.right {
                 continue;
             }
-            let first = self.cells.get(usize::from(range.left));
-            let first = first.filter(|_| range.top == row && range.bottom > row);
+            let continues_below = range.top == row && range.bottom > row;
+            let first = if continues_below { self.cells.get(usize::from(range.left)) } else { None };
             let value = sheet::merged(first.map(Vec::as_slice).unwrap_or_default());
             bytes += value.len();
             if bytes > SPANNING_BYTES_MAX {

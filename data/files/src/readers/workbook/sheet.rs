@@ -118,9 +118,11 @@ pub(crate) fn take_row_number(record: &mut ByteRecord) -> u64 {
 
 /// A number cell as JSON, unless it has lost digits.
 pub(crate) fn exact_number(text: &str) -> Option<Json> {
-    serde_json::from_str(text)
-        .ok()
-        .filter(|_| !is_rounded(text.as_bytes()))
+    let number = serde_json::from_str(text).ok()?;
+    if is_rounded(text.as_bytes()) {
+        return None;
+    }
+    Some(number)
 }
 
 pub(super) fn number(value: f64) -> Vec<u8> {

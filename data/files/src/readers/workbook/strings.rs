@@ -77,8 +77,10 @@ pub(super) fn unescape(text: &str) -> Cow<'_, str> {
     loop {
         let units = std::iter::from_fn(|| {
             let (digits, after) = rest.strip_prefix("_x")?.split_at_checked(4)?;
-            let unit = u16::from_str_radix(digits, 16).ok();
-            let unit = unit.filter(|_| !digits.starts_with('+'))?;
+            if digits.starts_with('+') {
+                return None;
+            }
+            let unit = u16::from_str_radix(digits, 16).ok()?;
             rest = after.strip_prefix('_')?;
             Some(unit)
         });

@@ -101,7 +101,9 @@ impl Xml {
             let attribute = attribute.map_err(corrupt)?;
             let key = attribute.key.as_ref();
             let position = names.iter().position(|name| *name == local(key));
-            if let Some(position) = position.filter(|_| !key.starts_with("xmlns")) {
+            if let Some(position) = position
+                && !key.starts_with("xmlns")
+            {
                 values[position] = Some(if attribute.value.contains('&') {
                     Cow::Owned(unescape(&attribute.value).map_err(corrupt)?.into_owned())
                 } else {

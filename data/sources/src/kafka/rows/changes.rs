@@ -75,9 +75,10 @@ impl<'a> Changes<'a> {
                 false if self.state.is_replay => Position::Before(self.time(row).plus_micros(2)),
                 false => Position::Before(self.time(row)),
             };
-            let identity = self.identities[row]
-                .as_ref()
-                .filter(|_| needs_values || needs_existence)?;
+            if !needs_values && !needs_existence {
+                return None;
+            }
+            let identity = self.identities[row].as_ref()?;
             Some(Lookup {
                 row,
                 message: entry.message,

@@ -193,7 +193,7 @@ fn decode_time(value: &mut Json, is_date: bool) {
     let count = value.as_i64();
     if value == "infinity" || value == "-infinity" || count.is_some_and(is_infinite_timestamp) {
         *value = Json::Null;
-    } else if let Some(days) = count.filter(|_| is_date) {
+    } else if is_date && let Some(days) = count {
         let date = TimeUnit::Days.to_json(days);
         if date.is_null() || days.unsigned_abs() <= DAYS_MAX {
             *value = date;

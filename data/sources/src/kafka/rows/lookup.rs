@@ -72,7 +72,11 @@ impl Lookup {
                     !earlier.deleted && version.deleted && version.row.created_time >= at
                 };
                 let mut deletions = (1..versions.len()).filter(is_deletion);
-                deletions.next().filter(|_| deletions.next().is_none())?
+                let only = deletions.next()?;
+                if deletions.next().is_some() {
+                    return None;
+                }
+                only
             }
         };
         let version = versions.get(next.checked_sub(1)?)?;

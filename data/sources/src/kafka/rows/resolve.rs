@@ -150,7 +150,9 @@ impl<'a> Resolver<'a> {
                 self.gaps.insert((key, *message));
             }
         }
-        if let Some(identity) = changes.identities[row].as_deref().filter(|_| is_kept) {
+        if let Some(identity) = changes.identities[row].as_deref()
+            && is_kept
+        {
             let seen = self.seen.entry(identity).or_default();
             *seen = if kind.is_deletion() { (seen.0, true) } else { (Some(row), false) };
         }
@@ -189,8 +191,10 @@ impl<'a> Resolver<'a> {
         let changes = self.changes;
         let is_deleted = |before: &usize| matches!(self.resolution.verdicts[*before], Verdict::Keep);
         let former = changes.predecessor(row).filter(is_deleted);
-        let previous = self.last_version(former.unwrap_or(row));
-        let previous = previous.filter(|_| former.is_some() || self.is_live(row));
+        let previous = match self.last_version(former.unwrap_or(row)) {
+            Some(previous) if former.is_some() || self.is_live(row) => Some(previous),
+            _ => None,
+        };
         // A replay finds the row that the message itself has stored.
         let has_existed = previous.is_some_and(|previous| match previous {
             Previous::Row(_) => true,
@@ -243,7 +247,7 @@ impl<'a> Resolver<'a> {
         let changes = self.changes;
         let Entry { omissions, kind, .. } = changes.draft.entry(row);
         let has_before = *kind == RowKind::Update && changes.images(row) == RowImages::Whole;
-        let before = changes.predecessor(row).filter(|_| has_before).map(Previous::Row);
+        let before = if has_before { changes.predecessor(row).map(Previous::Row) } else { None };
         let mut copied = BTreeMap::new();
         let mut verdict = Verdict::Keep;
         for column in &omissions.unchanged {
