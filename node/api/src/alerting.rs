@@ -85,8 +85,10 @@ fn listed(
                 }
             })
         });
-        for alert in listed.raised.iter_mut().filter(|_| watch == "owner") {
-            alert.what = visibility.conceal(&alert.what);
+        if watch == "owner" {
+            for alert in &mut listed.raised {
+                alert.what = visibility.conceal(&alert.what);
+            }
         }
         let name = listed.rule.as_ref().map_or("", |rule| rule.name.as_str());
         (visibility.covers(ObjectKind::Deployment, name) && may_describe(visibility, name))

@@ -236,7 +236,11 @@ impl Impact<'_> {
                 .check_available(inputs)
                 .err()
         };
-        problem(&self.run.after).filter(|_| problem(&self.run.before).is_none())
+        let after = problem(&self.run.after)?;
+        if problem(&self.run.before).is_some() {
+            return None;
+        }
+        Some(after)
     }
 
     /// Rejects an edit after which a deployed version could no longer compute its inputs or retrieve its candidates.

@@ -21,10 +21,11 @@ pub(crate) async fn recommend(
 ) -> Result<v1::RecommendReply, Failure> {
     let catalog = context.control.current();
     let deployment = request.deployment.clone();
-    let record = catalog
-        .deployments
-        .get(&deployment)
-        .filter(|_| !pii_policy.is_unrestricted());
+    let record = if pii_policy.is_unrestricted() {
+        None
+    } else {
+        catalog.deployments.get(&deployment)
+    };
     let retrieval = record.and_then(|record| record.spec.retrieval.as_deref());
     if let Some(retrieval) = retrieval {
         check_searches(&catalog, retrieval, pii_policy)?;
@@ -70,10 +71,7 @@ fn check_searches(
     pii_policy: &PiiPolicy,
 ) -> Result<(), Failure> {
     for search in retrieval.searches() {
-        let view = catalog
-            .views
-            .get(&search.view)
-            .filter(|_| !search.filter.is_empty());
+        let view = if search.filter.is_empty() { None } else { catalog.views.get(&search.view) };
         // The search itself rejects an invalid filter.
         let filtered = view.and_then(|view| nearest::filter_columns(view, &search.filter).ok());
         let mut columns = filtered.into_iter().flatten().chain([search.column.clone()]);

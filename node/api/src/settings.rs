@@ -172,19 +172,20 @@ impl Audit {
             what,
             next,
         };
-        let incomplete = self.report.incomplete.then(|| {
-            finding(
-                "cluster".to_owned(),
-                "some definitions were not checked for settings without effect".to_owned(),
-                "run `covey doctor` again when all groups are available".to_owned(),
-            )
-        });
         let warnings = self.report.warnings.into_iter().map(|it| {
             let subject = format!("{}/{}", it.kind, it.name);
             let what = format!("{}: {}", it.field, it.problem);
             finding(subject, what, it.fix)
         });
-        warnings.chain(incomplete).collect()
+        let mut findings: Vec<v1::Finding> = warnings.collect();
+        if self.report.incomplete {
+            findings.push(finding(
+                "cluster".to_owned(),
+                "some definitions were not checked for settings without effect".to_owned(),
+                "run `covey doctor` again when all groups are available".to_owned(),
+            ));
+        }
+        findings
     }
 
     fn start(&mut self, scope: Option<BTreeSet<(String, String)>>) {
@@ -353,6 +354,12 @@ fn optional<T>(found: Result<T, Failure>) -> Result<Option<T>, Failure> {
 /// Other options for the wrong kind of source are rejected, but releases accepted this one.
 fn check_source(source: &v1::Source) -> Vec<Ineffective> {
     let is_ignored = source.skip_lost && !source.from.starts_with("kafka");
-    let found = is_ignored.then(|| ineffective("skip_lost", "it applies only to Kafka topics", "remove it"));
-    found.into_iter().collect()
+    if !is_ignored {
+        return Vec::new();
+    }
+    vec![ineffective(
+        "skip_lost",
+        "it applies only to Kafka topics",
+        "remove it",
+    )]
 }

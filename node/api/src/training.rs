@@ -455,7 +455,7 @@ impl Watch {
     }
 
     fn emit(&mut self, job: Job, progress: Option<v1::JobProgress>) -> v1::Job {
-        let progress = progress.filter(|_| !job.state.is_final());
+        let progress = if job.state.is_final() { None } else { progress };
         self.last = Some((job.clone(), progress.clone()));
         v1::Job {
             progress,

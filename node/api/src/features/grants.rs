@@ -47,7 +47,7 @@ pub(super) fn conceal(view: &mut FeatureView, visibility: &Visibility) {
 fn changes_grant(stored: Option<&FeatureView>, view: &FeatureView, column: &Column) -> bool {
     let declared: BTreeSet<&str> = column.model_readers.iter().map(String::as_str).collect();
     let is_new = stored.is_none_or(|it| it.column_position(&column.name).is_none());
-    let former = column.renamed_from.as_deref().filter(|_| is_new);
+    let former = if is_new { column.renamed_from.as_deref() } else { None };
     declared != readers(stored, &column.name)
         || former.is_some_and(|name| !readers(stored, name).is_empty())
         || (!declared.is_empty() && stored.is_some_and(|it| it.stream != view.stream))

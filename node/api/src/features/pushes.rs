@@ -69,7 +69,7 @@ pub(crate) fn parse_push(
             Vec::new(),
         ),
     };
-    let timed = timed_rows(|name| rows.column(name).filter(|_| explicit_created_times));
+    let timed = timed_rows(|name| if explicit_created_times { rows.column(name) } else { None });
     let rows = if may_have_nulls { with_created_times(rows)? } else { rows };
     let id = match (producer.is_empty(), request_id.is_empty()) {
         (false, _) if producer.starts_with(SOURCE_PREFIX) || producer.starts_with(PROJECT_PREFIX) => {

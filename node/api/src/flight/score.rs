@@ -126,7 +126,9 @@ impl Scoring {
             readers::check_version(ctx, caller, &record, &version).await?;
         }
         let model = PinnedDeployment::load(ctx, caller, &selection).await?;
-        if let Some(service) = model.version().spec.pinned_service().filter(|_| id != deployed) {
+        if let Some(service) = model.version().spec.pinned_service()
+            && id != deployed
+        {
             access.check_read_service(service.name)?;
         }
         Ok(Self {
@@ -147,12 +149,12 @@ impl Scoring {
     pub(super) async fn input_types(&self, session: &Session) -> Result<ColumnTypes, Failure> {
         let ctx = &session.ctx;
         let version = self.model.version();
-        match version.spec.pinned_service().filter(|_| !self.ticket.raw) {
-            Some(service) => {
+        match version.spec.pinned_service() {
+            Some(service) if !self.ticket.raw => {
                 let plan = covey_features::plan::resolve(ctx, &session.caller, service).await?;
                 Ok(conversion::input_types(&plan))
             }
-            None => {
+            _ => {
                 // A date input may also be given as its number of days, so it keeps its own type.
                 let mut types = covey_batch::raw_input_types(ctx, version);
                 types.retain(|_, data_type| *data_type != DataType::Date);
@@ -256,7 +258,10 @@ impl Scoring {
             let value = |number: &f64| if number.is_nan() { Value::Null } else { Value::Float64(*number) };
             values.iter().skip(first).step_by(step).map(value).collect()
         };
-        let mut columns = Vec::from_iter(has_score(&self.model).then(|| numbers(&scores.predictions, 0, 1)));
+        let mut columns = Vec::new();
+        if has_score(&self.model) {
+            columns.push(numbers(&scores.predictions, 0, 1));
+        }
         match embedding::dimension(self.model.outputs()) {
             Some(dimension) => columns.push(embedding::values(&scores.outputs, dimension)),
             None => columns.extend((0..width).map(|output| numbers(&scores.outputs, output, width))),
@@ -269,7 +274,7 @@ impl Scoring {
                 .sources
                 .iter()
                 .any(|it| session.pii_policy.hides(owner, it));
-            let visible = computed.as_ref().filter(|_| !is_hidden);
+            let visible = if is_hidden { None } else { computed.as_ref() };
             let values = visible.and_then(|outputs| outputs.values.get(index));
             columns.push(values.cloned().unwrap_or_default());
         }
@@ -294,11 +299,8 @@ impl Scoring {
 
 /// The rows whose value in the time column is null or was rejected.
 fn untimed_rows(unpacked: &Unpacked, column: &str) -> BTreeSet<usize> {
-    let times = unpacked
-        .rows
-        .column(column)
-        .filter(|_| !column.is_empty())
-        .unwrap_or_default();
+    let times = if column.is_empty() { None } else { unpacked.rows.column(column) };
+    let times = times.unwrap_or_default();
     let nulls = (0..times.len()).filter(|row| times[*row].is_null());
     let rejected = unpacked.bad_cells.iter().filter(|cell| cell.column == column);
     nulls.chain(rejected.map(|cell| cell.row)).collect()
@@ -345,8 +347,11 @@ fn columns(model: &PinnedDeployment) -> Columns {
         .into_iter()
         .map(|it| (it.name, it.data_type));
     let mut taken = BTreeSet::from([version.clone(), reason.clone()]);
-    taken.extend(has_score(model).then(|| prediction.clone()));
-    let mut columns = Vec::from_iter(has_score(model).then_some((prediction, DataType::Float64)));
+    let mut columns = Vec::new();
+    if has_score(model) {
+        taken.insert(prediction.clone());
+        columns.push((prediction, DataType::Float64));
+    }
     for (mut name, data_type) in scores.into_iter().chain(expressions) {
         while !taken.insert(name.clone()) {
             name = format!("output_{name}");

@@ -34,9 +34,10 @@ pub(super) fn is_listed(visibility: &Visibility, stored: &str) -> bool {
 /// The flight of a path. Its only ticket is not pinned.
 pub(super) fn info(scope: &Scope, view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
     let name = &view.definition.name;
-    let path = [scope.display(name).into_owned()]
-        .into_iter()
-        .chain(history.then(|| HISTORY.to_owned()));
+    let mut path = vec![scope.display(name).into_owned()];
+    if history {
+        path.push(HISTORY.to_owned());
+    }
     let ticket = TicketRows {
         view: name.clone(),
         history,
@@ -44,7 +45,7 @@ pub(super) fn info(scope: &Scope, view: &InstalledView, history: bool) -> Result
     };
     Ok(FlightInfo {
         schema: messages::table_schema(&scan::columns(view))?,
-        flight_descriptor: Some(FlightDescriptor::new_path(path.collect())),
+        flight_descriptor: Some(FlightDescriptor::new_path(path)),
         endpoint: vec![FlightEndpoint::new().with_ticket(Ticket::new(ticket.encode_to_vec()))],
         total_records: -1,
         total_bytes: -1,

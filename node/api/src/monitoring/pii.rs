@@ -233,7 +233,7 @@ mod tests {
             segment: name.to_owned(),
             rows: 300,
             drifted,
-            features: Vec::from_iter(drifted.then(|| "amount".to_owned())),
+            features: if drifted { vec!["amount".to_owned()] } else { Vec::new() },
             ..v1::SegmentDrift::default()
         };
         let visible = segment("channel=web", false);

@@ -47,7 +47,7 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monit
 
 /// The thresholds above the maximum of their statistic. PSI has no maximum.
 fn check_thresholds(monitor: &Monitor) -> Vec<Ineffective> {
-    let js_threshold = Some(monitor.js_threshold).filter(|_| !monitor.defaults.thresholds);
+    let js_threshold = if monitor.defaults.thresholds { None } else { Some(monitor.js_threshold) };
     let thresholds = [
         ("js_threshold", js_threshold, std::f64::consts::LN_2.sqrt()),
         ("ks_threshold", monitor.ks_threshold, 1.0),

@@ -8,12 +8,12 @@ impl Audit {
     /// Reports the first view or service of the request, because the cause is the same for all.
     pub(super) fn check_revisions(&mut self) {
         let version = self.context.control.current().version();
+        if version.supports(ClusterFeature::Revisions) {
+            return;
+        }
         let mut declared = self.scope.iter().flatten();
         let first = declared.find(|(kind, _)| kind == VIEW || kind == SERVICE);
-        let Some((kind, name)) = first
-            .filter(|_| version.lacks(ClusterFeature::Revisions))
-            .cloned()
-        else {
+        let Some((kind, name)) = first.cloned() else {
             return;
         };
         let warning = ineffective(

@@ -20,10 +20,12 @@ pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeli
         let name = &predict.deployment;
         let is_missing =
             audit.may_describe(ObjectKind::Deployment, name) && !catalog.deployments.contains_key(name);
+        if !is_missing {
+            return Ok(Vec::new());
+        }
         let problem = format!("deployment `{name}` does not exist, so every run fails");
-        let found =
-            is_missing.then(|| ineffective("predict.deployment", problem, "apply it, or correct the name"));
-        return Ok(found.into_iter().collect());
+        let found = ineffective("predict.deployment", problem, "apply it, or correct the name");
+        return Ok(vec![found]);
     }
     let pipeline = &catalog.pipeline_with_current_names(pipeline);
     let mut found = ignored(&build_job_spec(pipeline, 0), catalog);
@@ -56,9 +58,9 @@ pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeli
             Failure::Invalid { field, reason } => (field, reason),
             other => ("parameters".to_owned(), other.to_string()),
         };
-        let fix = match unknown.filter(|_| field == "exclude") {
-            Some(name) => suggest(name, &features, "correct or remove the name"),
-            None => "correct the pipeline and apply it again".to_owned(),
+        let fix = match unknown {
+            Some(name) if field == "exclude" => suggest(name, &features, "correct or remove the name"),
+            _ => "correct the pipeline and apply it again".to_owned(),
         };
         found.push(ineffective(&field, format!("every run fails: {reason}"), fix));
     }
