@@ -54,13 +54,15 @@ impl InputColumns {
     ) -> Result<Self, Failure> {
         let schema = head.schema();
         let mut columns = find(types, schema)?;
-        for column in columns.iter_mut().filter(|_| batch.raw) {
-            let field = schema.field(column.position);
-            column.data_type = match column.data_type {
-                // A model's date input may also be given as its number of days.
-                DataType::Date if !field.data_type().is_temporal() => DataType::Float64,
-                declared => covey_files::model_input_type(field, declared),
-            };
+        if batch.raw {
+            for column in &mut columns {
+                let field = schema.field(column.position);
+                column.data_type = match column.data_type {
+                    // A model's date input may also be given as its number of days.
+                    DataType::Date if !field.data_type().is_temporal() => DataType::Float64,
+                    declared => covey_files::model_input_type(field, declared),
+                };
+            }
         }
         let time = |name: &str| -> Result<Option<Column>, Failure> {
             let wanted = ColumnTypes::from([(name.to_owned(), DataType::Timestamp)]);

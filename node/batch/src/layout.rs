@@ -107,7 +107,9 @@ impl Layout {
             Arc::new((0..rows.num_rows()).map(value).collect::<Float64Array>())
         };
         let mut columns = rows.columns().to_vec();
-        columns.extend(has_score(&self.expressions).then(|| column(&scores.predictions, 0, 1)));
+        if has_score(&self.expressions) {
+            columns.push(column(&scores.predictions, 0, 1));
+        }
         match self.dimension {
             Some(dimension) => {
                 let mut vectors = embedding::values(&scores.outputs, dimension);
@@ -145,9 +147,12 @@ fn has_score(expressions: &[OutputColumn]) -> bool {
 /// The prediction columns, with unique names.
 fn added_fields(additional: &[(&str, DataType)], has_score: bool) -> Vec<Arc<Field>> {
     let field = |name: &str, data_type: ArrowType| Arc::new(Field::new(name, data_type, true));
-    let mut fields = Vec::from_iter(has_score.then(|| field(PREDICTION, ArrowType::Float64)));
+    let mut fields = Vec::new();
     let mut taken = BTreeSet::from([VERSION, REASON].map(str::to_owned));
-    taken.extend(has_score.then(|| PREDICTION.to_owned()));
+    if has_score {
+        fields.push(field(PREDICTION, ArrowType::Float64));
+        taken.insert(PREDICTION.to_owned());
+    }
     for (name, data_type) in additional {
         let mut name = (*name).to_owned();
         while !taken.insert(name.clone()) {

@@ -160,7 +160,10 @@ async fn pin_models(
         .filter(|output| output.sources.iter().any(|source| policy.hides(owner, source)))
         .map(|output| output.name.clone())
         .collect();
-    let Some(spec) = selection.deployment.as_mut().filter(|_| !hidden.is_empty()) else {
+    if hidden.is_empty() {
+        return Ok((selection, pinned));
+    }
+    let Some(spec) = selection.deployment.as_mut() else {
         return Ok((selection, pinned));
     };
     spec.outputs
@@ -265,8 +268,11 @@ pub fn raw_input_types(context: &Context, version: &ModelVersion) -> ColumnTypes
         (field.name.clone(), data_type)
     });
     let vectors = component::vectors_of(&version.spec.signature).into_iter();
-    let list = Element::new(DataType::Float64)
-        .filter(|_| covey_registry::inputs::reads_lists_exactly(&version.spec));
+    let list = if covey_registry::inputs::reads_lists_exactly(&version.spec) {
+        Element::new(DataType::Float64)
+    } else {
+        None
+    };
     vectors
         .map(|(name, dimension)| (name, list.map_or(DataType::Vector(dimension), DataType::List)))
         .chain(inputs)

@@ -195,8 +195,10 @@ impl LoadedJob {
 
     /// The read consistency for features, which includes all earlier writes. Queries the leaders once per partition.
     async fn freshness(&self, context: &Context) -> Result<Freshness, Failure> {
-        let service = self.pinned.version().spec.pinned_service();
-        let Some(service) = service.filter(|_| !self.batch.raw) else {
+        if self.batch.raw {
+            return Ok(Freshness::Local);
+        }
+        let Some(service) = self.pinned.version().spec.pinned_service() else {
             return Ok(Freshness::Local);
         };
         let caller = &Caller::internal(NAME);

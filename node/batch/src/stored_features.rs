@@ -30,8 +30,11 @@ pub(super) async fn is_raw(
     file: &RowFile,
     pinned: &PinnedDeployment,
 ) -> Result<bool, Failure> {
+    if batch.raw || name.is_empty() {
+        return Ok(batch.raw);
+    }
     let model = &pinned.version().spec;
-    let Some(service) = model.pinned_service().filter(|_| !batch.raw && !name.is_empty()) else {
+    let Some(service) = model.pinned_service() else {
         return Ok(batch.raw);
     };
     let types = input_types(context, pinned.version(), batch.raw)?;

@@ -151,6 +151,8 @@ fn profile_warnings(monitor: &Monitor, version: &VersionId, profile: &ReferenceP
 fn abbreviate(mut items: Vec<String>, separator: &str) -> String {
     let omitted = items.len().saturating_sub(NAMED_MAX);
     items.truncate(NAMED_MAX);
-    items.extend((omitted > 0).then(|| format!("{omitted} more")));
+    if omitted > 0 {
+        items.push(format!("{omitted} more"));
+    }
     items.join(separator)
 }

@@ -127,10 +127,16 @@ async fn find_report(
 
 fn missing(request: &v1::GetDriftDistributionRequest) -> Failure {
     let mut parts = vec![request.deployment.clone()];
-    parts.extend(Some(request.model.clone()).filter(|model| !model.is_empty()));
-    parts.extend((request.version > 0).then(|| request.version.to_string()));
+    if !request.model.is_empty() {
+        parts.push(request.model.clone());
+    }
+    if request.version > 0 {
+        parts.push(request.version.to_string());
+    }
     parts.extend(request.window_start_micros.map(|start| format!("{start}us")));
-    parts.extend(Some(request.segment.clone()).filter(|segment| !segment.is_empty()));
+    if !request.segment.is_empty() {
+        parts.push(request.segment.clone());
+    }
     Failure::not_found("scored drift window", parts.join("/"))
 }
 

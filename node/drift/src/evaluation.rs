@@ -169,7 +169,9 @@ impl<'a> Evaluation<'a> {
             return Ok(Arc::clone(baseline));
         }
         let mut baseline = self.references.baseline(context, caller, profiled, query).await?;
-        if let Some(first) = first.filter(|_| learned_from > 0) {
+        if let Some(first) = first
+            && learned_from > 0
+        {
             baseline = first.complete(context, baseline, start).await?;
         }
         let baseline = Arc::new(baseline);

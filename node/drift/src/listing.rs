@@ -106,10 +106,7 @@ pub(super) async fn visit(
         let page = groups
             .scan(caller, group, from, same_named, size, consistency)
             .await?;
-        let last = page
-            .last()
-            .filter(|_| page.len() == size)
-            .map(|(key, _)| key.clone());
+        let last = if page.len() == size { page.last().map(|(key, _)| key.clone()) } else { None };
         for (key, record) in page {
             if repeated.as_ref() != Some(&key) && each(key, record).is_break() {
                 return Ok(());

@@ -93,7 +93,9 @@ pub fn replay<'a>(
                 reports.push(v1::DriftReport::from((version, start, report)));
             }
         }
-        if let Some((field, name)) = unknown.first().filter(|_| !reports.is_empty()) {
+        if let Some((field, name)) = unknown.first()
+            && !reports.is_empty()
+        {
             return Err(Failure::invalid(
                 *field,
                 format!("`{name}` is not an input of a replayed version"),
@@ -137,7 +139,9 @@ async fn mark_differences(
             (it.window_start_micros, it.version, it.rows) == (start, version.number, stored.rows)
                 && it.model == version.model
         });
-        if let Some(report) = same.filter(|_| is_comparable) {
+        if let Some(report) = same
+            && is_comparable
+        {
             report.differs_from_stored = report.drifted != stored.drifted;
         }
         ControlFlow::Continue(())

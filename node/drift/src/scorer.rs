@@ -198,7 +198,9 @@ impl ScorerState {
             let change = self.summaries.changed(group, key, stored);
             self.idle.insert(name.to_owned(), (change, scored.oldest));
         }
-        if let Some(tracker) = self.trackers.get_mut(name).filter(|_| scored.open == 0) {
+        if let Some(tracker) = self.trackers.get_mut(name)
+            && scored.open == 0
+        {
             tracker.suspend();
         }
         Ok(())
@@ -220,10 +222,11 @@ impl ScorerState {
         let found = groups
             .scan(&caller, group, from, same_named, PAGE_SIZE, Consistency::Local)
             .await?;
-        let next = found
-            .last()
-            .filter(|_| found.len() == PAGE_SIZE)
-            .map(|(key, _)| key.clone());
+        let next = if found.len() == PAGE_SIZE {
+            found.last().map(|(key, _)| key.clone())
+        } else {
+            None
+        };
         let opened = found.into_iter().map(|(key, _)| key);
         let window_id = |key| match key {
             Key::DriftOpen(_, start, version) => Some((version, start)),
@@ -309,8 +312,12 @@ impl ScorerState {
         if cluster.lacks(ClusterFeature::DriftNoise) {
             report.remove_v4_results();
         }
-        let alert = monitor.filter(|_| !report.is_preliminary());
-        let mut alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &report));
+        let mut alert = match monitor {
+            Some(monitor) if !report.is_preliminary() => {
+                verdict::alert(monitor, (version.clone(), start), &report)
+            }
+            _ => None,
+        };
         if let (Some(monitor), Some(alert)) = (monitor, &mut alert) {
             let length = report
                 .details

@@ -212,10 +212,14 @@ pub(crate) async fn admit_to(
     // Background peer requests do not start traces.
     let may_trace = *port == PortKind::Clients || request.headers().contains_key(PARENT);
     let traced = (method, call.protocol(request.method()));
-    let (hop, trace) = may_trace
-        .then(|| admission.tracer.start_request(traced, id, request.headers()))
-        .flatten()
-        .unzip();
+    let (hop, trace) = if may_trace {
+        admission
+            .tracer
+            .start_request(traced, id, request.headers())
+            .unzip()
+    } else {
+        (None, None)
+    };
     caller.trace = trace;
     let deadline = caller.deadline;
     let delivery = request.extensions().get::<Delivery>().cloned();
@@ -361,7 +365,7 @@ fn bounds(call: &Call) -> BodyLimits {
     let BodyLimits { idle_timeout, bytes } = BodyLimits::default();
     BodyLimits {
         // A bidirectional stream may be idle between requests.
-        idle_timeout: idle_timeout.filter(|_| !(call.streams.request && call.streams.reply)),
+        idle_timeout: if call.streams.request && call.streams.reply { None } else { idle_timeout },
         bytes: if call.is_public() { PUBLIC_REQUEST_BYTES_MAX } else { bytes },
     }
 }
@@ -429,7 +433,10 @@ fn parse_caller(headers: &HeaderMap, request_id: Uuid, default_timeout: Duration
 /// Parses a gRPC timeout: up to eight digits and a unit.
 fn parse_grpc_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let number: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
+    if digits.len() > 8 {
+        return None;
+    }
+    let number: u64 = digits.parse().ok()?;
     match unit {
         "H" => Some(Duration::from_secs(number * 3600)),
         "M" => Some(Duration::from_secs(number * 60)),

@@ -200,7 +200,9 @@ fn prepare(
     lease: &Lease,
     guard: Option<&Guard>,
 ) -> Result<(Bytes, u64), Failure> {
-    if let Some(encoding) = encoding.filter(|_| frame.first() == Some(&COMPRESSED)) {
+    if let Some(encoding) = encoding
+        && frame.first() == Some(&COMPRESSED)
+    {
         frame = decompress(encoding, &frame, lease)?;
     }
     if let Some(guard) = guard {

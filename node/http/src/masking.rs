@@ -125,7 +125,9 @@ pub fn version(mut version: ModelVersion, hidden: HiddenInModel, pii_policy: &Pi
     }
     let personal = hidden.into_columns();
     let mut reply = v1::ModelVersion::from(version);
-    if let Some(spec) = reply.spec.as_mut().filter(|_| !personal.is_empty()) {
+    if let Some(spec) = reply.spec.as_mut()
+        && !personal.is_empty()
+    {
         spec.artifacts.clear();
         spec.profile_sha256.clear();
     }

@@ -425,8 +425,10 @@ async fn profile(
     let file = open_reference(context, caller, reference, version).await?;
     let signature = &version.signature;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
-    let vectors = component::vectors_of(signature).into_keys();
-    let mut vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
+    let mut vectors: BTreeSet<String> = BTreeSet::new();
+    if has_vectors {
+        vectors.extend(component::vectors_of(signature).into_keys());
+    }
     let build = move || {
         let times = file.times();
         let frame = scorer.as_read(file.inputs()?);

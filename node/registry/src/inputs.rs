@@ -109,7 +109,7 @@ fn source<'a>(
     if spec.typed.iter().any(|it| it.optional_inputs.contains(name)) {
         return Ok(Source::Omitted(rows.len()));
     }
-    let component = component::split(name).filter(|_| *kind == FeatureKind::Numeric);
+    let component = if *kind == FeatureKind::Numeric { component::split(name) } else { None };
     let found =
         component.and_then(|(vector, position)| Some(Source::Component(rows.column(vector)?, position)));
     found.ok_or_else(|| {

@@ -108,9 +108,9 @@ fn rename_inputs(typed: &mut TypedSignature, own: &[String], given: Vec<String>)
     let optional = std::mem::take(&mut typed.optional_inputs);
     for (own, given) in own.iter().zip(given) {
         typed.inputs.extend(types.get(own).map(|it| (given.clone(), *it)));
-        typed
-            .optional_inputs
-            .extend(optional.contains(own).then_some(given));
+        if optional.contains(own) {
+            typed.optional_inputs.push(given);
+        }
     }
 }
 

@@ -207,9 +207,10 @@ impl Scorer {
             return Err(Failure::invalid("signature", reason));
         }
         for (position, (field, (name, kind))) in declared.iter().zip(actual).enumerate() {
-            let name = name
-                .filter(|_| matches!(self, Self::Native(_)))
-                .unwrap_or(&field.name);
+            let name = match name {
+                Some(name) if matches!(self, Self::Native(_)) => name,
+                _ => &field.name,
+            };
             if field.name != name || field.kind != kind {
                 let reason = format!(
                     "is `{}` ({:?}), the model reads `{name}` ({kind:?})",

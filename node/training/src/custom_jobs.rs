@@ -67,8 +67,10 @@ pub fn admit_pipeline(
     let Some(program) = pipeline.run.as_deref_mut() else {
         return Ok(());
     };
-    let stored = catalog.pipelines.get(&pipeline.name).filter(|_| owner.is_some());
-    if let Some(stored) = stored.and_then(|it| it.run.as_deref()) {
+    let stored = catalog.pipelines.get(&pipeline.name);
+    if owner.is_some()
+        && let Some(stored) = stored.and_then(|it| it.run.as_deref())
+    {
         if program.role.is_empty() {
             program.role.clone_from(&stored.role);
         }

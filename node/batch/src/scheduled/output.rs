@@ -138,7 +138,7 @@ fn map_columns(view: &InstalledView, result: &Schema) -> Result<Vec<Mapping>, Fa
     let vector_output = result.index_of(embedding::NAME).ok().filter(is_output);
     let mut mappings = Vec::new();
     for (name, data_type) in columns {
-        let vector = vector_output.filter(|_| vectors == 1 && is_vector(&data_type));
+        let vector = if vectors == 1 && is_vector(&data_type) { vector_output } else { None };
         if let Some(position) = vector.or(result.index_of(&name).ok()) {
             mappings.push(Mapping {
                 name,

@@ -134,7 +134,9 @@ impl MlflowRequest {
     }
 
     async fn authorize_experiment_id(&self, action: Action, id: u64) -> Result<(), Failure> {
-        if let Some(name) = self.project_default().filter(|_| id == Experiment::DEFAULT) {
+        if let Some(name) = self.project_default()
+            && id == Experiment::DEFAULT
+        {
             return self.authorize_experiment(action, &name);
         }
         let experiment = covey_tracking::experiment(&self.context, &self.caller, id).await?;

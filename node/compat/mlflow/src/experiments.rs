@@ -100,9 +100,9 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
 
 pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
     let id = parse_experiment_id(request.fields.string("experiment_id")?)?;
-    let experiment = match request.project_default().filter(|_| id == Experiment::DEFAULT) {
-        Some(stored) => named(&request, &stored).await?,
-        None => covey_tracking::experiment(&request.context, &request.caller, id).await?,
+    let experiment = match request.project_default() {
+        Some(stored) if id == Experiment::DEFAULT => named(&request, &stored).await?,
+        _ => covey_tracking::experiment(&request.context, &request.caller, id).await?,
     };
     Ok(respond(&request, experiment))
 }

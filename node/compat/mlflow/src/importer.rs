@@ -33,7 +33,10 @@ pub(super) fn rewrite_artifact_uri(request: &MlflowRequest, mut content: RunCont
 
 /// Rewrites a version's source to a URI that all clients can read.
 pub(super) async fn source(request: &MlflowRequest, uri: &str) -> Result<String, MlflowError> {
-    let artifact_path = uri.strip_prefix(SCHEME).filter(|_| request.is_importing);
+    if !request.is_importing {
+        return Ok(uri.to_owned());
+    }
+    let artifact_path = uri.strip_prefix(SCHEME);
     let Some(Ok(ArtifactPath::Run { id, path })) = artifact_path.map(ArtifactPath::parse) else {
         return Ok(uri.to_owned());
     };

@@ -305,7 +305,9 @@ const WARNING_TAG: &str = "covey.warning";
 /// A tag's value for searches.
 fn tag<'r>(model: &'r RegisteredModel, number: u64, key: &str) -> Option<Value<'r>> {
     let found = model.note(number, &format!("{}{key}", note::TAG));
-    let found = found.or_else(|| (key == PROMPT_TAG).then_some("false"));
+    if found.is_none() && key == PROMPT_TAG {
+        return Some(Value::Text("false".into()));
+    }
     found.map(|tag| Value::Text(tag.into()))
 }
 

@@ -88,9 +88,9 @@ impl FromRequest<NodeState> for MlflowRequest {
         let (mut head, body) = request.into_parts();
         let context = &state.0;
         let caller = caller_of(&head);
-        let fields = match head.uri.query().filter(|_| head.method == Method::GET) {
-            Some(query) => Fields::from_query(query)?,
-            None => {
+        let fields = match head.uri.query() {
+            Some(query) if head.method == Method::GET => Fields::from_query(query)?,
+            _ => {
                 let resources = (&context.memory.requests, &context.compute);
                 let body = receive_within(resources, &caller, &head.headers, body).await?;
                 caller.reserve(&context.memory.requests, READING, parsed_size(&body))?;

@@ -153,7 +153,9 @@ pub(super) async fn search_page(
             if is_requested && request.reaches(&experiment) {
                 request.authorize_experiment(Action::Read, &experiment.name)?;
                 search.experiments.push(experiment.id);
-                default_id = default_id.or(is_default.then_some(experiment.id));
+                if is_default && default_id.is_none() {
+                    default_id = Some(experiment.id);
+                }
             }
         }
     }

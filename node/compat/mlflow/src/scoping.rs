@@ -54,7 +54,10 @@ impl MlflowRequest {
 
     /// The stored ID of an experiment that the request writes to.
     pub(super) async fn experiment_for_write(&self, id: u64) -> Result<u64, Failure> {
-        let Some(name) = self.project_default().filter(|_| id == Experiment::DEFAULT) else {
+        if id != Experiment::DEFAULT {
+            return Ok(id);
+        }
+        let Some(name) = self.project_default() else {
             return Ok(id);
         };
         // A retry skips the creation, which must therefore not shift the numbers of the request's other parts.

@@ -61,7 +61,7 @@ pub(super) fn select<F: Searchable>(
     };
     let is_last = items.len() - start <= limit;
     let page: Vec<F> = items.drain(start..).take(limit).collect();
-    let next = page.last().filter(|_| !is_last);
+    let next = if is_last { None } else { page.last() };
     let next = next.map(|last| format!("{}.{}", start + page.len(), last.id()));
     Ok((page, next))
 }

@@ -297,19 +297,21 @@ pub(super) async fn transition(request: MlflowRequest) -> MlflowResult {
     let to = |stage: &str| BTreeMap::from([(note::STAGE.to_owned(), stage.to_owned())]);
     annotate(&request, &found.model.name, moved, to(stage), Vec::new()).await?;
     record_transition(&request, &found.model.name, moved).await?;
-    let others = found
-        .iter_versions()
-        .filter(|other| other.version.number != moved && other.stage() == stage);
-    for other in others.filter(|_| archives) {
-        let archived = to(STAGES[3]);
-        annotate(
-            &request,
-            &found.model.name,
-            other.version.number,
-            archived,
-            Vec::new(),
-        )
-        .await?;
+    if archives {
+        let others = found
+            .iter_versions()
+            .filter(|other| other.version.number != moved && other.stage() == stage);
+        for other in others {
+            let archived = to(STAGES[3]);
+            annotate(
+                &request,
+                &found.model.name,
+                other.version.number,
+                archived,
+                Vec::new(),
+            )
+            .await?;
+        }
     }
     respond(&request).await
 }

@@ -66,18 +66,14 @@ fn window(
         .unwrap_or_else(|| ModelTask::infer(&labels, if scores.is_empty() { &rows.scores } else { &scores }));
     let evaluator = Evaluator::new(plan, &task);
     // A binary classifier with an invalid label gets no metrics.
-    let encoded: Vec<f64> = match evaluator
-        .classes
-        .as_ref()
-        .filter(|_| task.output == Output::Probability)
-    {
-        Some(classes) => {
+    let encoded: Vec<f64> = match &evaluator.classes {
+        Some(classes) if task.output == Output::Probability => {
             let indexes = labels
                 .iter()
                 .map(|label| classes.get(*label).map(|index| index as f64));
             indexes.collect::<Option<Vec<f64>>>().unwrap_or_default()
         }
-        None => labels.clone(),
+        _ => labels.clone(),
     };
     // Undefined if there is only one class, or if a score is not a probability.
     let auc = metrics::auc(&encoded, &scores[..encoded.len()]).unwrap_or(f64::NAN);

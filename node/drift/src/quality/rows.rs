@@ -186,7 +186,10 @@ impl SpanRows {
         let mut key = (Timestamp::MIN, rows.version.clone());
         self.valid_until = self.valid_until.min(batch.expires_at);
         for (row, (label, at)) in batch.labels.iter().zip(&rows.at).enumerate() {
-            if let Some(policy) = policy.filter(|_| label.is_none() && !plan.rule.is_mature(*at)) {
+            if let Some(policy) = policy
+                && label.is_none()
+                && !plan.rule.is_mature(*at)
+            {
                 self.valid_until = self.valid_until.min(at.plus_micros(policy.maturity_micros));
             }
             key.0 = at.floor_to(plan.window_micros);
@@ -213,7 +216,10 @@ impl SpanRows {
                 bytes += SCORE_BYTES + key_bytes;
             }
             // A model with typed columns may return no score.
-            let Some(label) = label.as_ref().filter(|_| !rows.scores[row].is_nan()) else {
+            if rows.scores[row].is_nan() {
+                continue;
+            }
+            let Some(label) = label.as_ref() else {
                 continue;
             };
             bytes += ROW_BYTES + key_bytes + size_of::<usize>() * segments.len() + rows.ids[row].len();

@@ -97,10 +97,7 @@ impl Guard {
                 && (requester.is_authenticated() || call.is_limited),
             is_confined,
             translates: translation::is_needed(authorizer, call, request.headers(), caller.scope()),
-            charge: call
-                .is_limited
-                .then(|| authorizer.owner_charge(&requester))
-                .flatten(),
+            charge: if call.is_limited { authorizer.owner_charge(&requester) } else { None },
             authorizer: authorizer.clone(),
             requester,
             caller: caller.clone(),

@@ -38,9 +38,9 @@ impl Outcomes {
             requests.inc();
             durations.observe(seconds);
         };
-        match call.index.filter(|_| code == SUCCESS) {
-            Some(index) => count(self.0[index].get_or_init(find)),
-            None => count(&find()),
+        match call.index {
+            Some(index) if code == SUCCESS => count(self.0[index].get_or_init(find)),
+            _ => count(&find()),
         }
     }
 }

@@ -288,27 +288,32 @@ impl TableDecoder {
             Inference::Rows => !converter.is_surveyed(),
             Inference::Survey => true,
         };
-        for (index, (field, target)) in columns.clone().filter(|_| is_observed) {
-            for batch in batches {
-                let observed = converter.observe(field, batch.column(index), *target);
-                observed.map_err(|error| unreadable(field.name(), error))?;
+        if is_observed {
+            for (index, (field, target)) in columns.clone() {
+                for batch in batches {
+                    let observed = converter.observe(field, batch.column(index), *target);
+                    observed.map_err(|error| unreadable(field.name(), error))?;
+                }
             }
         }
         let mut names = Vec::new();
         let mut converted = Vec::new();
         let mut bad_cells = Vec::new();
-        for (index, (field, target)) in columns.filter(|_| self.inference != Inference::Survey) {
-            let mut values = Vec::new();
-            let known = bad_cells.len();
-            for batch in batches {
-                let read = converter.append(field, *target, batch.column(index), &mut values, &mut bad_cells);
-                read.map_err(|error| unreadable(field.name(), error))?;
+        if self.inference != Inference::Survey {
+            for (index, (field, target)) in columns {
+                let mut values = Vec::new();
+                let known = bad_cells.len();
+                for batch in batches {
+                    let read =
+                        converter.append(field, *target, batch.column(index), &mut values, &mut bad_cells);
+                    read.map_err(|error| unreadable(field.name(), error))?;
+                }
+                if bad_cells.len() > known {
+                    reserve(BAD_CELL_BYTES * (bad_cells.len() - known) as u64)?;
+                }
+                names.push(field.name().clone());
+                converted.push(values);
             }
-            if bad_cells.len() > known {
-                reserve(BAD_CELL_BYTES * (bad_cells.len() - known) as u64)?;
-            }
-            names.push(field.name().clone());
-            converted.push(values);
         }
         Ok(Unpacked {
             rows: TableRows::new(request_field, names, converted)?,

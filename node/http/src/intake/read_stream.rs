@@ -69,9 +69,12 @@ async fn next(mut intake: Box<Intake>) -> Result<Option<(StreamMessage, Box<Inta
         return Ok(None);
     };
     let is_complete = || frame.len() == HEADER_BYTES + (&frame[1..HEADER_BYTES]).get_u32() as usize;
-    let Some(lease) = lease.filter(|_| is_complete()) else {
-        let reason = format!("it is incomplete or has more than {MESSAGE_BYTES_MAX} bytes");
-        return Err(Failure::invalid("the request", reason));
+    let lease = match lease {
+        Some(lease) if is_complete() => lease,
+        _ => {
+            let reason = format!("it is incomplete or has more than {MESSAGE_BYTES_MAX} bytes");
+            return Err(Failure::invalid("the request", reason));
+        }
     };
     let message = StreamMessage {
         request_id,

@@ -106,7 +106,9 @@ impl WorkerPool {
     /// Waits for a worker that is ready and idle.
     async fn lease(&self, when_down: WhenDown, deadline: Instant) -> Result<Lease, Failure> {
         while Instant::now() < deadline {
-            if let Some(reason) = self.down_reason().filter(|_| when_down == WhenDown::Fail) {
+            if when_down == WhenDown::Fail
+                && let Some(reason) = self.down_reason()
+            {
                 return Err(self.plan.unavailable(reason));
             }
             let idle = self.workers.iter().map(|worker| {

@@ -192,10 +192,12 @@ pub fn check_stand_in<'a>(
 ) -> Checked<'a> {
     Box::pin(async move {
         let catalog = context.control.current();
-        let record = catalog.deployments.get(deployment);
-        let Some(record) = record.filter(|_| is_enforced(context, &catalog)) else {
+        let Some(record) = catalog.deployments.get(deployment) else {
             return Ok(());
         };
+        if !is_enforced(context, &catalog) {
+            return Ok(());
+        }
         let check = Check::new(context, caller, &catalog);
         let version = registry::version(context, caller, &member.model, number).await?;
         let spec = &record.spec;
@@ -389,7 +391,8 @@ impl<'a> Check<'a> {
                 continue;
             };
             let is_known = before.iter().any(|it| it.column == read.column);
-            if let Some(record) = existing.filter(|_| is_known)
+            if let Some(record) = existing
+                && is_known
                 && self.is_vetted(record, &read).await?
             {
                 continue;

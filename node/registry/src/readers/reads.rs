@@ -128,10 +128,7 @@ pub fn selector_reads(catalog: &ControlState, service: Option<ServiceRef<'_>>, s
     let mut reads = trace(catalog, service, others, &[], None);
     reads.extend(trace(catalog, spec.rules_reference(), pinned, &[], None));
     for search in retrieval.searches() {
-        let view = catalog
-            .views
-            .get(&search.view)
-            .filter(|_| !search.filter.is_empty());
+        let view = if search.filter.is_empty() { None } else { catalog.views.get(&search.view) };
         // The search itself rejects an invalid filter.
         let filtered = view.and_then(|view| nearest::filter_columns(view, &search.filter).ok());
         for name in filtered.iter().flatten().chain([&search.column]) {
@@ -161,7 +158,9 @@ pub(super) fn declared_reads<'a>(
         .collect();
     let mut services: Vec<ServiceRef<'_>> = models.iter().filter_map(|(_, it)| it.service()).collect();
     let is_single = ensemble.members().is_empty();
-    if let Some(declared) = declared.filter(|_| !is_single || services.is_empty()) {
+    if let Some(declared) = declared
+        && (!is_single || services.is_empty())
+    {
         // The models share one revision, which may be that of any of them.
         services.retain(|it| it.name == declared.name);
         services.push(declared);

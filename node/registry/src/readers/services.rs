@@ -19,8 +19,10 @@ pub(super) fn denial(
     let service = Object::named(ObjectKind::Service, service);
     let sender = caller.work_owner(&control);
     // A token that has ended gets no features.
-    let owner = record.owner.as_ref();
-    let owner = owner.filter(|_| !matches!(context.owner_principal(owner), Err(Failure::Denied { .. })));
+    let owner = record
+        .owner
+        .as_ref()
+        .filter(|owner| !matches!(context.owner_principal(Some(*owner)), Err(Failure::Denied { .. })));
     let user = sender.iter().chain(owner).find(|user| {
         let rules = &control.access.rules;
         let principal = user.principal();

@@ -12,15 +12,17 @@ use covey_state::registry::VersionSpec;
 pub(crate) async fn pin(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {
     let given = spec.service_revision.take();
     let expected = spec.inputs_digest.take();
-    let Some(name) = spec.service.clone().filter(|_| {
-        context
-            .control
-            .current()
-            .version()
-            .supports(ClusterFeature::Revisions)
-    }) else {
+    let Some(name) = spec.service.clone() else {
         return Ok(());
     };
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::Revisions)
+    {
+        return Ok(());
+    }
     let number = match given {
         Some(number) => Some(number),
         None => revisions::pin(context, caller, &name).await?.1,

@@ -221,7 +221,10 @@ pub async fn segments(
 ) -> Result<BTreeMap<String, ProfileCounts>, Failure> {
     let mut stored = profile.segments.clone();
     stored.retain(|segment, _| covey_state::monitoring::monitor::segment_column(segment) == column);
-    let Some(counts) = SegmentCounts::new(profile, column).filter(|_| stored.is_empty()) else {
+    if !stored.is_empty() {
+        return Ok(stored);
+    }
+    let Some(counts) = SegmentCounts::new(profile, column) else {
         return Ok(stored);
     };
     let Some(dataset) = training_set(context, caller, version, profile).await? else {

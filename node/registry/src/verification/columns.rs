@@ -60,9 +60,11 @@ fn items(value: &Value) -> Vec<Value> {
 }
 
 fn float(value: &Value) -> Option<f64> {
-    value
-        .as_number()
-        .filter(|_| matches!(value, Value::Float32(_) | Value::Float64(_)))
+    if matches!(value, Value::Float32(_) | Value::Float64(_)) {
+        value.as_number()
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -33,7 +33,9 @@ fn from_service(plan: &ServicePlan, request_rows: &TableRows, features: &TableRo
     for key in plan.request_keys() {
         let is_included =
             features.column(&key.name).is_some() || keys.iter().any(|existing| existing.name == key.name);
-        if let Some(values) = request_rows.column(&key.name).filter(|_| !is_included) {
+        if let Some(values) = request_rows.column(&key.name)
+            && !is_included
+        {
             keys.push(ServedColumn {
                 name: key.name.clone(),
                 data_type: key.data_type,

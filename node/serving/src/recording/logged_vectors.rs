@@ -24,8 +24,11 @@ pub(crate) fn add(
     for (name, data_type) in read.chain(requested.filter(|(_, it)| it.feature_kind().is_none())) {
         let is_logged = logged.features.iter().any(|column| column.name == *name);
         let is_split = features.column(&component::name(name, 0)).is_some();
+        if is_logged || is_split {
+            continue;
+        }
         let is_scalar = |value: &Value| value.data_type().is_some_and(|found| !found.is_sequence());
-        let values = features.column(name).filter(|_| !is_logged && !is_split);
+        let values = features.column(name);
         let Some(values) = values.filter(|values| !values.iter().any(is_scalar)) else {
             continue;
         };

@@ -120,12 +120,15 @@ mod tests {
     fn waits_that_time_out_become_rare() {
         let mut window = BatchWindow::default();
         let now = Instant::now();
-        let waited = (0..200).filter(|_| {
+        let mut waited = Vec::new();
+        for round in 0..200 {
             window.open(3, COST, now);
             let first = decide(&mut window, 1, now);
             assert_eq!(decide(&mut window, 2, now + COST), Decision::Score);
-            first != Decision::Score
-        });
-        assert_eq!(waited.collect::<Vec<_>>(), [0, 1, 3, 7, 15, 31, 63, 127, 191]);
+            if first != Decision::Score {
+                waited.push(round);
+            }
+        }
+        assert_eq!(waited, [0, 1, 3, 7, 15, 31, 63, 127, 191]);
     }
 }

@@ -25,9 +25,12 @@ pub(crate) fn bind(
     service: Option<&DefaultService>,
     mut version: ModelVersion,
 ) -> Result<ModelVersion, Failure> {
-    let Some(DefaultService { name, revision }) = service.filter(|_| version.spec.service.is_none()) else {
+    let Some(DefaultService { name, revision }) = service else {
         return Ok(version);
     };
+    if version.spec.service.is_some() {
+        return Ok(version);
+    }
     let plan = ServicePlan::from_catalog(catalog, ServiceRef::pinned(name, Some(*revision)))?;
     let provided = plan.signature();
     check_vectors(&version.spec.signature, &provided)?;
@@ -54,9 +57,12 @@ pub(crate) fn check_current(
     service: Option<&DefaultService>,
     version: &ModelVersion,
 ) -> Result<(), Failure> {
-    let Some(DefaultService { name, revision }) = service.filter(|_| version.spec.service.is_none()) else {
+    let Some(DefaultService { name, revision }) = service else {
         return Ok(());
     };
+    if version.spec.service.is_some() {
+        return Ok(());
+    }
     let changed = catalog.changed_since(ServiceRef::pinned(name, Some(*revision)));
     let Some(field) = version
         .spec

@@ -302,7 +302,7 @@ impl FollowerState {
                 error,
                 "cannot load the previous version either"
             );
-            let previous = failed.filter(|_| !failure.is_transient());
+            let previous = if failure.is_transient() { None } else { failed };
             self.failed_previous = Some(FailedVersion::with_backoff(previous, id, error));
         }
     }

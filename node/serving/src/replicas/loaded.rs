@@ -65,7 +65,7 @@ impl LoadedVersion {
     pub(crate) fn monitored_outputs(&self, outputs: &[f64]) -> Option<covey_ml::Frame> {
         let vectors = &self.profile.as_ref()?.vectors;
         let is_profiled = vectors.contains(covey_state::registry::embedding::NAME);
-        is_profiled.then(|| self.model.text_embeddings(outputs)).flatten()
+        if is_profiled { self.model.text_embeddings(outputs) } else { None }
     }
 
     /// A version that was read but not warmed up yet.

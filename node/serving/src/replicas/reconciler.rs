@@ -168,7 +168,7 @@ impl ReconcilerState {
             self.context.metrics.serving.init_deployment(name);
         }
         let desired = declared.map_or(0, |record| self.desired_replicas(record));
-        let placed = declared.filter(|_| desired > 0);
+        let placed = if desired > 0 { declared } else { None };
         for (entry, local) in self.replica_table.entries_of(name) {
             if placed.is_none_or(|record| record.incarnation != local.incarnation) {
                 self.close(&entry);

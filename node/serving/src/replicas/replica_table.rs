@@ -476,7 +476,7 @@ impl ServedDeployment {
             .and_then(|it| it.model.external())
             .map(ExternalModel::health)
             .unwrap_or_default();
-        let fault = health.down.first().filter(|_| health.ready == 0).cloned();
+        let fault = if health.ready == 0 { health.down.first().cloned() } else { None };
         let warning = loaded.map(|loaded| warning(loaded, &health)).unwrap_or_default();
         let replica = |replica_slot: &Arc<ReplicaSlot>| {
             let (name, error) = match (replica_slot.status(), &fault) {

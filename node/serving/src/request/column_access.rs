@@ -108,20 +108,22 @@ impl Permit {
             let token = owner.and_then(|owner| catalog.access.token_of(owner));
             expires_at = token.map(|token| token.spec.expires_at);
         }
-        let audited = reads.iter().filter(|_| catalog.access.settings.authentication);
-        let counters = audited.map(|read| {
-            context.column_uses.counter(ColumnUse {
-                by: owner.map_or_else(|| format!("deployment {name}"), |it| it.name().to_owned()),
-                column: read.column.to_string(),
-                detail: format!("by {}", read.reader(name)),
-            })
-        });
+        let mut counters = Vec::new();
+        if catalog.access.settings.authentication {
+            for read in reads {
+                counters.push(context.column_uses.counter(ColumnUse {
+                    by: owner.map_or_else(|| format!("deployment {name}"), |it| it.name().to_owned()),
+                    column: read.column.to_string(),
+                    detail: format!("by {}", read.reader(name)),
+                }));
+            }
+        }
         Ok(Self {
             deployment: name.to_owned(),
             revision,
             index: catalog.index,
             expires_at,
-            counters: counters.collect(),
+            counters,
         })
     }
 

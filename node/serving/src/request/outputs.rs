@@ -106,15 +106,16 @@ impl ModelResults {
         let each = self.names.iter().enumerate();
         let each =
             each.map(|(at, name)| (format!("{prefix}_{name}"), (DataType::Float64, Origin::Score(at))));
-        let fixed = [
+        let mut fixed = vec![
             ("prediction", (DataType::Float64, Origin::Prediction)),
             (
                 IS_FALLBACK,
                 (DataType::Bool, Origin::IsFallback(self.is_fallback)),
             ),
         ];
-        let class = ("predicted_class", (DataType::String, Origin::PredictedClass));
-        let fixed = fixed.into_iter().chain(self.classes.then_some(class));
+        if self.classes {
+            fixed.push(("predicted_class", (DataType::String, Origin::PredictedClass)));
+        }
         let columns = self.columns.iter().enumerate().map(|(at, column)| {
             let name = match column.name.as_str() {
                 PREDICTION => PREDICTION.to_owned(),
@@ -122,7 +123,7 @@ impl ModelResults {
             };
             (name, (column.data_type, Origin::Column(at)))
         });
-        each.chain(fixed.map(|(name, it)| (name.to_owned(), it)))
+        each.chain(fixed.into_iter().map(|(name, it)| (name.to_owned(), it)))
             .chain(columns)
             .collect()
     }
@@ -184,7 +185,10 @@ impl OutputPlan {
         model: &'a ModelVersion,
     ) -> &'a ModelVersion {
         let reader = plan.map(Self::reader).filter(|it| it.spec.rules.is_some());
-        reader.filter(|_| !query.has_inputs(model)).unwrap_or(model)
+        match reader {
+            Some(reader) if !query.has_inputs(model) => reader,
+            _ => model,
+        }
     }
 
     pub fn version(&self) -> &str {
@@ -225,8 +229,8 @@ impl OutputPlan {
         let feature = |name: &str| {
             let name = self.renamed.get(name).map_or(name, String::as_str);
             let mut signature = self.reader.spec.signature.iter();
-            let position = is_in_order.then(|| signature.position(|field| field.name == name));
-            let values = match position.flatten() {
+            let position = if is_in_order { signature.position(|field| field.name == name) } else { None };
+            let values = match position {
                 Some(position) if position < self.model_inputs => {
                     features.columns().get(position).map(Vec::as_slice)
                 }

@@ -312,19 +312,25 @@ impl PredictQuery {
 
     /// The created time of each recorded event. Empty if they have none, or if a node may be unable to read with two cutoffs.
     pub(crate) fn arrivals(&self, context: &Context) -> Vec<Timestamp> {
-        let created = self.record().and_then(|_| self.rows.column(CREATED_TIME));
-        let created = created.filter(|_| {
-            context
-                .control
-                .current()
-                .version()
-                .supports(ClusterFeature::EventIdentity)
-        });
+        if self.record().is_none() {
+            return Vec::new();
+        }
+        let Some(created) = self.rows.column(CREATED_TIME) else {
+            return Vec::new();
+        };
+        if context
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::EventIdentity)
+        {
+            return Vec::new();
+        }
         let time = |value: &Value| match value {
             Value::Timestamp(at) => *at,
             _ => Timestamp::MIN,
         };
-        created.unwrap_or_default().iter().map(time).collect()
+        created.iter().map(time).collect()
     }
 
     /// The event time of each row, or a single one for all.
@@ -375,7 +381,7 @@ impl Prediction {
         };
         self.origins.extend(service.parts().map(|service| Origin {
             service: service.name.to_owned(),
-            revision: service.revision.filter(|_| !service.is_legacy).unwrap_or(0),
+            revision: if service.is_legacy { 0 } else { service.revision.unwrap_or(0) },
         }));
     }
 

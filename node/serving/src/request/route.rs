@@ -193,8 +193,10 @@ async fn score(
     // If the replica fails, the request is retried, so the memory of this attempt must be released by then.
     let attempt = caller.attempt();
     let outputs = OutputCache::get(context, local, query.deployment.as_str(), &loaded)?;
-    let reader = outputs.as_deref().filter(|_| !query.has_inputs(&loaded.version));
-    let reader = reader.map_or(&loaded.version, OutputPlan::reader);
+    let reader = match outputs.as_deref() {
+        Some(plan) if !query.has_inputs(&loaded.version) => plan.reader(),
+        _ => &loaded.version,
+    };
     let adapted = adapt_query(context, &attempt, query, reader).await?;
     let query = &*adapted;
     let reading = OutputPlan::reading(outputs.as_deref(), query, &loaded.version);
@@ -238,7 +240,9 @@ async fn score(
         let features = (plan.as_deref(), &*features);
         outputs.apply(context, &attempt, (query, now), features, &mut prediction)?;
     }
-    if let Some(columns) = logged.filter(|_| Instant::now() < caller.deadline) {
+    if let Some(columns) = logged
+        && Instant::now() < caller.deadline
+    {
         let entry = LogEntry::new(&loaded.id, (0..query.rows.len()).collect(), columns, now);
         entry.submit(context, &local.tally, query, &mut prediction);
     }

@@ -113,7 +113,9 @@ impl ReplicaContext<'_> {
         started: Instant,
         is_awaited: bool,
     ) -> Result<ScoreResponse, Failure> {
-        if let Some(error) = failed_rows::first_error(&scored.reasons).filter(|_| !request.input.row_by_row) {
+        if !request.input.row_by_row
+            && let Some(error) = failed_rows::first_error(&scored.reasons)
+        {
             return Err(error);
         }
         if is_awaited {

@@ -92,7 +92,7 @@ impl ServedPart {
             timeout,
         };
         let result = result.map(|result| Prediction {
-            features: result.features.filter(|_| query.return_features),
+            features: if query.return_features { result.features } else { None },
             ..result
         });
         (result, part)
@@ -171,7 +171,8 @@ impl ShadowComparison {
         // Equal names mean equal values only within one service revision.
         let own = loaded.version.spec.pinned_service();
         let served = self.split.entry_for(side, local).1.loaded();
-        let features = features.filter(|_| served.is_some_and(|it| it.version.spec.pinned_service() == own));
+        let is_same_service = served.is_some_and(|it| it.version.spec.pinned_service() == own);
+        let features = if is_same_service { features } else { None };
         let second = score_shadow(context, &caller, &query, features, slot).await;
         let second = Outcome {
             predictions: second.ok().map(|response| response.scores.predictions),

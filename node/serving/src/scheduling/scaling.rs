@@ -73,8 +73,12 @@ impl Autoscaler {
             return None;
         }
         let is_missed = counts.is_missed;
-        let load = history.load(now, counts);
-        let (needed, reason) = scaling.recommend(replicas, &load.or(is_missed.then(miss_load))?);
+        let load = match history.load(now, counts) {
+            Some(load) => load,
+            None if is_missed => miss_load(),
+            None => return None,
+        };
+        let (needed, reason) = scaling.recommend(replicas, &load);
         history.needed.push((now, needed));
         let window_start = now.plus_micros(-2 * scaling.calm_micros);
         history.needed.retain(|(at, _)| *at >= window_start);

@@ -306,7 +306,9 @@ impl ClaimedJob {
             .current()
             .version()
             .supports(ClusterFeature::EstimatedQuality);
-        if let Some(report) = report.as_mut().filter(|_| estimates) {
+        if let Some(report) = report.as_mut()
+            && estimates
+        {
             report.training_period = evaluate::span(context, &self.dataset).await?;
             report.holdout_scores = holdout_scores;
         }

@@ -37,7 +37,9 @@ pub(crate) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algor
         Failure::invalid(field, error.to_string())
     })?;
     check_cluster(&algorithm, version)?;
-    if let Some(column) = options.weight_column.filter(|_| !algorithm.supports_weights()) {
+    if let Some(column) = options.weight_column
+        && !algorithm.supports_weights()
+    {
         let reason = format!(
             "is `{column}`, but {} does not support sample weights",
             spec.algorithm

@@ -154,14 +154,14 @@ impl RunExecutor {
             result.holdout = None;
         }
         let is_storable = version.supports(ClusterFeature::Comparisons);
-        let command = match result.filter(|_| is_storable) {
-            Some(result) => Command::FinishGate(FinishGate {
+        let command = match result {
+            Some(result) if is_storable => Command::FinishGate(FinishGate {
                 name,
                 number,
                 stage,
                 result,
             }),
-            None => Command::AdvancePipeline {
+            _ => Command::AdvancePipeline {
                 name,
                 number,
                 from,

@@ -48,10 +48,10 @@ impl Scheduler {
     async fn start_if_due(&mut self, pipeline: &Pipeline) {
         let name = &pipeline.name;
         let groups = &self.context.groups;
-        let Some(schedule) = pipeline.schedule.as_ref().filter(|_| !pipeline.paused) else {
+        let Some(schedule) = pipeline.schedule.as_ref() else {
             return;
         };
-        if !groups.leads(groups.group_of_name(name)) || self.denied_at.contains_key(name) {
+        if pipeline.paused || !groups.leads(groups.group_of_name(name)) || self.denied_at.contains_key(name) {
             return;
         }
         let due = schedule::last_due(schedule, self.context.clock.now());

@@ -95,12 +95,16 @@ impl Measurements {
         if let Some(label) = &self.label {
             for (is_selected, label) in mask.iter_mut().zip(labels(frame, label, &self.scorer)?) {
                 *is_selected &= !label.is_nan();
-                self.labels.extend(is_selected.then_some(label));
+                if *is_selected {
+                    self.labels.push(label);
+                }
             }
         }
         let frame = frame.filter(&mask).map_err(invalid)?;
         self.origins.add(&frame);
-        if let Some(label) = self.label.as_ref().filter(|_| self.sampling.is_some()) {
+        if let Some(label) = self.label.as_ref()
+            && self.sampling.is_some()
+        {
             self.stored_labels
                 .extend_from_slice(frame.floats(label).map_err(invalid)?);
         }
@@ -126,7 +130,9 @@ impl Measurements {
         self.check()?;
         let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
         let mut queries = Vec::new();
-        if let Some(column) = column.filter(|_| !self.labels.is_empty()) {
+        if let Some(column) = column
+            && !self.labels.is_empty()
+        {
             let frame = Frame::concat(&self.queries).map_err(invalid)?;
             queries = query_numbers(&frame, column).map_err(invalid)?;
         }
@@ -179,7 +185,9 @@ impl Measurements {
         .metrics();
         measured.extend(self.inertia.map(|inertia| ("inertia".to_owned(), inertia)));
         let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
-        if let Some(column) = column.filter(|_| !labels.is_empty()) {
+        if let Some(column) = column
+            && !labels.is_empty()
+        {
             let queries = Frame::concat(&self.queries).map_err(invalid)?;
             let ndcg = metrics::ndcg(labels, predictions, &queries, column.as_str());
             measured.insert("ndcg".to_owned(), ndcg.map_err(invalid)?);

@@ -94,11 +94,10 @@ pub(crate) async fn classes(
     if !model.algorithm.classes().is_empty() {
         return Ok(model.algorithm.classes().to_vec());
     }
-    let Some(label) = model
-        .label
-        .clone()
-        .filter(|_| model.output == Output::Probability)
-    else {
+    if model.output != Output::Probability {
+        return Ok(Vec::new());
+    }
+    let Some(label) = model.label.clone() else {
         return Ok(Vec::new());
     };
     if context

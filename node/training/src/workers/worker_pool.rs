@@ -62,11 +62,11 @@ struct TreeCommands {
 impl TreeCommands {
     fn new(commands: Vec<TreeOrder>, is_local_only: bool) -> Result<Self, Failure> {
         let encode = |order: &TreeOrder| postcard::to_stdvec(order).map(Bytes::from);
-        let encoded = commands
-            .iter()
-            .filter(|_| !is_local_only)
-            .map(encode)
-            .collect::<Result<_, _>>();
+        let encoded = if is_local_only {
+            Ok(Vec::new())
+        } else {
+            commands.iter().map(encode).collect::<Result<Vec<_>, _>>()
+        };
         Ok(Self {
             encoded: encoded.map_err(|error| Failure::internal("encoding tree commands", error))?,
             plain: Arc::new(commands),

@@ -104,11 +104,16 @@ impl Layout {
             ..Field::default()
         };
         let has_score = columns.iter().all(|(name, _)| name != PREDICTION);
-        let mut fields = Vec::from_iter(has_score.then(|| field(PREDICTION, Source::Prediction, 0)));
-        fields.extend(reply.classes.then(|| Field {
-            labels: reply.outputs.iter().map(|name| json!(name)).collect(),
-            ..field("label", Source::Label, 0)
-        }));
+        let mut fields = Vec::new();
+        if has_score {
+            fields.push(field(PREDICTION, Source::Prediction, 0));
+        }
+        if reply.classes {
+            fields.push(Field {
+                labels: reply.outputs.iter().map(|name| json!(name)).collect(),
+                ..field("label", Source::Label, 0)
+            });
+        }
         let numbers = reply.outputs.iter().enumerate();
         fields.extend(numbers.map(|(at, name)| field(name, Source::Numbers, at)));
         let described = reply.output_values.iter().flat_map(|it| &it.columns);

@@ -65,7 +65,9 @@ pub(super) fn convert(table: Table, schema: &RequestSchema) -> Result<Rows, Fail
             continue;
         }
         let (shape, elements) = flatten(&name, values)?;
-        shapes.extend((shape.shape.len() > 1).then_some(shape));
+        if shape.shape.len() > 1 {
+            shapes.push(shape);
+        }
         let own: Vec<(String, DataType)> = inputs.iter().filter(|it| is_read(it)).cloned().collect();
         flat.extend(by_position(elements, &own)?);
     }

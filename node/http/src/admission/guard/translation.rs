@@ -40,9 +40,12 @@ impl Guard {
             return Ok(frame);
         }
         // The decoder rejects a message that is incomplete or still compressed.
-        let Some((message, _)) = split_message(&frame).filter(|_| frame[0] == 0) else {
+        let Some((message, _)) = split_message(&frame) else {
             return Ok(frame);
         };
+        if frame[0] != 0 {
+            return Ok(frame);
+        }
         let mut out = Vec::with_capacity(frame.len() + GROWTH_BYTES);
         let mut others = Vec::new();
         let resolved = append_framed(&mut out, |out| {

@@ -54,12 +54,12 @@ impl FollowerState {
                 })
         });
         let local = primary.as_ref().unwrap_or(&self.args.local);
-        let Some(serving) = local
-            .loaded()
-            .filter(|_| catalog.version().supports(ClusterFeature::Revisions))
-        else {
+        let Some(serving) = local.loaded() else {
             return Ok(true);
         };
+        if catalog.version().lacks(ClusterFeature::Revisions) {
+            return Ok(true);
+        }
         let record = catalog.deployments.get(&spec.name);
         if record.is_some_and(|it| it.effective_spec().target != spec.target) {
             // The reconciler has yet to pass on a rollback or promotion, which a second rollback would undo.
@@ -83,7 +83,11 @@ impl FollowerState {
             Err(failure) => return Err(failure),
             // A rollback to an earlier version must work on any later day.
             Ok(next) if may_revert && mismatch.is_some() => {
-                mismatch.filter(|_| next.number > serving.id.number).cloned()
+                if next.number > serving.id.number {
+                    mismatch.cloned()
+                } else {
+                    None
+                }
             }
             Ok(next) if may_revert => {
                 local

@@ -64,8 +64,11 @@ pub(crate) fn count_query_vectors(
     for (step, member) in steps.zip(&models.members[1..]) {
         let mut inputs = models.members[0].loaded.version.spec.signature.iter();
         let is_read = inputs.any(|field| field.feature() == step.input.as_str());
+        if is_read {
+            continue;
+        }
         let value = features.column(&step.input).and_then(<[Value]>::first);
-        let Some(Value::Vector(vector)) = value.filter(|_| !is_read) else {
+        let Some(Value::Vector(vector)) = value else {
             continue;
         };
         let outputs: Vec<f64> = vector.numbers().map(f64::from).collect();

@@ -72,8 +72,10 @@ async fn writers(
     let catalog = context.control.current();
     let mut found = Vec::new();
     for pipeline in catalog.pipelines.values() {
-        let is_own = project_of(&pipeline.name) == project_of(name);
-        let Some(predict) = pipeline.predict.as_ref().filter(|_| is_own) else {
+        if project_of(&pipeline.name) != project_of(name) {
+            continue;
+        }
+        let Some(predict) = pipeline.predict.as_ref() else {
             continue;
         };
         let view = predict.into.as_str();

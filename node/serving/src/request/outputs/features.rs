@@ -93,13 +93,18 @@ pub(crate) fn with_inputs(
 }
 
 fn add_inputs(catalog: &ControlState, spec: &Deployment, mut version: ModelVersion) -> ModelVersion {
-    let service = version.spec.pinned_service().filter(|_| !spec.outputs.is_empty());
+    if spec.outputs.is_empty() {
+        return version;
+    }
+    let service = version.spec.pinned_service();
     let Some(plan) = service.and_then(|it| ServicePlan::from_catalog(catalog, it).ok()) else {
         return version;
     };
     for name in spec.rule_inputs().map(|name| plan.rule_column(name)) {
         let is_known = version.spec.signature.iter().any(|it| it.feature() == name);
-        if let Some(position) = plan.names.iter().position(|it| it == name).filter(|_| !is_known) {
+        if let Some(position) = plan.names.iter().position(|it| it == name)
+            && !is_known
+        {
             let kind = plan.data_types[position].feature_kind();
             version.spec.signature.push(SignatureField {
                 name: name.to_owned(),
@@ -116,10 +121,10 @@ pub(super) fn unpinned_input(
     spec: &Deployment,
     version: &ModelVersion,
 ) -> Option<Failure> {
-    let service = version
-        .spec
-        .pinned_service()
-        .filter(|_| spec.rules_service.is_none())?;
+    if spec.rules_service.is_some() {
+        return None;
+    }
+    let service = version.spec.pinned_service()?;
     let [pinned, current] =
         [service, ServiceRef::current(service.name)].map(|it| ServicePlan::from_catalog(catalog, it).ok());
     let pinned = pinned?.names;

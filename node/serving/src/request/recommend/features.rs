@@ -154,7 +154,7 @@ impl Features {
             let is_shared_number = field.kind == FeatureKind::Numeric
                 && field.feature() == field.name
                 && !self.per_item.contains_key(&field.name);
-            self.shared.get(&field.name).filter(|_| is_shared_number)
+            if is_shared_number { self.shared.get(&field.name) } else { None }
         };
         let constants: Vec<Option<&Value>> = spec.signature.iter().map(constant).collect();
         let varying = spec

@@ -49,7 +49,7 @@ pub(crate) fn as_served(query: &PredictQuery, result: Option<&Prediction>) -> Pr
         PredictQuery::new(request_rows(query, item, items).ok()?, wire, 0).ok()
     };
     let features = result.and_then(|result| result.features.as_ref());
-    let features = features.filter(|_| query.ranking().is_some());
+    let features = if query.ranking().is_some() { features } else { None };
     features.and_then(per_item).unwrap_or_else(|| query.clone())
 }
 
@@ -143,10 +143,9 @@ fn logged_columns(
     let features = ranked.features.names().iter().zip(ranked.features.columns());
     for (name, values) in features.skip(ranked.plan.names.len()) {
         let is_logged = logged.features.iter().any(|it| it.name == *name);
-        let data_type = values.first().and_then(Value::data_type).filter(|_| !is_logged);
-        logged
-            .features
-            .extend(data_type.map(|it| column(name, it, values.clone())));
+        if !is_logged && let Some(data_type) = values.first().and_then(Value::data_type) {
+            logged.features.push(column(name, data_type, values.clone()));
+        }
     }
     let mut existing = logged.keys.iter().chain(&logged.features);
     if !existing.any(|it| it.name == REQUEST_ID_COLUMN) {

@@ -99,14 +99,16 @@ impl EnsembleRequest<'_> {
             features = replace_column(features, &step.input, values)?;
             steps.push(result);
         }
-        match failed_rows::first_error(&failed).filter(|_| !self.query.row_by_row) {
-            Some(error) => Err(error),
-            None => Ok(StepResults {
-                features,
-                steps,
-                failed,
-            }),
+        if !self.query.row_by_row
+            && let Some(error) = failed_rows::first_error(&failed)
+        {
+            return Err(error);
         }
+        Ok(StepResults {
+            features,
+            steps,
+            failed,
+        })
     }
 }
 
