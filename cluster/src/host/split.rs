@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use covey_proto::peer::v1 as wire;
+use covey_proto::retry::RetryPolicy;
 use covey_state::GroupId;
 use covey_state::topology::split::Cut;
 use covey_storage::{Error as StorageError, GroupState};
@@ -27,7 +28,7 @@ use crate::throttle::ByteThrottle;
 /// The first pause between a child's campaigns. The other members may need a few to apply the cut.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(25);
 /// The pause before a failed step is repeated.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const STEP_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(5));
 
 impl Host {
     /// The child of a pending split for which the local replica has copied all data. Blocks on disk I/O.
@@ -197,7 +198,7 @@ fn retry_later(changed: &Arc<GroupQueue>, group: GroupId) {
     let changed = Arc::clone(changed);
     tokio::spawn(async move {
         // sleep: no event signals that the cause is gone.
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(STEP_RETRY.delay(0)).await;
         changed.push(group);
     });
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use covey_proto::retry::RetryPolicy;
 use covey_storage::{Error as StorageError, GroupLog, LogEntry, WriteCallback};
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -28,7 +29,7 @@ use crate::stores::flush::StateFlush;
 const READ_BYTES_MAX: usize = 4 << 20;
 
 /// Retry delay when the committer's queue is full.
-const BUSY_RETRY_DELAY: Duration = Duration::from_millis(5);
+const BUSY_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(5));
 
 /// The log of one group. Clones share it.
 #[derive(Clone)]
@@ -138,7 +139,7 @@ impl LogStore {
             }
             Err(StorageError::Busy { .. }) => {
                 // sleep: the disk is behind; waiting here is the back-pressure.
-                tokio::time::sleep(BUSY_RETRY_DELAY).await;
+                tokio::time::sleep(BUSY_RETRY.delay(0)).await;
                 Ok(false)
             }
             Err(error) => Err(self.io_error(&error)),
@@ -279,7 +280,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             match self.log.append(entries.clone(), done) {
                 Ok(()) => return Ok(()),
                 // sleep: the disk is behind; waiting here is the back-pressure.
-                Err(StorageError::Busy { .. }) => tokio::time::sleep(BUSY_RETRY_DELAY).await,
+                Err(StorageError::Busy { .. }) => tokio::time::sleep(BUSY_RETRY.delay(0)).await,
                 Err(error) => return Err(self.io_error(&error)),
             }
         }
