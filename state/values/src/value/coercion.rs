@@ -39,7 +39,10 @@ impl Value {
                 .map(Self::Float32);
         }
         let is_integer = number.fract() == 0.0 && number.abs() <= EXACT_FLOAT_MAX as f64;
-        let integer = is_integer.then_some(number as i64)?;
+        if !is_integer {
+            return None;
+        }
+        let integer = number as i64;
         match target {
             DataType::Int64 => Some(Self::Int64(integer)),
             DataType::Timestamp => Some(Self::Timestamp(Timestamp::from_micros(integer))),
