@@ -272,9 +272,11 @@ impl VersionSpec {
 
     /// The files with input values from uploaded examples: the verification rows, and the drift reference of an import.
     pub fn example_files(&self) -> Vec<Digest> {
-        let rows = self.verification.as_ref().map(|it| it.file);
-        let profile = self.profile.filter(|_| self.lineage.dataset.is_none());
-        rows.into_iter().chain(profile).collect()
+        let mut files: Vec<Digest> = self.verification.iter().map(|it| it.file).collect();
+        if self.lineage.dataset.is_none() {
+            files.extend(self.profile);
+        }
+        files
     }
 }
 

@@ -74,7 +74,7 @@ impl Ownership {
     }
 
     pub(super) fn permission<'a>(&self, action: Action, object: &'a Object) -> Permission<'a> {
-        let name = object.name.as_deref().filter(|_| object.kind.is_owned());
+        let name = if object.kind.is_owned() { object.name.as_deref() } else { None };
         Permission {
             action,
             object,

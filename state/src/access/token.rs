@@ -93,7 +93,7 @@ impl ApiToken {
     /// When and why it became invalid; `None` while it is valid.
     pub fn ended(&self, now: Timestamp) -> Option<(Timestamp, TokenEndReason)> {
         let revoked = self.revoked_at.map(|at| (at, TokenEndReason::Revoked));
-        let spent = self.used_at.filter(|_| self.spec.once);
+        let spent = if self.spec.once { self.used_at } else { None };
         let expired =
             (self.spec.expires_at <= now).then_some((self.spec.expires_at, TokenEndReason::Expired));
         let ends = [revoked, spent.map(|at| (at, TokenEndReason::Spent)), expired];

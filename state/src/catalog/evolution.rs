@@ -118,8 +118,11 @@ impl FeatureView {
             .iter()
             .filter_map(|it| Some((self.former_name(it)?, it.data_type)));
         let current = self.columns.iter().map(|it| (it.name.as_str(), it.data_type));
-        let deleted = (!self.event_key.is_empty()).then_some((DELETED, DataType::Bool));
-        former.chain(current).chain(deleted).collect()
+        let mut columns: Vec<(&str, DataType)> = former.chain(current).collect();
+        if !self.event_key.is_empty() {
+            columns.push((DELETED, DataType::Bool));
+        }
+        columns
     }
 }
 

@@ -177,7 +177,9 @@ impl FeatureView {
             fields.push((column.name.as_str(), column.data_type));
             fields.extend(self.former_name(column).map(|name| (name, column.data_type)));
         }
-        fields.extend((!self.event_key.is_empty()).then_some((DELETED, DataType::Bool)));
+        if !self.event_key.is_empty() {
+            fields.push((DELETED, DataType::Bool));
+        }
         fields
     }
 

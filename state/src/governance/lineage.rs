@@ -181,8 +181,11 @@ impl<'a> Catalog<'a> {
     fn definitions(self, name: &str, revision: Option<u64>) -> Vec<&'a FeatureService> {
         let revisions = self.revisions.get(name).into_iter().flatten();
         let selected = revisions.filter(|(number, _)| revision.is_none_or(|wanted| wanted == **number));
-        let current = self.services.get(name).filter(|_| revision.is_none());
-        selected.map(|(_, it)| &it.service).chain(current).collect()
+        let mut definitions: Vec<&'a FeatureService> = selected.map(|(_, it)| &it.service).collect();
+        if revision.is_none() {
+            definitions.extend(self.services.get(name));
+        }
+        definitions
     }
 
     fn history(self, history: History, object: &str) -> &'a [String] {

@@ -77,15 +77,21 @@ pub fn plan_restore(
 
 /// The record of the cluster that continues `former` under a new id.
 fn successor(mut cluster: Cluster, id: u128, as_of: Option<Timestamp>) -> Cluster {
-    match as_of.filter(|_| cluster.version.supports(ClusterFeature::BackupSchedules)) {
-        Some(as_of) => cluster.end_history(as_of),
-        None => cluster.restored_from = None,
+    if let Some(as_of) = as_of
+        && cluster.version.supports(ClusterFeature::BackupSchedules)
+    {
+        cluster.end_history(as_of);
+    } else {
+        cluster.restored_from = None;
     }
     if cluster.restored_from.is_none() || cluster.version.lacks(ClusterFeature::GroupRecovery) {
         cluster.recoveries.earlier.clear();
     }
-    let origin = as_of.filter(|_| cluster.version.supports(ClusterFeature::GroupRecovery));
-    (cluster.recoveries.history, cluster.recoveries.origin) = (None, origin.map(|at| (cluster.id, at)));
+    cluster.recoveries.history = None;
+    cluster.recoveries.origin = match as_of {
+        Some(at) if cluster.version.supports(ClusterFeature::GroupRecovery) => Some((cluster.id, at)),
+        _ => None,
+    };
     Cluster {
         id,
         next_node: cluster.next_node + 1,

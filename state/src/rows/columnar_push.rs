@@ -101,7 +101,10 @@ impl PackedRows {
     pub fn new(rows: &[IncomingRow], copies: &[u32]) -> Option<Self> {
         let (_, parts, columns) = rows.shape();
         let is_regular = |row: &IncomingRow| row.key.len() == parts && row.values.len() == columns;
-        rows.iter().all(is_regular).then(|| Self::encode(rows, copies))?
+        if !rows.iter().all(is_regular) {
+            return None;
+        }
+        Self::encode(rows, copies)
     }
 
     /// Encodes rows. Returns `None` if there are none, or if they exceed a limit of [`Self::unpack`].

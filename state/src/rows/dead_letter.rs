@@ -308,7 +308,7 @@ impl SourceUnit {
     /// The id of the dead letter for this input. An unchanged line keeps its id when other lines of its file change.
     /// Each view of a stream has its own dead letter for an event.
     pub fn letter_id(&self, view: ViewId, position: u64, raw: Option<&Raw>) -> Digest {
-        let version = self.file_version.as_ref().filter(|_| raw.is_none());
+        let version = if raw.is_none() { self.file_version.as_ref() } else { None };
         let unit = (&self.source, self.source_id, &self.name, version);
         digest(&("read", view, unit, position, raw))
     }

@@ -218,7 +218,10 @@ pub fn suppressed_rows(
         SuppressionLevel::Removed | SuppressionLevel::Sources => list.newest,
         SuppressionLevel::Pushes => list.newest_for_pushes,
     };
-    let Some(newest) = newest.filter(|_| !list.keys.is_empty()) else {
+    if list.keys.is_empty() {
+        return Ok(suppressed);
+    }
+    let Some(newest) = newest else {
         return Ok(suppressed);
     };
     let scope = scope_of(view);

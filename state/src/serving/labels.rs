@@ -146,15 +146,20 @@ impl LabelRule {
     ) -> Option<EffectiveLabel> {
         let position = |name: &String| classes.iter().position(|class| class == name);
         if let Some((label, source)) = received {
-            let name = label.class.as_ref().filter(|_| !classes.is_empty());
-            let index = name.map(|name| position(name).unwrap_or(classes.len()));
+            let index = match &label.class {
+                Some(name) if !classes.is_empty() => Some(position(name).unwrap_or(classes.len())),
+                _ => None,
+            };
             return Some(EffectiveLabel {
                 number: index.map_or(label.label, |index| index as f64),
                 class: label.class.clone(),
                 source,
             });
         }
-        let (number, class) = match self.default_label().filter(|_| self.is_mature(at))? {
+        if !self.is_mature(at) {
+            return None;
+        }
+        let (number, class) = match self.default_label()? {
             DefaultLabel::Number(number) => (*number, None),
             DefaultLabel::Class(name) => class_label(name, classes)?,
         };

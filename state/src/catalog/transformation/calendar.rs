@@ -97,8 +97,12 @@ pub(super) fn part(function: F, at: Timestamp) -> Option<i64> {
 pub(super) fn make_date(year: i64, month: i64, day: i64) -> Option<Timestamp> {
     let is_plausible =
         year.unsigned_abs() <= YEAR_MAX && (1..=12).contains(&month) && (1..=31).contains(&day);
-    let days = is_plausible.then(|| days_of(year, month, day))?;
-    midnight(days).filter(|_| date(days) == (year, month, day))
+    if !is_plausible {
+        return None;
+    }
+    let days = days_of(year, month, day);
+    let start = midnight(days)?;
+    (date(days) == (year, month, day)).then_some(start)
 }
 
 /// Midnight of the last day in the month of `at`.

@@ -133,7 +133,9 @@ impl Float32Features {
         let operand = compared
             .into_iter()
             .find(|position| self.is_float32(&arguments[*position]));
-        if let Some(position) = operand.filter(|_| !cases.is_empty()) {
+        if let Some(position) = operand
+            && !cases.is_empty()
+        {
             let mut switch = vec![arguments[position].clone()];
             switch.extend(cases);
             switch.push(arguments[position].clone());

@@ -156,7 +156,10 @@ fn list_signature(function: Function, actual: &[Type]) -> Option<Signature> {
         (Function::Length, [_]) => without_coercion(actual, Int64),
         (Function::Contains, [Some(list @ DataType::List(element)), _]) => {
             let element = widened(element.data_type());
-            exactly(actual, &[*list, element], Bool).filter(|_| element.is_legacy())
+            if !element.is_legacy() {
+                return None;
+            }
+            exactly(actual, &[*list, element], Bool)
         }
         (_, _) => None,
     }

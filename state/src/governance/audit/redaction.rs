@@ -76,11 +76,11 @@ fn sensitive(definition: &mut Definition) -> Sensitive<'_> {
 
 /// Environment values, file contents, and the arguments other than the names of those files.
 fn of_program(program: &mut Program) -> Sensitive<'_> {
-    // A container's command has no executable.
-    let arguments = program
-        .command
-        .iter_mut()
-        .skip(usize::from(program.image.is_none()));
+    let mut arguments = program.command.iter_mut();
+    // Skips the executable, which a container's command does not have.
+    if program.image.is_none() {
+        arguments.next();
+    }
     let mut found = numbered("command", Secret::Value, arguments);
     found.retain(|(_, _, argument)| !program.files.contains_key(argument.as_str()));
     found.extend(named("environment", Secret::Value, &mut program.environment));

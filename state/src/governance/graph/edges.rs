@@ -134,7 +134,9 @@ impl Dependent for JobSpec {
             edges.extend(batch.input.iter().flat_map(Dependent::edges));
         } else {
             edges.push(Edge::new(Write, MODEL, &self.model));
-            edges.extend(self.alias.is_some().then(|| Edge::new(Alter, MODEL, &self.model)));
+            if self.alias.is_some() {
+                edges.push(Edge::new(Alter, MODEL, &self.model));
+            }
         }
         named(edges)
     }

@@ -52,7 +52,10 @@ impl Provenance {
 
     /// The provenance of the features that are read for a model now, with these definitions if it has a service.
     pub fn of_read(model: &str, service: Option<ServiceRef<'_>>) -> Self {
-        let pinned = |it: ServiceRef<'_>| (it.name.to_owned(), it.revision.filter(|_| !it.is_legacy));
+        let pinned = |it: ServiceRef<'_>| {
+            let revision = if it.is_legacy { None } else { it.revision };
+            (it.name.to_owned(), revision)
+        };
         Self {
             services: service
                 .into_iter()

@@ -128,7 +128,9 @@ impl<'a> Trace<'a> {
         let inputs = catalog.derived.get(name).into_iter().flatten();
         for name in inputs.map(String::as_str).chain([name]) {
             self.match_name(&projects, name);
-            if let Some(spines) = spines.filter(|_| !is_certain) {
+            if let Some(spines) = spines
+                && !is_certain
+            {
                 for (service, _) in &provenance.services {
                     self.request_feature(service, name, spines);
                 }

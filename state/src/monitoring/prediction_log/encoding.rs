@@ -38,8 +38,9 @@ pub(crate) fn encode<C, W: Write>(
     context: &mut C,
 ) -> Result<(), encode::Error<W::Error>> {
     // The columnar encoding has one length for all columns. The state machine rejects rows with several.
-    let Some(part) = rows.part.as_ref().filter(|_| rows.is_consistent()) else {
-        return crate::machine::packed::encode(rows, encoder, context);
+    let part = match &rows.part {
+        Some(part) if rows.is_consistent() => part,
+        _ => return crate::machine::packed::encode(rows, encoder, context),
     };
     let schema = |columns: &[ServedColumn]| -> Vec<(String, DataType)> {
         columns.iter().map(|it| (it.name.clone(), it.data_type)).collect()

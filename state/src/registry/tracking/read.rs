@@ -122,7 +122,10 @@ pub fn files(view: &dyn StateReader, run: &str, directory: &str) -> Result<Vec<F
         let (Key::RunFile(run_id, path), Record::RunFile(file)) = (key, record) else {
             return ControlFlow::Break(());
         };
-        let Some(name) = path.strip_prefix(&start).filter(|_| run_id == run) else {
+        if run_id != run {
+            return ControlFlow::Break(());
+        }
+        let Some(name) = path.strip_prefix(&start) else {
             return ControlFlow::Break(());
         };
         let entry = match name.split_once('/') {

@@ -243,9 +243,10 @@ impl<'a> Column<'a> {
 
     /// If all values are valid strings, the dictionary and each value's index in it.
     pub(crate) fn strings(&self) -> Option<(Vec<&'a str>, Integers<'a>)> {
-        let dictionary = self
-            .dictionary
-            .filter(|_| self.tags.constant() == Some(i64::from(STRING)))?;
+        let dictionary = self.dictionary?;
+        if self.tags.constant() != Some(i64::from(STRING)) {
+            return None;
+        }
         let text = |entry: usize| std::str::from_utf8(dictionary.get(entry as i64)?).ok();
         Some((
             (0..dictionary.entries).map(text).collect::<Option<_>>()?,

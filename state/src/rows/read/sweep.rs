@@ -195,8 +195,9 @@ impl<'a> Sweep<'a> {
         for mut scan in scans(&untiled, 0).collect::<Vec<_>>().into_iter().rev() {
             let newest = scan[scan.len() - 1].until.plus_micros(-1);
             windows.history.visit(newest, last, &mut |row| {
-                match Segment::part_at(&mut scan, row.event_time).filter(|_| bytes <= ROWS_BYTES_MAX) {
+                match Segment::part_at(&mut scan, row.event_time) {
                     None => return ControlFlow::Break(()),
+                    Some(_) if bytes > ROWS_BYTES_MAX => return ControlFlow::Break(()),
                     Some(part) if first.sees(row) => sums[part].observe(row, &plan.layout),
                     Some(_) => {
                         bytes += row.bytes();

@@ -106,7 +106,9 @@ impl Tiling {
                             until: reached,
                             ..*segment
                         };
-                        pending.extend((!use_tile(range, &tile)?).then_some(range));
+                        if !use_tile(range, &tile)? {
+                            pending.push(range);
+                        }
                     }
                     Ok(())
                 })?;

@@ -153,7 +153,7 @@ impl<'a> Windows<'a> {
         self.view
             .newest_rows((&[entity], self.plan.installed.id), columns, &mut |_, row| {
                 is_empty = row.is_none_or(is_older);
-                *newest = row.filter(|_| is_empty).cloned();
+                *newest = if is_empty { row.cloned() } else { None };
                 Ok(())
             })?;
         Ok(is_empty)

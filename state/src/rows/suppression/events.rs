@@ -90,8 +90,12 @@ impl StreamWrite<'_> {
     pub fn erased_rows(&self, group: &dyn StateReader) -> Result<BTreeSet<u32>, Fault> {
         let list = SuppressionList::read(group)?.unwrap_or_default();
         let own: Vec<String> = self.stream.join_keys.iter().map(|key| key.name.clone()).collect();
+        let mut key_names: Vec<&Vec<String>> = self.entity_keys.iter().collect();
+        if self.is_partial {
+            key_names.push(&own);
+        }
         let mut erased = BTreeSet::new();
-        for names in self.entity_keys.iter().chain(self.is_partial.then_some(&own)) {
+        for names in key_names {
             for (id, ordinals) in self.erased_by(group, &list, names, *names == own)? {
                 if group.get(&Key::Latest(id, self.stream.id))?.is_none() {
                     erased.extend(ordinals);
@@ -110,7 +114,10 @@ impl StreamWrite<'_> {
         is_id: bool,
     ) -> Result<BTreeMap<EntityKey, Vec<u32>>, Fault> {
         let mut found: BTreeMap<EntityKey, Vec<u32>> = BTreeMap::new();
-        let Some(fields) = self.stream.key_fields(names).filter(|_| !list.keys.is_empty()) else {
+        if list.keys.is_empty() {
+            return Ok(found);
+        }
+        let Some(fields) = self.stream.key_fields(names) else {
             return Ok(found);
         };
         let lacks_key =

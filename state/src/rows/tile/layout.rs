@@ -156,11 +156,8 @@ impl<'a> Layout<'a> {
     pub fn positions(&self) -> impl Iterator<Item = usize> {
         let sources = self.details().into_iter().chain([&self.columns]).flatten();
         sources.filter(|it| it.cleared_in.is_none()).flat_map(|source| {
-            source
-                .condition_positions
-                .iter()
-                .copied()
-                .chain((source.position != EVERY_ROW).then_some(source.position))
+            let aggregated = std::iter::once(source.position).filter(|position| *position != EVERY_ROW);
+            source.condition_positions.iter().copied().chain(aggregated)
         })
     }
 

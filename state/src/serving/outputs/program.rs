@@ -142,7 +142,9 @@ impl Program {
             if let Some(earlier) = self.position(input) {
                 sources.extend(self.columns[earlier].sources.iter().cloned());
             } else if let Some(data_type) = scope.type_of(input) {
-                sources.extend(scope.features.contains_key(input).then(|| input.clone()));
+                if scope.features.contains_key(input) {
+                    sources.insert(input.clone());
+                }
                 if self.inputs.iter().all(|(known, _)| known != input) {
                     self.inputs.push((input.clone(), data_type));
                 }
@@ -190,7 +192,9 @@ impl Program {
             return Err(format!("`{name}` is both a feature and a result of the model"));
         }
         unknown.retain(|name| type_of(name).is_none());
-        if let Some(name) = unknown.first().filter(|_| !scope.is_partial) {
+        if let Some(name) = unknown.first()
+            && !scope.is_partial
+        {
             return Err(format!(
                 "`{name}` is not a score, feature, step or earlier output; known: {}",
                 scope.listing()

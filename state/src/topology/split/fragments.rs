@@ -72,7 +72,10 @@ pub fn slot_of_key(key: &[Value], join_keys: &[JoinKey]) -> Option<u16> {
             .key_part()
             .filter(|part| part.data_type() == declared.data_type)
     };
+    if key.len() != join_keys.len() {
+        return None;
+    }
     let parts: Option<Vec<_>> = key.iter().zip(join_keys).map(part).collect();
-    let entity = EntityKey(parts.filter(|_| key.len() == join_keys.len())?);
+    let entity = EntityKey(parts?);
     Some(slot_of_entity(&entity))
 }

@@ -132,7 +132,9 @@ impl<'a> Queue<'a> {
             if first > self.pivot || firsts.len() == PRECOMPUTED_STARTS_MAX {
                 break;
             }
-            firsts.extend((first > last).then_some(first));
+            if first > last {
+                firsts.push(first);
+            }
         }
         self.newer.copy_from(&Tile::EMPTY);
         self.late.clear();
