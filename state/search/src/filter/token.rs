@@ -116,10 +116,10 @@ impl Lexer<'_> {
         let is_plain = number
             .chars()
             .all(|digit| digit.is_ascii_digit() || "+-.eE".contains(digit));
-        let parsed = number.parse().ok().filter(|_| is_plain);
-        parsed
-            .map(Token::Number)
-            .ok_or_else(|| format!("`{number}` is not a number"))
+        match number.parse() {
+            Ok(parsed) if is_plain => Ok(Token::Number(parsed)),
+            _ => Err(format!("`{number}` is not a number")),
+        }
     }
 
     fn comparison(&mut self) -> Result<Token, String> {
