@@ -128,16 +128,19 @@ impl Leadership<'_> {
     /// Makes the first worthwhile transfer.
     fn transfer_one(&mut self) -> bool {
         for group in 0..self.leaders.len() {
-            let Some(leader) = self.leaders[group].filter(|_| !self.pinned[group]) else {
+            let Some(leader) = self.leaders[group] else {
                 continue;
             };
+            if self.pinned[group] {
+                continue;
+            }
             let eligible = self.eligible[group].iter().copied();
             let least_loaded = eligible.min_by_key(|node| (self.cost(*node), *node));
             let gap = least_loaded.map_or(0, |least_loaded| {
                 self.cost(leader).saturating_sub(self.cost(least_loaded))
             });
-            if let Some(least_loaded) =
-                least_loaded.filter(|_| is_worth_moving(gap, self.groups[group].leader_cost))
+            if let Some(least_loaded) = least_loaded
+                && is_worth_moving(gap, self.groups[group].leader_cost)
             {
                 self.transfer(group, least_loaded);
                 return true;
