@@ -190,10 +190,11 @@ fn check_qualified_name(name: &str, project: Option<&str>) -> Result<(), Rejecti
 }
 
 fn put_binding(draft: &mut Draft<'_>, binding: &RoleBinding, granter: Granter) -> PlanResult {
-    let qualifier = binding
-        .project
-        .as_deref()
-        .filter(|_| draft.version.supports(ClusterFeature::ProjectRoles));
+    let qualifier = if draft.version.supports(ClusterFeature::ProjectRoles) {
+        binding.project.as_deref()
+    } else {
+        None
+    };
     check_qualified_name(&binding.name, qualifier)?;
     check_role(draft, &binding.role)?;
     check_project(draft, &binding.role, binding.project.as_deref())?;

@@ -322,7 +322,9 @@ pub(crate) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
     let version = u64::from(schema.schema_version);
     if newest.is_none_or(|newest| newest < version) {
         let existing = newest_schema(draft, schema.id, newest)?;
-        if let Some(existing) = existing.as_ref().filter(|_| schema.storage.is_none()) {
+        if let Some(existing) = &existing
+            && schema.storage.is_none()
+        {
             feature_view::check_compatible(&existing.definition, &schema.definition)?;
         }
         match existing {

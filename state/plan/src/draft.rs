@@ -106,13 +106,16 @@ impl<'a> Draft<'a> {
     /// Takes the sender from a request's origin. Nodes before cluster version 3 only check that it has one.
     pub(crate) fn set_sender(&mut self, origin: Option<&'a Origin>) {
         self.is_from_client = origin.is_some();
-        if let Some(origin) = origin.filter(|_| self.version.supports(ClusterFeature::AuditOperations)) {
+        if let Some(origin) = origin
+            && self.version.supports(ClusterFeature::AuditOperations)
+        {
             self.is_from_client = origin.on_behalf_of.is_none();
             self.creators = &origin.creators;
-            self.owner = origin
-                .owner
-                .as_ref()
-                .filter(|_| self.version.supports(ClusterFeature::Owners));
+            self.owner = if self.version.supports(ClusterFeature::Owners) {
+                origin.owner.as_ref()
+            } else {
+                None
+            };
         }
     }
 

@@ -79,11 +79,13 @@ pub(crate) struct PushInput<'a> {
 impl PushInput<'_> {
     /// The producer that the rows are stored with.
     fn producer(&self, draft: &Draft<'_>) -> Option<ProducerId> {
-        let named = self
-            .request
-            .producer()
-            .filter(|_| draft.version.supports(ClusterFeature::ProducerRows));
-        self.marks.is_recorded.then_some(ProducerId::RECORDED).or(named)
+        if self.marks.is_recorded {
+            Some(ProducerId::RECORDED)
+        } else if draft.version.supports(ClusterFeature::ProducerRows) {
+            self.request.producer()
+        } else {
+            None
+        }
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &Featu
         let is_float32 = declared
             .column_position(&condition.column)
             .is_some_and(holds_float32);
-        condition.rounded = condition.constant.inexact_float32().filter(|_| is_float32);
+        condition.rounded = if is_float32 { condition.constant.inexact_float32() } else { None };
     }
     resolved
 }

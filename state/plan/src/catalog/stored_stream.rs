@@ -17,11 +17,10 @@ use crate::draft::{Draft, PlanError};
 
 /// The stored stream that a view declares, which may be the view itself.
 fn stream_of(draft: &Draft<'_>, view: &FeatureView) -> Result<Option<InstalledView>, PlanError> {
-    let Some(name) = view
-        .stream
-        .as_ref()
-        .filter(|_| draft.version.supports(ClusterFeature::StoredStreams))
-    else {
+    if !draft.version.supports(ClusterFeature::StoredStreams) {
+        return Ok(None);
+    }
+    let Some(name) = &view.stream else {
         return Ok(None);
     };
     Ok(draft
@@ -38,9 +37,9 @@ pub(super) fn origin(
     if let Some(existing) = existing {
         return Ok((existing.retained_since(draft.now), existing.derived_in));
     }
-    Ok(match stream_of(draft, view)?.filter(|_| !view.stores_stream()) {
-        Some(stream) => (stream.kept_since, Some(draft.cluster()?.history())),
-        None => (None, None),
+    Ok(match stream_of(draft, view)? {
+        Some(stream) if !view.stores_stream() => (stream.kept_since, Some(draft.cluster()?.history())),
+        _ => (None, None),
     })
 }
 

@@ -159,7 +159,9 @@ impl AuditWriter {
         let last = draft.get::<SealedRecord>(&Key::Audit(number - 1))?;
         let bounds = self.bounds_mut(draft)?;
         // A shorter retention may have deleted them already.
-        if let Some(last) = last.filter(|_| number > bounds.first) {
+        if let Some(last) = last
+            && number > bounds.first
+        {
             let first = std::mem::replace(&mut bounds.first, number);
             bounds.before = last.seal;
             draft.delete_range(Key::Audit(first), Key::Audit(number));
@@ -237,7 +239,10 @@ impl AuditWriter {
 
 /// The record of one successful request. Nodes before cluster version 3 do not know the newer fields of the origin.
 fn new_record(draft: &Draft<'_>, by: &str, origin: &Origin, request: &RequestId) -> AuditRecord {
-    let newer = Some(origin).filter(|_| draft.version.supports(ClusterFeature::AuditOperations));
+    let newer = draft
+        .version
+        .supports(ClusterFeature::AuditOperations)
+        .then_some(origin);
     let user = newer.and_then(|origin| origin.on_behalf_of.as_deref());
     AuditRecord {
         at: draft.now,

@@ -146,7 +146,9 @@ fn outcomes(
         .map(|(start, id)| Key::Outcome(deployment.to_owned(), *start, id.clone()));
     let erased = delete_existing::<Outcome>(draft, keys.collect())?;
     let key = Key::DriftSummary(deployment.to_owned());
-    if let Some(summary) = draft.get::<DriftSummary>(&key)?.filter(|_| erased > 0) {
+    if let Some(summary) = draft.get::<DriftSummary>(&key)?
+        && erased > 0
+    {
         let outcomes = summary.outcomes - erased as u64;
         draft.put(key, DriftSummary { outcomes, ..summary });
     }

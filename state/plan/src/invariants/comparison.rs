@@ -19,7 +19,9 @@ pub(super) fn score_pairs_are_counted_and_expire(view: &MemoryState) -> Result<(
         match (key, record) {
             (Key::ScorePair(deployment, _), _) => *stored.entry(deployment).or_default() += 1,
             (Key::PairSet(deployment), Record::PairSet(set)) => {
-                counted.extend((set.pairs > 0).then_some((deployment, set.pairs)));
+                if set.pairs > 0 {
+                    counted.insert(deployment, set.pairs);
+                }
                 expiring.insert((deployment, set.until));
             }
             (Key::Due(at, Expiry::ScorePairs(deployment)), _) => {

@@ -47,7 +47,9 @@ pub(super) fn source_counts_match_marks(view: &MemoryState) -> Result<(), String
             },
             (Key::Source(name), Record::Source(record)) => {
                 let issues = (record.status.failed_marks, record.status.skipped_marks);
-                counted.extend((issues != (0, 0)).then_some((name, issues)));
+                if issues != (0, 0) {
+                    counted.insert(name, issues);
+                }
             }
             _ => {}
         }

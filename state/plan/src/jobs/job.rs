@@ -74,9 +74,9 @@ pub(crate) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> PlanRes
 /// Assigns the job to a coordinator with the next epoch. A custom job cannot be claimed while its lease is held.
 pub(crate) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> PlanResult {
     let mut job = require_unfinished(draft, id)?;
-    if let Some(holder) = job
-        .coordinator
-        .filter(|_| job.spec.run.is_some() && !is_claimable(&job, draft.now))
+    if let Some(holder) = job.coordinator
+        && job.spec.run.is_some()
+        && !is_claimable(&job, draft.now)
     {
         return Err(wrong_state("job", id, format!("at work on {holder}"), "leave it there").into());
     }

@@ -91,7 +91,9 @@ pub(crate) fn report(draft: &mut Draft<'_>, name: &str, version: u32, rows: u64,
     {
         progress.rows = rows;
         progress.groups = groups;
-        storage.backfill.take_if(|_| groups >= view.span.groups);
+        if groups >= view.span.groups {
+            storage.backfill = None;
+        }
         draft.put(key, view);
     }
     Ok(CommandOutput::Done)
@@ -161,7 +163,9 @@ impl Step<'_> {
                 next = Some(entity.clone());
                 return ControlFlow::Break(());
             }
-            entities.extend((*view == id).then(|| entity.clone()));
+            if *view == id {
+                entities.push(entity.clone());
+            }
             ControlFlow::Continue(())
         })?;
         Ok((entities, next))
@@ -231,7 +235,9 @@ impl Step<'_> {
             draft
                 .view()
                 .tiles((entity, self.id, hop), times.clone(), &mut |start, _| {
-                    obsolete.extend((!tiles.contains_key(&start)).then_some(start));
+                    if !tiles.contains_key(&start) {
+                        obsolete.push(start);
+                    }
                     Ok(())
                 })?;
             obsolete.into_iter().for_each(|start| draft.delete(key(start)));

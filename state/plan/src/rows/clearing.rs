@@ -31,8 +31,9 @@ pub(crate) fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     });
     let dropped = Dropped::of(&view, revisions);
     let is_filled = crate::catalog::stored_stream::check_filled(&view);
-    let Some(storage) = view.storage.as_mut().filter(|_| dropped.count() > 0) else {
-        return Ok(CommandOutput::Number(0));
+    let storage = match &mut view.storage {
+        Some(storage) if dropped.count() > 0 => storage,
+        _ => return Ok(CommandOutput::Number(0)),
     };
     is_filled?;
     if view.loads.open.is_some() {

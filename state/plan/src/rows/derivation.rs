@@ -44,16 +44,15 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
             check_limit(entries.len(), ROWS_MAX, "outbox entries of one acknowledgment")?;
             // The entries of a node that missed a new view remain.
             let is_current = *catalog >= floor(draft, *stream)?;
-            for key in entries
-                .iter()
-                .filter(|_| is_current)
-                .map(|index| Key::Outbox(*stream, *index))
-            {
-                if draft
-                    .get::<OutboxEntry>(&key)?
-                    .is_some_and(|it| *covers_dropped || it.dropped.is_empty())
-                {
-                    draft.delete(key);
+            if is_current {
+                for index in entries {
+                    let key = Key::Outbox(*stream, *index);
+                    if draft
+                        .get::<OutboxEntry>(&key)?
+                        .is_some_and(|it| *covers_dropped || it.dropped.is_empty())
+                    {
+                        draft.delete(key);
+                    }
                 }
             }
         }
@@ -300,7 +299,9 @@ fn check_rows(
             }),
         };
         let checked = check(is_deletion).or_else(|reason| {
-            rejected.extend((!is_deletion).then_some(RefusedRow { ordinal, reason }));
+            if !is_deletion {
+                rejected.push(RefusedRow { ordinal, reason });
+            }
             check(true)
         });
         let Ok((entity, mut values)) = checked else {

@@ -148,10 +148,14 @@ pub(super) fn resolve_versions(
             None => pending.add_version(identity, row, has_created_time, is_deletion),
         };
         if is_added {
-            changes.known.corrected.extend(is_reported.then_some(ordinal));
+            if is_reported {
+                changes.known.corrected.push(ordinal);
+            }
             continue;
         }
-        changes.known.repeated.extend(is_reported.then_some(ordinal));
+        if is_reported {
+            changes.known.repeated.push(ordinal);
+        }
         changes.duplicates += 1;
         if let Some(current) = pending.event.current().map(|version| version.row)
             && is_ordered

@@ -61,8 +61,11 @@ impl RowIdentity {
         }
         let is_absent =
             |it: &usize| *it >= original_columns || columns.get(*it).is_some_and(|it| it.is_dropped());
-        let omitted = incoming.omitted.iter().filter(|_| !incoming.is_partial);
-        let absent: BTreeSet<usize> = omitted.copied().filter(is_absent).collect();
+        let absent: BTreeSet<usize> = if incoming.is_partial {
+            BTreeSet::new()
+        } else {
+            incoming.omitted.iter().copied().filter(is_absent).collect()
+        };
         // Trailing values are trimmed instead.
         let last = (0..columns.len()).rfind(|it| !absent.contains(it)).unwrap_or(0);
         if absent.range(..last).next().is_some() {

@@ -72,9 +72,10 @@ fn put_read(
             continue;
         }
         let receipt = Receipt {
-            arrival: stored
-                .filter(|_| !is_partition)
-                .map_or(Arrival::of((index, row.ordinal)), |receipt| receipt.arrival),
+            arrival: match stored {
+                Some(receipt) if !is_partition => receipt.arrival,
+                _ => Arrival::of((index, row.ordinal)),
+            },
             has_letter: true,
         };
         receipts.insert(id, receipt);

@@ -192,7 +192,7 @@ impl Sealer {
                 rewrites.push(Rewrite::default());
             }
             is_open = is_included;
-            if let Some(rewrite) = rewrites.last_mut().filter(|_| is_included) {
+            if is_included && let Some(rewrite) = rewrites.last_mut() {
                 rewrite.entries.insert((oldest, is_single && changed == 0));
                 rewrite.add(rows);
             }

@@ -115,8 +115,11 @@ fn saved_entries(
     snapshots: &BTreeSet<Timestamp>,
     changed: &[(Digest, Suppression)],
 ) -> Result<Vec<(Digest, Suppression)>, PlanError> {
+    if snapshots.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut saved = Vec::new();
-    for (hash, entry) in changed.iter().filter(|_| !snapshots.is_empty()) {
+    for (hash, entry) in changed {
         let stored = draft.get::<Suppression>(&Key::Suppression(*hash))?;
         let Some(stored) = stored.filter(|it| (it.at, it.level) != (entry.at, entry.level)) else {
             continue;
@@ -159,7 +162,6 @@ fn set_entry(
     if is_removal && !stored.is_some_and(|stored| stored.is_active()) {
         return None;
     }
-    let kept = stored.filter(|_| !is_removal);
     Some(Suppression {
         at: match stored {
             // A cluster that missed the erasure still needs its time.
@@ -168,7 +170,10 @@ fn set_entry(
             Some(stored) => now.max(stored.at.plus_micros(1)),
             None => now,
         },
-        level: kept.map_or(level, |stored| stored.level.max(level)),
+        level: match stored {
+            Some(stored) if !is_removal => stored.level.max(level),
+            _ => level,
+        },
         is_pending: !is_removal,
         revision,
     })

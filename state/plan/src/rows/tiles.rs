@@ -67,7 +67,7 @@ pub(super) fn put(
         quiet: BTreeSet::new(),
     };
     for range in &touched {
-        let stored = (!range.is_empty).then(|| stored.next()).flatten().flatten();
+        let stored = if range.is_empty { None } else { stored.next().flatten() };
         let tile = match stored {
             Some(stored) => Some(updater.refresh(draft, range, stored)?),
             None if range.times.start >= oldest => updater.create(draft, range)?,

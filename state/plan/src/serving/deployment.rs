@@ -67,7 +67,9 @@ pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         if draft.version.supports(ClusterFeature::Revisions) && existing.spec.model == spec.model {
             rollout::keep_rollback(&existing, &mut record);
         }
-        record.scaled = existing.scaled.filter(|_| spec.scaling.is_some());
+        if spec.scaling.is_some() {
+            record.scaled = existing.scaled;
+        }
         // Surplus replicas are removed at once; missing ones are added by the next placement.
         record.placement = existing.placement;
         record.placement.truncate(record.replicas() as usize);

@@ -142,11 +142,12 @@ fn allocate_groups(
     regions: &Regions,
     groups: u64,
 ) -> Result<Span, PlanError> {
+    let namespaces = all(draft)?;
     // Spare groups can be on any node.
-    if let Some(spare) = all(draft)?
-        .into_iter()
-        .filter(|_| regions.is_anywhere())
-        .find(|it| it.is_deleted() && it.span.groups == groups && it.policy == *policy)
+    if regions.is_anywhere()
+        && let Some(spare) = namespaces
+            .into_iter()
+            .find(|it| it.is_deleted() && it.span.groups == groups && it.policy == *policy)
     {
         draft.delete(Key::Namespace(spare.name));
         return Ok(spare.span);

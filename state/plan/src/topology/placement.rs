@@ -131,9 +131,11 @@ fn check_pinned(
         )?;
         // Every node follows the control group regardless of its state, so these learners are not moves.
         let is_control = group == GroupId::CONTROL && draft.version.supports(ClusterFeature::ReplicaRoles);
-        let followers = placement.learners.iter().filter(|_| !is_control);
-        let moved = placement.voters.iter().chain(followers).copied();
-        for node in moved.filter(|node| !current.contains(*node)) {
+        let mut moved: Vec<_> = placement.voters.iter().copied().collect();
+        if !is_control {
+            moved.extend(placement.learners.iter().copied());
+        }
+        for node in moved.into_iter().filter(|node| !current.contains(*node)) {
             let state = topology::require_node(draft, node)?.state;
             if state != NodeState::Active {
                 let hint = "replicas are moved to active nodes";

@@ -190,8 +190,10 @@ fn cut(draft: &mut Draft<'_>, child: GroupId) -> PlanResult {
     if let Some(earlier) = state.children.iter().find(|cut| cut.child == child) {
         return Ok(CommandOutput::Number(earlier.index));
     }
-    let halves = state.shard.halves().filter(|_| state.pending == Some(child));
-    let (kept, shard) = halves.ok_or_else(not_begun)?;
+    if state.pending != Some(child) {
+        return Err(not_begun().into());
+    }
+    let (kept, shard) = state.shard.halves().ok_or_else(not_begun)?;
     state.shard = kept;
     state.pending = None;
     state.children.push(Cut {

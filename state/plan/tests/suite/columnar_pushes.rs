@@ -96,7 +96,9 @@ fn columns_and_rows_cause_the_same_changes_with_at_most_one_unusual_row() {
             );
             let mut stored = Vec::new();
             for (key, record) in group.map.entries() {
-                stored.extend((!is_envelope(key)).then(|| (key.clone(), record.clone())));
+                if !is_envelope(key) {
+                    stored.push((key.clone(), record.clone()));
+                }
             }
             (found, stored)
         });

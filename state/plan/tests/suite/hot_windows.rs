@@ -126,7 +126,7 @@ impl Replica {
             rows: vec![row],
             faults: BTreeMap::new(),
             copies: Vec::new(),
-            deleted: amount.is_none().then_some(0).into_iter().collect(),
+            deleted: if amount.is_none() { [0].into() } else { Default::default() },
             omitted: Default::default(),
             partial: false,
             marks: RowMarks::default(),

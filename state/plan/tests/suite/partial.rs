@@ -38,7 +38,7 @@ fn view(has_event_key: bool) -> FeatureView {
     FeatureView {
         columns: ["a", "b", "c", "id"].map(column).into(),
         aggregates: windows.into(),
-        event_key: Vec::from_iter(has_event_key.then(|| "id".to_owned())),
+        event_key: if has_event_key { vec!["id".to_owned()] } else { Vec::new() },
         ..samples::payments()
     }
 }

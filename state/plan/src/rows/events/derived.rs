@@ -110,9 +110,10 @@ impl EventUpdate {
             let deleted = is_deletion(wanted);
             let differs = if deleted { known.is_some() } else { !stored.is_some_and(is_same) };
             if differs {
-                let event_time = known
-                    .filter(|_| deleted)
-                    .map_or(wanted.event_time, |it| it.event_time);
+                let event_time = match known {
+                    Some(known) if deleted => known.event_time,
+                    _ => wanted.event_time,
+                };
                 let row = Row {
                     event_time,
                     created_time: time,
@@ -124,7 +125,9 @@ impl EventUpdate {
             }
         }
         // The record must exist, so that an earlier state cannot arrive later.
-        if let Some(last) = versions.pop().filter(|_| self.event.versions().is_empty()) {
+        if let Some(last) = versions.pop()
+            && self.event.versions().is_empty()
+        {
             self.append(last, true);
         }
     }

@@ -268,7 +268,9 @@ impl RolloutUpdate<'_> {
             let no_version = || wrong_state("deployment", name, "without such a version", hint);
             let version = self.progress.rolled_back.take().ok_or_else(no_version)?;
             // Below cluster version 3, the driver starts the rollout with its next check.
-            if let Some(plan) = plan.filter(|_| !self.is_legacy) {
+            if let Some(plan) = plan
+                && !self.is_legacy
+            {
                 self.start(plan, version, reason);
             }
             return Ok(());

@@ -29,7 +29,7 @@ fn definition(has_events: bool, retention_days: i64) -> FeatureView {
     FeatureView {
         ttl_micros: Some(DAY),
         retention_micros: Some(retention_days * DAY),
-        event_key: has_events.then(|| "id".to_owned()).into_iter().collect(),
+        event_key: if has_events { vec!["id".to_owned()] } else { Vec::new() },
         ..view(&["x", "id"])
     }
 }

@@ -38,7 +38,9 @@ fn definition(has_events: bool) -> FeatureView {
         ..every_window()
     };
     view.columns[1].nullable = false;
-    view.event_key.extend(has_events.then(|| "n".to_owned()));
+    if has_events {
+        view.event_key.push("n".to_owned());
+    }
     view
 }
 
@@ -170,7 +172,7 @@ proptest! {
             world.version = Some(version(number));
             world.execute(push(rows, has_events)).unwrap();
             reference.execute(push(rows, has_events)).unwrap();
-            if let Some(rows) = step_rows.filter(|_| number >= upgraded_at) {
+            if number >= upgraded_at && let Some(rows) = *step_rows {
                 world.execute(step(rows)).unwrap();
                 reference.index += 1;
             }
