@@ -123,11 +123,10 @@ impl Rules<'_> {
 
     fn name(&mut self, field: &FieldDescriptor) -> Option<String> {
         let declared = self.option(&field.options(), "object_name").pop();
-        let key = field
-            .kind()
-            .as_message()
-            .filter(|_| field.is_map())
-            .map(MessageDescriptor::map_entry_key_field);
+        let key = match field.kind() {
+            Kind::Message(entry) if field.is_map() => Some(entry.map_entry_key_field()),
+            _ => None,
+        };
         let holder = key.as_ref().unwrap_or(field);
         let last_word = field.name().rsplit('_').next();
         let may_be_name =

@@ -51,7 +51,10 @@ impl Codec {
 /// Parses a timeout header value of up to ten digits.
 pub fn parse_timeout(millis: &str) -> Option<Duration> {
     let is_number = (1..=10).contains(&millis.len()) && millis.bytes().all(|byte| byte.is_ascii_digit());
-    let millis = millis.parse().ok().filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+    let millis = millis.parse().ok()?;
     Some(Duration::from_millis(millis))
 }
 

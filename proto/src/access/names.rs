@@ -82,10 +82,10 @@ pub fn kind_of(word: &str) -> Option<ObjectKind> {
 impl NameFields {
     /// The name fields of a call's request and of its response. An HTTP route has none.
     pub(super) fn of_call(messages: &Messages, row: &Row) -> [Self; 2] {
-        let Some(types) = messages
-            .types(row.call)
-            .filter(|_| !row.traits.contains(&Trait::Verbatim))
-        else {
+        if row.traits.contains(&Trait::Verbatim) {
+            return Default::default();
+        }
+        let Some(types) = messages.types(row.call) else {
             return Default::default();
         };
         let [mut request, response] = types.map(|message| Self::below(messages, message, &mut Vec::new()));
@@ -99,7 +99,10 @@ impl NameFields {
     }
 
     fn below<'m>(messages: &'m Messages, message: &'m str, parents: &mut Vec<&'m str>) -> Self {
-        let Some(descriptor) = messages.get(message).filter(|_| !parents.contains(&message)) else {
+        if parents.contains(&message) {
+            return Self::default();
+        }
+        let Some(descriptor) = messages.get(message) else {
             return Self::default();
         };
         parents.push(message);
@@ -172,7 +175,7 @@ impl NameFields {
             let unchanged = &pending[..pending.len() - message.len()];
             let (number, wire_type) = decode_key(&mut message)?;
             let known = self.0.iter().find(|(known, _)| *known == number);
-            let Some((_, content)) = known.filter(|_| wire_type == WireType::LengthDelimited) else {
+            let (Some((_, content)), WireType::LengthDelimited) = (known, wire_type) else {
                 skip_field(wire_type, number, &mut message, DecodeContext::default())?;
                 continue;
             };

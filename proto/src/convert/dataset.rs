@@ -105,8 +105,8 @@ impl From<Spine> for v1::Spine {
                 until,
             } => Kind::Served(ServedSpine {
                 deployment,
-                from_micros: Some(from.micros()).filter(|_| from != Timestamp::MIN),
-                until_micros: Some(until.micros()).filter(|_| until != Timestamp::MAX),
+                from_micros: (from != Timestamp::MIN).then_some(from.micros()),
+                until_micros: (until != Timestamp::MAX).then_some(until.micros()),
                 recompute: false,
             }),
         };

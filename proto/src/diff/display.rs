@@ -24,8 +24,10 @@ pub fn add_summary(record: &mut AuditRecord) {
     if !declares || record.before_sha256.is_empty() {
         return;
     }
-    let truncated = record.changes_truncated.then(|| "truncated".to_owned());
-    let parts: Vec<String> = summary(&record.changes).chain(truncated).collect();
+    let mut parts = summary(&record.changes);
+    if record.changes_truncated {
+        parts.push("truncated".to_owned());
+    }
     let text = parts.join("; ");
     if record.detail.is_empty() {
         record.detail = text;
@@ -35,12 +37,15 @@ pub fn add_summary(record: &mut AuditRecord) {
 }
 
 /// The first differences in short form, and the number of the others.
-fn summary(changes: &[Change]) -> impl Iterator<Item = String> {
-    let more = (changes.len() > FIELDS_MAX).then(|| format!("{} more", changes.len() - FIELDS_MAX));
+fn summary(changes: &[Change]) -> Vec<String> {
     let shown = changes.iter().take(FIELDS_MAX);
-    shown
+    let mut parts: Vec<String> = shown
         .map(|it| short_line(it).replace(char::is_control, " "))
-        .chain(more)
+        .collect();
+    if changes.len() > FIELDS_MAX {
+        parts.push(format!("{} more", changes.len() - FIELDS_MAX));
+    }
+    parts
 }
 
 /// Like [`line()`], but long values lose the words that both start and end with.

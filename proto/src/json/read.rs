@@ -67,8 +67,11 @@ impl MessageEncoder<'_> {
         let text = error.to_string();
         let location = format!(" at line {} column {}", error.line(), error.column());
         // The field path is more useful than line and column, except for syntax errors.
-        let stripped = text.strip_suffix(location.as_str()).filter(|_| error.is_data());
-        InvalidField::new(field, stripped.unwrap_or(&text)).into()
+        let reason = match text.strip_suffix(location.as_str()) {
+            Some(stripped) if error.is_data() => stripped,
+            _ => text.as_str(),
+        };
+        InvalidField::new(field, reason).into()
     }
 
     fn key(&mut self, number: u32, wire_type: WireType) -> Result<(), ReservationFailed> {

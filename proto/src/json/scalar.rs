@@ -90,7 +90,10 @@ pub(super) fn encode_scalar<'t>(kind: &Kind, scalar: JsonScalar<'t>) -> Option<W
         (Kind::Float, scalar) => {
             let number = to_float(scalar)?;
             let narrowed = number as f32;
-            (narrowed.is_finite() || !number.is_finite()).then_some(WireValue::Fixed32(narrowed.to_bits()))?
+            if number.is_finite() && !narrowed.is_finite() {
+                return None;
+            }
+            WireValue::Fixed32(narrowed.to_bits())
         }
         (Kind::Enum(values), JsonScalar::Str(name)) => {
             let value = values.get_value_by_name(name)?.number();

@@ -141,7 +141,7 @@ impl From<&ServedModel> for ModelConfig {
             ("raw_inputs", Some(array(&model.raw_inputs))),
             (
                 "names",
-                Some(array(&model.output_names)).filter(|_| !model.output_names.is_empty()),
+                (!model.output_names.is_empty()).then(|| array(&model.output_names)),
             ),
         ];
         let parameter = |(name, text): (&str, Option<String>)| {

@@ -72,9 +72,9 @@ impl Output {
             strings.extend(indices.into_iter().take(count).map(|index| {
                 // Six decimals, as in Triton.
                 let text = format!("{:.6}:{index}", row[index]);
-                match names.get(index).filter(|_| names.len() == width) {
-                    Some(name) => format!("{text}:{name}"),
-                    None => text,
+                match names.get(index) {
+                    Some(name) if names.len() == width => format!("{text}:{name}"),
+                    _ => text,
                 }
             }));
         }
@@ -105,13 +105,14 @@ pub fn select(
     let mut selected = Vec::with_capacity(requested.len());
     for spec in requested {
         let declared = || computed.iter().find(|it| it.name == spec.name).cloned();
-        let found = output(reply, &spec.name)
-            .filter(|_| !is_typed(&spec.name))
-            .or_else(declared)
-            .ok_or_else(|| InferError::Output {
-                name: spec.name.clone(),
-                model: model.to_owned(),
-            })?;
+        let found = match output(reply, &spec.name) {
+            Some(found) if !is_typed(&spec.name) => Some(found),
+            _ => declared(),
+        };
+        let found = found.ok_or_else(|| InferError::Output {
+            name: spec.name.clone(),
+            model: model.to_owned(),
+        })?;
         let names: &[String] = if found.name == PREDICTION { &[] } else { &reply.outputs };
         let found = match spec.classes {
             Some(count) => found.top_classes(count, names)?,

@@ -67,8 +67,11 @@ impl Tensor {
 
 /// The number of rows, and of elements per row; `None` if the shape is invalid.
 fn dimensions(shape: &[i64]) -> Option<(usize, usize)> {
-    let (rows, sizes) = shape.split_first().filter(|_| shape.len() <= DIMENSIONS_MAX)?;
-    let product = |width: i64, size: &i64| width.checked_mul(*size).filter(|_| *size > 0);
+    if shape.len() > DIMENSIONS_MAX {
+        return None;
+    }
+    let (rows, sizes) = shape.split_first()?;
+    let product = |width: i64, size: &i64| if *size > 0 { width.checked_mul(*size) } else { None };
     let width = sizes.iter().try_fold(1, product)?;
     let rows = usize::try_from(*rows).ok()?;
     let width = usize::try_from(width).ok()?;
