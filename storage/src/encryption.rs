@@ -95,7 +95,10 @@ impl Encryption {
         }
         let starts = std::iter::once(None).chain(boundaries.iter().map(Some));
         let ends = boundaries.iter().map(Some).chain([None]);
-        for (start, end) in starts.zip(ends).take_while(|_| should_continue()) {
+        for (start, end) in starts.zip(ends) {
+            if !should_continue() {
+                break;
+            }
             compact(start, end);
         }
         Ok(())

@@ -161,12 +161,12 @@ fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
             // RocksDB ignores such a record only at the end of the file.
             let last = block.len() < BLOCK_BYTES;
             let stored_checksum = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
-            return match recover_length(&block[at + 6..], length, stored_checksum).filter(|_| last) {
-                Some(actual) => Err((
+            return match recover_length(&block[at + 6..], length, stored_checksum) {
+                Some(actual) if last => Err((
                     at,
                     format!("a record is {actual} bytes long but its header says {length}"),
                 )),
-                None => Ok(()),
+                _ => Ok(()),
             };
         }
         at += HEADER_BYTES + usize::from(length);

@@ -246,7 +246,8 @@ impl GroupBatch {
                 .filter(|(key, _)| key.ends_with(&suffix))
                 .map(|(key, _)| layout::parse_key(self.group, Table::Latest, key))
                 .collect();
-            match (keys.ok().filter(|_| !has_range && !is_retired), cut) {
+            let keys = if has_range || is_retired { None } else { keys.ok() };
+            match (keys, cut) {
                 (Some(keys), None) => feed.record(self.group, &keys),
                 (Some(keys), Some(cut)) => {
                     let (kept, moved): (Vec<Key>, Vec<Key>) =
@@ -367,7 +368,7 @@ impl StateReader for GroupBatch {
         let mut from_base = self.base.read_many_stored(&from_base)?.into_iter();
         let mut records = Vec::with_capacity(keys.len());
         for (table_key, changed) in table_keys.iter().zip(changed) {
-            let stored = changed.is_none().then(|| from_base.next()).flatten().flatten();
+            let stored = if changed.is_none() { from_base.next().flatten() } else { None };
             records.push(self.decode(table_key, changed.unwrap_or(stored.as_deref()))?);
         }
         Ok(records)

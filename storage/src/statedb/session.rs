@@ -129,7 +129,10 @@ impl<'a> Session<'a> {
                     let next = read.next().expect("one result per uncached key");
                     pinned = next
                         .map_err(|source| Error::from_read(|| layout::locate(group, table, key), source))?;
-                    pinned.as_deref().filter(|_| !self.view.hides(table, key))
+                    match pinned.as_deref() {
+                        Some(value) if !self.view.hides(table, key) => Some(value),
+                        _ => None,
+                    }
                 }
             };
             if let Some(value) = value {
@@ -270,7 +273,10 @@ impl StateReader for Session<'_> {
         let end = at(begin.end);
         let mut outcome = Ok(());
         self.scan_stored(table, &start, |key, value| {
-            let Some(tile_start) = key::last_time(key).filter(|_| key < end.as_slice()) else {
+            if key >= end.as_slice() {
+                return Ok(ControlFlow::Break(()));
+            }
+            let Some(tile_start) = key::last_time(key) else {
                 return Ok(ControlFlow::Break(()));
             };
             outcome = record::read_tile(key, value, |tile| visit(tile_start, tile))

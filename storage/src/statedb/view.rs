@@ -205,8 +205,10 @@ impl GroupView {
             for (key, value) in keys.zip(read) {
                 let location = || layout::locate(self.group, table, key);
                 let value = value.map_err(|source| Error::from_read(location, source))?;
-                let value = value.filter(|_| !self.hides(table, key));
-                values.push(value.map(|value| value.to_vec()));
+                values.push(match value {
+                    Some(value) if !self.hides(table, key) => Some(value.to_vec()),
+                    _ => None,
+                });
             }
         }
         Ok(values)
