@@ -356,13 +356,16 @@ impl<R: Read> DecryptingReader<R> {
         if let Some(hasher) = &mut self.mark_check {
             hasher.update(&self.frame);
         }
-        if let Some(hasher) = self.mark_check.take_if(|_| self.is_done) {
+        if self.is_done
+            && let Some(hasher) = self.mark_check.take()
+        {
             let sha256 = Digest::new(hasher.finalize().into()).to_string();
             if self.salt == self.key.marked_salt(&sha256) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, MacRemoved));
             }
         }
-        (self.position, self.number) = (0, self.number + 1);
+        self.position = 0;
+        self.number += 1;
         Ok(())
     }
 }

@@ -134,11 +134,13 @@ impl RestorePoint {
     pub fn log(&self, group: u64) -> impl Iterator<Item = io::Result<v1::LogPage>> {
         let backup = self.next.as_ref().unwrap_or(&self.base);
         let snapshot = backup.manifest.groups.get(&group);
-        let before = snapshot
-            .filter(|_| self.next.is_some())
-            .into_iter()
-            .flat_map(|snapshot| &snapshot.log_before);
-        let pages = before.chain(snapshot.into_iter().flat_map(|snapshot| &snapshot.log_after));
+        let before = match snapshot {
+            Some(snapshot) if self.next.is_some() => snapshot.log_before.as_slice(),
+            _ => &[],
+        };
+        let pages = before
+            .iter()
+            .chain(snapshot.into_iter().flat_map(|snapshot| &snapshot.log_after));
         pages.map(move |page| backup.page(page))
     }
 }

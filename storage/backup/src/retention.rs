@@ -58,8 +58,8 @@ fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>) -> BTreeSet<&'a str
     let due = |backup: &Backup| {
         let due = backup
             .manifest
-            .due_micros(retention.cluster_id, retention.schedule);
-        due.filter(|_| backup.name == backup.original_name())
+            .due_micros(retention.cluster_id, retention.schedule)?;
+        (backup.name == backup.original_name()).then_some(due)
     };
     let (mut own, mut kept): (Vec<&Backup>, Vec<&Backup>) =
         all.iter().partition(|backup| due(backup).is_some());

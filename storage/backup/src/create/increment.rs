@@ -41,7 +41,10 @@ impl<'a> Base<'a> {
 impl BackupWriter<'_> {
     /// A data group's files and increment in the previous backup, if they are intact and worth continuing.
     pub(super) fn reusable(&self, group: u64) -> Option<Group> {
-        let base = self.base.filter(|_| group != 0)?;
+        if group == 0 {
+            return None;
+        }
+        let base = self.base?;
         let earlier = base.backup.manifest.groups.get(&group)?;
         let increment = earlier.increment.clone().unwrap_or(Increment {
             since_index: earlier.index,
