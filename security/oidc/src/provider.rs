@@ -61,11 +61,14 @@ impl Provider {
         );
         let discovery = HttpsResource::allowing_loopback(&address, ca.clone())
             .map_err(|error| Error::Invalid(error.to_string()))?;
-        let url = IssuerUrl::new(issuer.to_owned()).ok();
-        let url = url.filter(|_| !issuer.contains(['?', '#'])).ok_or_else(|| {
-            let issuer = printable(issuer);
-            Error::Invalid(format!("`{issuer}` must be a URL without a query or fragment"))
-        })?;
+        let url = match IssuerUrl::new(issuer.to_owned()) {
+            Ok(url) if !issuer.contains(['?', '#']) => url,
+            _ => {
+                let issuer = printable(issuer);
+                let reason = format!("`{issuer}` must be a URL without a query or fragment");
+                return Err(Error::Invalid(reason));
+            }
+        };
         Ok(Self {
             issuer: url,
             ca,
