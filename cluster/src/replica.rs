@@ -219,12 +219,11 @@ impl Replica {
     /// The leader, as far as this replica knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let metrics = self.metrics.borrow_watched();
-        metrics
-            .running_state
-            .is_ok()
-            .then_some(metrics.current_leader)
-            .flatten()
-            .map(NodeId::new)
+        if metrics.running_state.is_ok() {
+            metrics.current_leader.map(NodeId::new)
+        } else {
+            None
+        }
     }
 
     /// Time since the last message from `leader`, if this replica considers it the leader. Zero for a local leader, which the

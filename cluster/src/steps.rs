@@ -94,8 +94,11 @@ pub fn next_steps(members: &Members, desired: &Placement) -> Vec<Step> {
 /// so it keeps its vote for one more step.
 fn next_voters(members: &Members, desired: &Placement) -> BTreeSet<NodeId> {
     let has_successor = !members.voters.is_disjoint(&desired.voters);
-    let retained = members.leader.filter(|_| !has_successor);
-    desired.voters.iter().copied().chain(retained).collect()
+    let mut voters = desired.voters.clone();
+    if !has_successor {
+        voters.extend(members.leader);
+    }
+    voters
 }
 
 fn hand_over(members: &Members, desired: &Placement) -> Option<Step> {

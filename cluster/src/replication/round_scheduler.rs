@@ -119,7 +119,8 @@ impl RoundScheduler {
                 return self.add_round(&mut state, now);
             }
             state.waiting.push(sender);
-            (state.number, state.until.filter(|_| !state.is_finished()))
+            let until = if state.is_finished() { None } else { state.until };
+            (state.number, until)
         };
         if let Some(until) = until
             && let Ok(Ok(slot)) = timeout_at(until, &mut slot).await
@@ -172,8 +173,10 @@ impl State {
 
     /// The pause after this batch, which has just finished.
     fn pause(&self) -> Duration {
-        let start = self.start.filter(|_| self.size >= LARGE_BATCH);
-        start.map_or(Duration::ZERO, |start| start.elapsed().min(PAUSE_MAX))
+        match self.start {
+            Some(start) if self.size >= LARGE_BATCH => start.elapsed().min(PAUSE_MAX),
+            _ => Duration::ZERO,
+        }
     }
 }
 
