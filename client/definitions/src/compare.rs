@@ -70,7 +70,9 @@ fn as_defined(mut stored: Object, desired: &Object) -> Object {
     match (&mut stored, desired) {
         (Object::Namespace(stored), Object::Namespace(desired)) => {
             stored.groups = if desired.groups == 0 { 0 } else { stored.groups };
-            stored.regions.take_if(|_| desired.regions.is_none());
+            if desired.regions.is_none() {
+                stored.regions = None;
+            }
         }
         (Object::Entity(stored), _) => stored.namespace.clear(),
         (

@@ -63,7 +63,7 @@ pub fn plan<'a>(
                 name: object.name().to_owned(),
                 change: if is_stale { UPDATE } else { change }.to_owned(),
                 version,
-                details: planned.get(&index).filter(|_| change != UNCHANGED).cloned(),
+                details: if change == UNCHANGED { None } else { planned.get(&index).cloned() },
             });
         }
         reply.steps.extend(undefined.iter().map(prune::step));

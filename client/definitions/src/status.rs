@@ -55,7 +55,9 @@ pub fn failure_status(failure: v1::ApplyFailure) -> Status {
 }
 
 fn set(status: &mut Status, key: &'static str, value: &str) {
-    if let Some(value) = value.parse().ok().filter(|_| !value.is_empty()) {
+    if !value.is_empty()
+        && let Ok(value) = value.parse()
+    {
         status.metadata_mut().insert(key, value);
     }
 }

@@ -46,7 +46,9 @@ impl LocalFiles<'_> {
             return read_text(Path::new(&path));
         };
         let text = sent.get(&path).cloned();
-        self.missing.extend(text.is_none().then_some(path));
+        if text.is_none() {
+            self.missing.push(path);
+        }
         Ok(text.unwrap_or_default())
     }
 }
@@ -95,12 +97,13 @@ pub fn parse_documents(request: &v1::ParseDocumentsRequest) -> Result<v1::ParseD
         parsed.add(Path::new(path), text, Some(&request.files))?;
     }
     parsed.objects.sort_by_key(Object::kind);
-    let complete = parsed
-        .objects
-        .into_iter()
-        .filter(|_| parsed.missing_files.is_empty());
+    let definitions = if parsed.missing_files.is_empty() {
+        parsed.objects.into_iter().map(crate::definition).collect()
+    } else {
+        Vec::new()
+    };
     Ok(v1::ParseDocumentsReply {
-        definitions: complete.map(crate::definition).collect(),
+        definitions,
         missing_files: parsed.missing_files,
     })
 }

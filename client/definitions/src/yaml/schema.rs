@@ -65,7 +65,7 @@ fn as_parsed(schema: &mut Schema) {
     let is_free = ["pattern", "enum", "const"]
         .iter()
         .all(|it| schema.get(*it).is_none());
-    if let Some(kinds) = schema.get_mut("type").filter(|_| is_free) {
+    if is_free && let Some(kinds) = schema.get_mut("type") {
         if *kinds == "string" {
             *kinds = json!(["string", "number", "boolean"]);
         } else if *kinds == json!(["string", "null"]) {
@@ -85,8 +85,10 @@ fn as_parsed(schema: &mut Schema) {
         if let Some(kind) = property.get_mut("type").filter(|it| it.is_string()) {
             *kind = json!([kind.take(), "null"]);
         }
-        if let Some(values) = property.get_mut("enum").and_then(Json::as_array_mut) {
-            values.extend((!values.contains(&Json::Null)).then_some(Json::Null));
+        if let Some(values) = property.get_mut("enum").and_then(Json::as_array_mut)
+            && !values.contains(&Json::Null)
+        {
+            values.push(Json::Null);
         }
     }
 }
