@@ -115,10 +115,7 @@ pub async fn apply_atomically(
         .await?;
     let describe = |object: Object| {
         let name = object.name.unwrap_or_default();
-        let view = catalog
-            .views
-            .get(&name)
-            .filter(|_| object.kind == ObjectKind::View);
+        let view = if object.kind == ObjectKind::View { catalog.views.get(&name) } else { None };
         AppliedObject {
             kind: object.kind.name(),
             name,

@@ -206,10 +206,12 @@ async fn prepare(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<F
     excluded.sort_unstable();
     let index = index_of(view, name);
     let similarity = search.similarity.or(index.map(|index| index.similarity));
-    let effort = index.filter(|_| !search.exact).map(|index| match search.effort {
-        0 => index.effective_search_effort(),
-        effort => effort,
-    });
+    let effort = match index {
+        Some(_) if search.exact => None,
+        Some(index) if search.effort == 0 => Some(index.effective_search_effort()),
+        Some(_) => Some(search.effort),
+        None => None,
+    };
     let mut nearest = Nearest {
         view: view.id,
         column,

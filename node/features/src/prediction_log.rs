@@ -212,7 +212,9 @@ impl Reader {
         }
         try_join_all(fills).await?;
         let mut next = self.merge_first()?;
-        if let Some((rows, _)) = next.as_mut().filter(|_| !self.keeps_fingerprints) {
+        if !self.keeps_fingerprints
+            && let Some((rows, _)) = &mut next
+        {
             rows.remove_fingerprints();
         }
         Ok(next)

@@ -95,9 +95,11 @@ impl PushId {
             Self::Unique(id) => RequestId::Unique(*id, number),
             Self::Producer(producer, sequence) => {
                 // A source's producer name has the source's id already. No project's name begins with `#`.
-                let name = match view.first_id.filter(|_| !producer.starts_with(SOURCE_PREFIX)) {
-                    Some(id) => format!("{PROJECT_PREFIX}#{}:{producer}", id.get()),
-                    None => producer.clone(),
+                let name = match view.first_id {
+                    Some(id) if !producer.starts_with(SOURCE_PREFIX) => {
+                        format!("{PROJECT_PREFIX}#{}:{producer}", id.get())
+                    }
+                    _ => producer.clone(),
                 };
                 RequestId::Producer(name, *sequence, number)
             }
@@ -279,8 +281,16 @@ async fn prepare_reserved(ctx: &Context, caller: &Caller, push: &Push) -> Result
         None => schema::destination(ctx, caller, &push.view).await?,
     };
     if push.partial {
-        let views = members.iter().chain(members.is_empty().then_some(&schema));
-        partial::check(push, views.map(|view| &**view), ctx.control.current().version())?;
+        let views = if members.is_empty() {
+            std::slice::from_ref(&schema)
+        } else {
+            members.as_slice()
+        };
+        partial::check(
+            push,
+            views.iter().map(|view| &**view),
+            ctx.control.current().version(),
+        )?;
     }
     let stream = (!members.is_empty()).then(|| fanout::ignored_columns(&schema, &push.rows));
     let mut writes = match (&stream, push.view_copies.is_empty()) {

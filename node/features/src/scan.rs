@@ -169,7 +169,9 @@ impl Scan {
         });
         let mut bytes = 0;
         let row_bytes_min = vector_bytes.sum::<usize>();
-        while let Some(mut row) = (bytes < TABLE_BYTES).then(|| self.rows.next()).flatten() {
+        while bytes < TABLE_BYTES
+            && let Some(mut row) = self.rows.next()
+        {
             bytes += row.bytes().max(row_bytes_min);
             let values = mem::take(&mut row.values).into_iter().zip(&self.values);
             let values = values.map(|(value, (_, data_type))| value.read_as(*data_type));

@@ -72,7 +72,9 @@ pub async fn destination(ctx: &Context, caller: &Caller, name: &str) -> Result<D
     for view in declared {
         if view.phase == Phase::Active || view.schema_version > 1 {
             let view = usable(ctx, caller, &view.definition.name).await?;
-            members.extend(view.definition.is_fed_by(name).then_some(view));
+            if view.definition.is_fed_by(name) {
+                members.push(view);
+            }
         }
     }
     let installing = || Failure::unavailable(format!("stream `{name}`, whose views are being installed,"));

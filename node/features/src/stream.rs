@@ -75,9 +75,10 @@ pub fn stored(catalog: &ControlState) -> impl Iterator<Item = &InstalledView> {
 
 /// The stored stream that a view is derived from.
 pub fn source_of<'a>(catalog: &'a ControlState, view: &InstalledView) -> Option<&'a InstalledView> {
-    catalog
-        .views
-        .get(view.definition.stream.as_ref().filter(|_| view.is_derived())?)
+    if !view.is_derived() {
+        return None;
+    }
+    catalog.views.get(view.definition.stream.as_ref()?)
 }
 
 /// Reads some of the `pending` events, a limited size from each group, and leaves the others there.

@@ -90,8 +90,11 @@ pub(super) fn encode(table: &Table, outdated: &BTreeSet<usize>) -> Option<Vec<u8
     let links = &mut file[HEADER_BYTES..];
     for offset in node_offsets(spec, links, nodes)? {
         let slot = u64_at(links, offset)? as usize;
-        let entry = table.entries().get(slot).and_then(Option::as_ref);
-        let entry = entry.filter(|_| !outdated.contains(&slot));
+        let entry = if outdated.contains(&slot) {
+            None
+        } else {
+            table.entries().get(slot).and_then(Option::as_ref)
+        };
         rows += usize::from(entry.is_some());
         put_u64(
             links,

@@ -152,7 +152,10 @@ async fn search(
     query: &FilteredQuery,
     groups: &[(GroupId, Bounds)],
 ) -> Result<Option<(FilteredNeighbours, Vec<ReadPoint>)>, Failure> {
-    let Some(index) = Indexes::find(ctx, &query.nearest).filter(|_| !groups.is_empty()) else {
+    if groups.is_empty() {
+        return Ok(None);
+    }
+    let Some(index) = Indexes::find(ctx, &query.nearest) else {
         return Ok(None);
     };
     let host = ctx.groups.host();
@@ -190,7 +193,10 @@ async fn search(
         && groups
             .iter()
             .all(|(group, bounds)| knows_all_cuts(ctx, *group, *bounds));
-    Ok(found.ok().filter(|_| is_valid).map(|found| (found, points)))
+    match found {
+        Ok(found) if is_valid => Ok(Some((found, points))),
+        _ => Ok(None),
+    }
 }
 
 /// Waits until the local replica is within the bounds.
@@ -353,9 +359,11 @@ impl Index {
         };
         // While the table is locked, each change is in the table or in the feed.
         let changes = self.feed.changes(groups, limit.saturating_add(1));
-        let changes = changes.filter(|_| groups.iter().all(|group| table.is_loaded(*group)));
-        let changes = changes.filter(|_| !self.is_splitting(groups));
         let changes = changes.ok_or(Declined::Unusable)?;
+        let is_loaded = groups.iter().all(|group| table.is_loaded(*group));
+        if !is_loaded || self.is_splitting(groups) {
+            return Err(Declined::Unusable);
+        }
         let mut changes: BTreeSet<(GroupId, EntityKey)> =
             changes.into_iter().map(|it| (it.group, it.entity)).collect();
         let unsettled = self.unsettled_at(query.nearest.now, limit.saturating_add(1));
@@ -374,7 +382,7 @@ impl Index {
         let state = self.progress().state;
         let replaced = changes.iter().map(|(_, entity)| entity);
         let search = TableSearch::new(&table, query, predicate.as_ref(), groups, replaced)?;
-        let effort = query.effort.filter(|_| state < IndexState::Building);
+        let effort = if state < IndexState::Building { query.effort } else { None };
         let (mut nearest, is_approximate) = search.run(effort, execution)?;
         drop(search);
         drop(table);

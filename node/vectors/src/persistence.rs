@@ -209,10 +209,10 @@ fn save(ctx: &Context, index: &Index, epoch: u64) -> Result<(), Failure> {
     let groups = index.groups();
     if let Some(graph) = table.graph().filter(|graph| graph.rows() >= ROWS_MIN) {
         // An erased row has left the table, or is among these changes.
-        let changes = index.feed.changes(&groups, usize::MAX);
-        let changes = changes.filter(|_| table.is_within(&groups) && !index.is_splitting(&groups));
-        let changes =
-            changes.ok_or_else(|| Failure::unavailable("a group that is being replaced or split"))?;
+        let changes = match index.feed.changes(&groups, usize::MAX) {
+            Some(changes) if table.is_within(&groups) && !index.is_splitting(&groups) => changes,
+            _ => return Err(Failure::unavailable("a group that is being replaced or split")),
+        };
         let outdated: BTreeSet<usize> = changes
             .iter()
             .filter_map(|it| table.slot_of(&it.entity))

@@ -91,7 +91,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let nearest = &self.query.nearest;
         let slots = self.table.entries().len();
         let passing = self.estimate_passing();
-        let effort = effort.filter(|_| nearest.similarity == self.table.spec().similarity);
+        let effort = if nearest.similarity == self.table.spec().similarity { effort } else { None };
         let mut scored = nearest.count + nearest.count / 8 + ROUNDING_MARGIN;
         while let Some(kept) = effort.map(|effort| effort.max(scored)) {
             let candidates = kept * slots / passing.max(1);
@@ -183,7 +183,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let is_selected = |slot: usize| self.table.entries()[slot].is_some() && self.passes_filter(slot);
         // A kept value can expire without a change to its row.
         let is_stable = self.query.nearest.since.is_none() || !self.table.has_kept_values();
-        let filter = self.filter.as_ref().filter(|_| is_stable);
+        let filter = if is_stable { self.filter.as_ref() } else { None };
         let key = filter.and_then(|(predicate, _)| predicate.cache_key());
         if let Some(slots) = key.and_then(|key| selections.get(key, is_selected)) {
             return Ok(self.score(slots.iter().copied().filter(|slot| self.is_eligible(*slot))));

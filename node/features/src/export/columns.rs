@@ -73,7 +73,10 @@ pub(super) fn convert(rows: &RecordBatch, columns: &SchemaRef, run: &str) -> Res
 fn stored_type(own: &DataType, dialect: Dialect) -> Option<DataType> {
     let is_typed = dialect != Dialect::Sqlite;
     if let Some(element) = element_type(own) {
-        let stored = stored_type(element, dialect).filter(|_| !element.is_nested())?;
+        if element.is_nested() {
+            return None;
+        }
+        let stored = stored_type(element, dialect)?;
         return Some(if is_typed { DataType::new_list(stored, true) } else { DataType::Utf8 });
     }
     Some(match own {
@@ -147,7 +150,7 @@ fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
         safe: false,
         format_options,
     };
-    let Some(element) = element_type(array.data_type()).filter(|_| *to == DataType::Utf8) else {
+    let (Some(element), DataType::Utf8) = (element_type(array.data_type()), to) else {
         return cast_with_options(array, to, &options);
     };
     let lists = cast_with_options(array, &DataType::new_list(DataType::Utf8, true), &options)?;

@@ -70,7 +70,7 @@ async fn query_node(
     node: Option<NodeId>,
     queries: Vec<&GroupQuery>,
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
-    let node = node.filter(|_| queries.len() > 1);
+    let node = if queries.len() > 1 { node } else { None };
     let mut batched = Vec::new();
     if let Some(node) = node {
         match send(ctx, caller, node, batch_request(&queries)).await {

@@ -123,7 +123,7 @@ impl<'a> TopK<'a> {
             .query
             .since
             .is_none_or(|since| since <= row.time_of(self.query.column));
-        if let Some(Value::Vector(vector)) = row.values.get(self.query.column).filter(|_| is_current) {
+        if is_current && let Some(Value::Vector(vector)) = row.values.get(self.query.column) {
             self.offer(vector, || entity.clone());
         }
     }

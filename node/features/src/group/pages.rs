@@ -144,11 +144,14 @@ fn turn_page(query: &mut Query, reply: &Reply) -> bool {
             Query::Bulk(BulkQuery::Grid(query) | BulkQuery::StrictGrid(query, _)),
             Reply::Bulk(BulkReply::Grid(page)),
         ) => {
-            let last = page.series.last().filter(|_| page.has_more);
-            if let Some(last) = last {
+            if page.has_more
+                && let Some(last) = page.series.last()
+            {
                 query.after.clone_from(&last.entity);
+                true
+            } else {
+                false
             }
-            last.is_some()
         }
         _ => false,
     }

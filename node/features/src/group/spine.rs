@@ -186,7 +186,7 @@ pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<S
             return ControlFlow::Break(());
         };
         let is_match = *view == page.view && page.after.as_ref() != Some(key);
-        if let Some(example) = is_match.then(|| example(page, entity, row)).flatten() {
+        if is_match && let Some(example) = example(page, entity, row) {
             bytes += example.bytes();
             result.rows.push(example);
         }

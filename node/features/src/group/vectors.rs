@@ -73,11 +73,8 @@ pub(super) fn read_values(
     let is_same_entity = |one: &usize, other: &usize| request.rows[*one].0 == request.rows[*other].0;
     let mut entities: Vec<&[usize]> = order.chunk_by(is_same_entity).collect();
     entities.sort_unstable_by_key(|indexes| request.entity(indexes[0]));
-    let mut builder = ViewValuesBuilder::new(
-        request,
-        request.view.kept_since.filter(|_| through.is_none()),
-        reserve,
-    );
+    let kept_since = if through.is_none() { request.view.kept_since } else { None };
+    let mut builder = ViewValuesBuilder::new(request, kept_since, reserve);
     Reader::new(request, through).read(group, &entities, &mut builder)?;
     builder.finish()
 }

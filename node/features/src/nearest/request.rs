@@ -84,7 +84,7 @@ fn parse_vector(numbers: &[f32]) -> Result<Vector, Failure> {
 
 /// The entity in the only row of a table.
 fn parse_entity(view: &InstalledView, table: &TableRows) -> Result<EntityKey, Failure> {
-    let entity = (table.len() == 1).then(|| entity_in(view, table, 0)).flatten();
+    let entity = if table.len() == 1 { entity_in(view, table, 0) } else { None };
     entity.ok_or_else(|| Failure::invalid("entity", format!("give one row with {}", join_keys(view))))
 }
 

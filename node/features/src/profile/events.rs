@@ -169,7 +169,9 @@ async fn features(
     let mut profiles = Vec::new();
     for ((name, data_type), is_hidden) in plan.names.iter().zip(&plan.data_types).zip(hidden) {
         let position = readable.names.iter().position(|known| known == name);
-        if let Some(position) = position.filter(|_| !is_hidden) {
+        if let Some(position) = position
+            && !is_hidden
+        {
             profiles.push(summarize(name, *data_type, &sampled[position], &newest[position]));
         } else if unmasked.names.contains(name) {
             profiles.push(masked(name, *data_type));
@@ -257,8 +259,10 @@ fn masked(name: &str, data_type: DataType) -> v1::FeatureProfile {
 fn summarize(name: &str, data_type: DataType, sampled: &[Value], newest: &[Value]) -> v1::FeatureProfile {
     let weighted: Vec<(&Value, u64)> = sampled.iter().map(|value| (value, 1)).collect();
     let mut distribution = describe(name, data_type, &weighted);
-    let numeric = sampled.iter().filter(|_| data_type.is_number());
-    let mut numbers: Vec<f64> = numeric.filter_map(Value::as_number).collect();
+    let mut numbers: Vec<f64> = Vec::new();
+    if data_type.is_number() {
+        numbers.extend(sampled.iter().filter_map(Value::as_number));
+    }
     numbers.sort_by(f64::total_cmp);
     let runs: Vec<&[f64]> = numbers.chunk_by(|one, next| one >= next).collect();
     if (1..=BINS).contains(&runs.len()) {

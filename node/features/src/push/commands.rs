@@ -161,11 +161,11 @@ fn split(
     {
         let input = InputColumns::of(view, table)?;
         let keys: Vec<&[Value]> = input.keys.iter().map(|(_, column)| *column).collect();
-        let parts = input
-            .is_plain()
-            .then(|| routing::parts_by_entity(&keys, &sizes, (&key_types, view.span), keyless));
-        if let Some(parts) = parts.and_then(|parts| packing::pack(&input, push.copies, parts)) {
-            return Ok((parts, metadata));
+        if input.is_plain() {
+            let parts = routing::parts_by_entity(&keys, &sizes, (&key_types, view.span), keyless);
+            if let Some(parts) = packing::pack(&input, push.copies, parts) {
+                return Ok((parts, metadata));
+            }
         }
     }
     let mut mapped = mapping::incoming_rows(view, table)?;
@@ -176,7 +176,7 @@ fn split(
         faults,
         deleted,
     } = mapped;
-    if let Some((row, fault)) = faults.first_key_value().filter(|_| is_v1) {
+    if is_v1 && let Some((row, fault)) = faults.first_key_value() {
         return Err(Failure::invalid("rows", format!("row {row}: {fault}")));
     }
     let group_of = |row: &IncomingRow| routing::group_of_row(row, &key_types, view.span);
@@ -239,8 +239,11 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
     let view = view.id;
     let is_columnar =
         metadata.version.supports(ClusterFeature::ColumnarHistory) && rows.len() >= COLUMNAR_ROWS_MIN;
-    let pack = || (is_columnar && part.provenance.is_none()).then(|| PackedRows::new(&rows, &copies))?;
-    if let Some(rows) = part.packed.take().or_else(pack) {
+    let mut packed = part.packed.take();
+    if packed.is_none() && is_columnar && part.provenance.is_none() {
+        packed = PackedRows::new(&rows, &copies);
+    }
+    if let Some(rows) = packed {
         return Command::PushColumns(Box::new(ColumnarPush {
             view,
             schema_version,

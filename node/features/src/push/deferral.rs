@@ -26,7 +26,10 @@ impl PushId {
 impl Push {
     /// The conclusion of a push with this result; `None` if it deferred nothing.
     pub fn conclusion(&self, summary: &PushSummary) -> Option<Self> {
-        let upload = self.upload.filter(|_| !summary.deferred.is_empty())?;
+        if summary.deferred.is_empty() {
+            return None;
+        }
+        let upload = self.upload?;
         // A request ID that is reused for other rows gets the first rows' response.
         let rows = summary.deferred.range(..self.rows.len() as u64);
         let rows: Vec<usize> = rows.map(|row| *row as usize).collect();

@@ -169,12 +169,16 @@ pub(super) fn select(part: &Part, fragment: &Fragment, keyless: Option<GroupId>)
                     ..*note
                 }
             };
-            let notes = source.keyless.iter().filter(|_| keyless != Some(fragment.group));
+            let notes = if keyless == Some(fragment.group) {
+                Vec::new()
+            } else {
+                source.keyless.iter().map(renumber).collect()
+            };
             Provenance::Source(SourcePositions {
                 unit: source.unit.clone(),
                 positions: pick(&source.positions, rows),
                 raw: (0..).zip(rows).filter_map(raw).collect(),
-                keyless: notes.map(renumber).collect(),
+                keyless: notes,
             })
         }
     });

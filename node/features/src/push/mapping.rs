@@ -53,7 +53,7 @@ impl<'a> InputColumns<'a> {
             event_times: require_column(view, table, EVENT_TIME)?,
             created_times: table.column(CREATED_TIME),
             columns: schema_columns(view, table)?,
-            deletions: supports_deletions(view).then(|| table.column(DELETED)).flatten(),
+            deletions: if supports_deletions(view) { table.column(DELETED) } else { None },
         })
     }
 
@@ -232,7 +232,9 @@ fn known_columns(view: &InstalledView) -> Vec<&str> {
     let mut known: Vec<&str> = view.join_keys.iter().map(|key| key.name.as_str()).collect();
     known.extend([EVENT_TIME, CREATED_TIME]);
     known.extend(view.definition.columns.iter().map(|column| column.name.as_str()));
-    known.extend(supports_deletions(view).then_some(DELETED));
+    if supports_deletions(view) {
+        known.push(DELETED);
+    }
     known
 }
 

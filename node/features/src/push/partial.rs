@@ -58,18 +58,17 @@ pub(super) fn check<'a>(
 
 /// Without an event key, an aggregate's filter sees only the row's own values, and would silently skip the row.
 fn check_filters(view: &InstalledView, rows: &TableRows) -> Result<(), Failure> {
-    let omitted = omitted(view, rows);
     let definition = &view.definition;
+    if !definition.event_key.is_empty() {
+        return Ok(());
+    }
+    let omitted = omitted(view, rows);
     let is_omitted = |name: &str| {
         view.stored()
             .column_position(name)
             .is_some_and(|it| omitted.contains(&it))
     };
-    let aggregates = definition
-        .aggregates
-        .iter()
-        .filter(|_| definition.event_key.is_empty());
-    for aggregate in aggregates {
+    for aggregate in &definition.aggregates {
         // A count of rows has only the columns of its filter.
         let sent = if aggregate.counts_rows() {
             aggregate

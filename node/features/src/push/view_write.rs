@@ -102,6 +102,11 @@ impl ViewWrite {
             .definition
             .stores_stream()
             .then(|| event_ids(&view, input.rows, &parts));
+        let lacks_key = if view.definition.event_key.is_empty() {
+            None
+        } else {
+            input.skipped.map(<[bool]>::to_vec)
+        };
         Ok(Self {
             events,
             reasons: BTreeMap::new(),
@@ -110,10 +115,7 @@ impl ViewWrite {
             skipped: input
                 .skipped
                 .map(|rows| rows.iter().filter(|it| **it).count() as u64),
-            lacks_key: input
-                .skipped
-                .filter(|_| !view.definition.event_key.is_empty())
-                .map(<[bool]>::to_vec),
+            lacks_key,
             view,
             parts,
             metadata,
@@ -240,7 +242,9 @@ impl ViewWrite {
             first_error = first_error.or(failure);
         }
         let entries = std::mem::take(&mut summary.entries);
-        if let Some(ids) = events.filter(|_| first_error.is_none()) {
+        if let Some(ids) = events
+            && first_error.is_none()
+        {
             match Box::pin(outbox::derive_written(ctx, caller, view.id, &ids, &entries)).await {
                 Ok(positions) => summary.add(
                     PushSummary {
@@ -289,8 +293,11 @@ fn event_ids(stream: &InstalledView, table: &TableRows, parts: &[Part]) -> Vec<E
         for row in &part.rows {
             ids.extend(routing::entity_key(row.key.iter(), data_types()));
         }
+        if part.packed.is_none() {
+            continue;
+        }
         // Packed rows have the table's values unchanged.
-        for row in part.origins.iter().filter(|_| part.packed.is_some()) {
+        for row in &part.origins {
             ids.extend(routing::entity_key(
                 columns.iter().map(|column| &column[*row]),
                 data_types(),

@@ -121,11 +121,13 @@ impl<'a> Pass<'a> {
     }
 
     fn walks(&self) -> VecDeque<(ViewId, GroupWalk)> {
-        let own = (self.view.derived_in != Some(self.history)).then_some(self.view);
-        let scanned = own.into_iter().chain([self.stream]);
-        scanned
-            .map(|view| (view.id, GroupWalk::of_span(view.span)))
-            .collect()
+        let walk = |view: &InstalledView| (view.id, GroupWalk::of_span(view.span));
+        let mut walks = VecDeque::new();
+        if self.view.derived_in != Some(self.history) {
+            walks.push_back(walk(self.view));
+        }
+        walks.push_back(walk(self.stream));
+        walks
     }
 
     /// Handles the next page of a group. Returns whether it was the last.

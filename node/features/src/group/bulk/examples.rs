@@ -90,13 +90,16 @@ impl ExampleQuery {
             return Ok(ExamplePage::default());
         };
         let keeps_ties = self.keep_ties || !schema.definition.event_key.is_empty();
-        let returned = page.columns.iter().filter(|_| self.output == ExampleOutput::Rows);
-        let columns: Vec<usize> = returned
-            .copied()
-            .filter(|position| *position != CREATED_TIME_POSITION)
-            .chain(page.timestamp)
-            .chain(self.label)
-            .collect();
+        let mut columns: Vec<usize> = Vec::new();
+        if self.output == ExampleOutput::Rows {
+            columns.extend(
+                page.columns
+                    .iter()
+                    .filter(|position| **position != CREATED_TIME_POSITION),
+            );
+        }
+        columns.extend(page.timestamp);
+        columns.extend(self.label);
         let scan = Scan {
             installed: &schema,
             as_of: AsOf {

@@ -218,7 +218,10 @@ impl GridQuery {
             [] => options.skip_empty,
             _ => self.grid.function == LabelFunction::Sum && values.iter().all(|(_, value)| value.is_none()),
         };
-        aggregate(self.grid.function, values).filter(|_| !options.is_some_and(is_missing))
+        if options.is_some_and(is_missing) {
+            return None;
+        }
+        aggregate(self.grid.function, values)
     }
 }
 

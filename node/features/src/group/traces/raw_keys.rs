@@ -25,8 +25,10 @@ enum Field<'a> {
 /// Whether a dead letter may belong to one of the entities: the readable parts of its key are equal, and its raw content has the
 /// others.
 pub(super) fn mentions(letter: &DeadLetter, keys: &KeyStrings) -> bool {
-    let raw = letter.origin().and_then(|origin| origin.raw.as_ref());
-    let Some(raw) = raw.filter(|_| letter.row.key.iter().any(Value::is_null)) else {
+    if !letter.row.key.iter().any(Value::is_null) {
+        return false;
+    }
+    let Some(raw) = letter.origin().and_then(|origin| origin.raw.as_ref()) else {
         return false;
     };
     let fields: Vec<Field<'_>> = contents(&raw.content).into_iter().map(Field::decode).collect();
