@@ -33,43 +33,57 @@ type Walks = BTreeMap<(ViewId, u32, GroupId), GroupWalk>;
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("backfill", TURN).delayed().on_change(&ctx.control);
-        let mut checked = Checked::new();
-        let mut backfills = Walks::new();
-        let mut conversions = Walks::new();
-        loop {
-            task.tick().await;
-            let catalog = ctx.control.current();
-            if catalog.version().lacks(ClusterFeature::Revisions) || !ctx.groups.leads(GroupId::CONTROL) {
-                continue;
-            }
-            let views = unfinished(&catalog, &checked);
-            if checked.len() > catalog.views.len() {
-                let existing: BTreeSet<ViewId> = catalog.views.values().map(|view| view.id).collect();
-                checked.retain(|id, _| existing.contains(id));
-            }
-            drop(catalog);
-            let versions: BTreeSet<_> = views.iter().map(|view| (view.id, view.schema_version)).collect();
-            for walks in [&mut backfills, &mut conversions] {
-                walks.retain(|(id, version, _), _| versions.contains(&(*id, *version)));
-            }
-            for view in &views {
-                if !ctx.groups.leads(GroupId::CONTROL) {
-                    break;
-                }
-                let name = &view.definition.name;
-                let outcome = match view.backfill() {
-                    Some(progress) => take_turn(&ctx, view, progress, &mut backfills).await,
-                    None => reorganize(&ctx, view, &mut checked, &mut conversions).await,
-                };
-                if let Err(failure) = outcome {
-                    task.fail();
-                    tracing::warn!(view = %name, %failure, "backfill interrupted; it will be resumed");
-                }
-            }
+    let task = ctx.periodic("backfill", TURN).delayed().on_change(&ctx.control);
+    let driver = Driver {
+        ctx,
+        checked: Checked::new(),
+        backfills: Walks::new(),
+        conversions: Walks::new(),
+    };
+    task.run(driver, |driver| Box::pin(driver.pass()))
+}
+
+struct Driver {
+    ctx: Context,
+    checked: Checked,
+    backfills: Walks,
+    conversions: Walks,
+}
+
+impl Driver {
+    /// Gives each unfinished view a turn.
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let ctx = &self.ctx;
+        let catalog = ctx.control.current();
+        if catalog.version().lacks(ClusterFeature::Revisions) || !ctx.groups.leads(GroupId::CONTROL) {
+            return Ok(());
         }
-    })
+        let views = unfinished(&catalog, &self.checked);
+        if self.checked.len() > catalog.views.len() {
+            let existing: BTreeSet<ViewId> = catalog.views.values().map(|view| view.id).collect();
+            self.checked.retain(|id, _| existing.contains(id));
+        }
+        drop(catalog);
+        let versions: BTreeSet<_> = views.iter().map(|view| (view.id, view.schema_version)).collect();
+        for walks in [&mut self.backfills, &mut self.conversions] {
+            walks.retain(|(id, version, _), _| versions.contains(&(*id, *version)));
+        }
+        let mut result = Ok(());
+        for view in &views {
+            if !ctx.groups.leads(GroupId::CONTROL) {
+                break;
+            }
+            let outcome = match view.backfill() {
+                Some(progress) => take_turn(ctx, view, progress, &mut self.backfills).await,
+                None => reorganize(ctx, view, &mut self.checked, &mut self.conversions).await,
+            };
+            if let Err(failure) = &outcome {
+                tracing::warn!(view = %view.definition.name, %failure, "backfill interrupted; it will be resumed");
+            }
+            result = result.and(outcome);
+        }
+        result
+    }
 }
 
 /// The active views that have a backfill, or groups that have not been checked.

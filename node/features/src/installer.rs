@@ -9,7 +9,6 @@ use std::time::Duration;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::periodic::Periodic;
 use covey_state::ViewId;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
@@ -20,37 +19,45 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx
-            .periodic("schema installer", POLL_INTERVAL)
-            .on_change(&ctx.control);
-        let mut backfilling = BTreeSet::new();
-        loop {
-            task.tick().await;
-            if ctx.groups.leads(GroupId::CONTROL) {
-                install_all(&ctx, &mut task, &mut backfilling).await;
-            }
-        }
-    })
+    let task = ctx
+        .periodic("schema installer", POLL_INTERVAL)
+        .on_change(&ctx.control);
+    let installer = Installer {
+        ctx,
+        backfilling: BTreeSet::new(),
+    };
+    task.run(installer, |installer| Box::pin(installer.pass()))
 }
 
-/// `backfilling` has the derived views whose schemas are in their groups. Their [backfill](crate::stream::backfill) activates them.
-async fn install_all(ctx: &Context, task: &mut Periodic, backfilling: &mut BTreeSet<(ViewId, u32)>) {
-    let views = installing(ctx);
-    let previous = std::mem::take(backfilling);
-    for view in &views {
-        let id = (view.id, view.schema_version);
-        let mut result = if previous.contains(&id) { Ok(()) } else { install_schema(ctx, view).await };
-        if result.is_ok() && view.is_derived() {
-            backfilling.insert(id);
-        } else if result.is_ok() {
-            result = activate(ctx, view).await;
+struct Installer {
+    ctx: Context,
+    /// The derived views whose schemas are in their groups. Their [backfill](crate::stream::backfill) activates them.
+    backfilling: BTreeSet<(ViewId, u32)>,
+}
+
+impl Installer {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let ctx = &self.ctx;
+        if !ctx.groups.leads(GroupId::CONTROL) {
+            return Ok(());
         }
-        // The next check tries again.
-        if let Err(failure) = result {
-            task.fail();
-            tracing::warn!(view = %view.definition.name, version = view.schema_version, %failure, "schema is not installed yet");
+        let views = installing(ctx);
+        let previous = std::mem::take(&mut self.backfilling);
+        let mut result = Ok(());
+        for view in &views {
+            let id = (view.id, view.schema_version);
+            let mut outcome = if previous.contains(&id) { Ok(()) } else { install_schema(ctx, view).await };
+            if outcome.is_ok() && view.is_derived() {
+                self.backfilling.insert(id);
+            } else if outcome.is_ok() {
+                outcome = activate(ctx, view).await;
+            }
+            if let Err(failure) = &outcome {
+                tracing::warn!(view = %view.definition.name, version = view.schema_version, %failure, "schema is not installed yet");
+            }
+            result = result.and(outcome);
         }
+        result
     }
 }
 

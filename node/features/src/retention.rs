@@ -147,27 +147,20 @@ fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Fa
 
 /// Lets the groups on this node remove expired rows.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("retention", EXPIRY_INTERVAL);
-        loop {
-            task.tick().await;
-            let catalog = ctx.control.current();
-            let mut views = catalog.views.values();
-            if !views.any(|view| view.definition.retention_micros.is_some()) {
-                continue;
-            }
-            let statedb = ctx.groups.statedb().clone();
-            match covey_runtime::blocking::spawn(move || statedb.refresh_retention()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    task.fail();
-                    tracing::warn!(%error, "cannot delete expired rows yet");
-                }
-                Err(error) => {
-                    task.fail();
-                    tracing::error!(%error, "cannot delete expired rows yet");
-                }
-            }
-        }
-    })
+    let task = ctx.periodic("retention", EXPIRY_INTERVAL);
+    task.run(ctx, |ctx| Box::pin(refresh(ctx)))
+}
+
+async fn refresh(ctx: &Context) -> Result<(), Failure> {
+    let catalog = ctx.control.current();
+    if !catalog
+        .views
+        .values()
+        .any(|view| view.definition.retention_micros.is_some())
+    {
+        return Ok(());
+    }
+    let statedb = ctx.groups.statedb().clone();
+    let refreshed = covey_runtime::blocking::spawn(move || statedb.refresh_retention()).await;
+    Ok(refreshed.map_err(|error| Failure::internal("deleting expired rows", error))??)
 }

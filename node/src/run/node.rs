@@ -31,7 +31,7 @@ use covey_runtime::stored_rows::StoredRows;
 use covey_runtime::supervisor::RootSupervisor;
 use covey_state::GroupId;
 use covey_storage::{ArtifactStore, Encryption, RaftDb, StateDb};
-use futures::future::join_all;
+use futures::future::{join_all, ready};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -115,7 +115,7 @@ impl RunningNode {
         spawn_key_rotation(&context, &root, &encryption);
 
         let (failure_tx, failures) = mpsc::channel(4);
-        watch_stores(&root, raftdb, statedb, failure_tx.clone());
+        watch_stores(&context, &root, raftdb, statedb, failure_tx.clone());
         let listeners = Listeners::new(failure_tx);
         let membership = Membership::new(context.clone());
         let tls = context.config.tls.clone();
@@ -167,7 +167,9 @@ impl RunningNode {
         let drift = covey_drift::flush_before_stop(&self.context);
         futures::future::join(drift, covey_ops::cost::flush_before_stop(&self.context)).await;
         self.membership.members().hand_over(TRANSFER_TIMEOUT).await;
-        covey_membership::activity::history::save(&self.context).await;
+        if let Err(failure) = covey_membership::activity::history::save(&self.context).await {
+            tracing::warn!(error = chain(&failure), "failed to save the traffic history");
+        }
         self.root.stop().await;
         self.quorum.save().await;
         // Consensus stops first, because the peers' streams end with it, and the port would wait for them.
@@ -384,31 +386,49 @@ fn spawn_seed_persistence(context: &Context, root: &RootSupervisor, data: &Arc<D
 
 /// Reports a failure when the log or state can no longer be written. Other nodes take over until this one is restarted.
 fn watch_stores(
+    context: &Context,
     root: &RootSupervisor,
     raftdb: RaftDb,
     statedb: StateDb,
     failure_tx: mpsc::Sender<anyhow::Error>,
 ) {
+    let tasks = context.tasks.clone();
+    let stores = StoreWatch {
+        raftdb,
+        statedb,
+        failure_tx: Some(failure_tx),
+    };
     root.run("stores", move || {
-        let raftdb = raftdb.clone();
-        let statedb = statedb.clone();
-        let failure_tx = failure_tx.clone();
-        async move {
-            let reason = loop {
-                if let Some(failure) = raftdb.failure() {
-                    break format!("{}; restart the node", chain(&failure));
-                }
-                if statedb.is_stopped() {
-                    break "the state can no longer be written; see the log for the cause, and restart the node"
-                        .to_owned();
-                }
-                // sleep: no event signals that a store has stopped.
-                tokio::time::sleep(STORE_CHECK_INTERVAL).await;
-            };
+        let task = tasks.periodic("stores", STORE_CHECK_INTERVAL);
+        task.run(stores.clone(), |stores| {
+            stores.check();
+            Box::pin(ready(Ok(())))
+        })
+    });
+}
+
+#[derive(Clone)]
+struct StoreWatch {
+    raftdb: RaftDb,
+    statedb: StateDb,
+    /// `None` once a failure has been reported.
+    failure_tx: Option<mpsc::Sender<anyhow::Error>>,
+}
+
+impl StoreWatch {
+    fn check(&mut self) {
+        let reason = if let Some(failure) = self.raftdb.failure() {
+            format!("{}; restart the node", chain(&failure))
+        } else if self.statedb.is_stopped() {
+            "the state can no longer be written; see the log for the cause, and restart the node".to_owned()
+        } else {
+            return;
+        };
+        if let Some(failure_tx) = self.failure_tx.take() {
             // The channel has capacity for one failure per component, and there cannot be more.
             drop(failure_tx.try_send(anyhow!(reason)));
         }
-    });
+    }
 }
 
 impl Listeners {

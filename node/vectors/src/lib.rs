@@ -96,6 +96,14 @@ struct Index {
     /// Wakes the searches that wait for the table to follow a cut.
     cuts_followed: Notify,
     lease: Lease,
+    failures: Mutex<Failures>,
+}
+
+/// The failures from which an index has not recovered yet.
+#[derive(Default)]
+struct Failures {
+    update: Option<Arc<Failure>>,
+    save: Option<Arc<Failure>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -13,7 +13,7 @@ use covey_features::nearest::index;
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::{BoxError, Failure, chain};
 use covey_runtime::memory::{Budget, LeaseOwner, Purpose};
 use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::persistence::{self, Persistence};
 use super::table::{Generation, Table, Update};
-use super::{Index, IndexState, Indexes, Progress, Spec};
+use super::{Failures, Index, IndexState, Indexes, Progress, Spec};
 
 /// All indexes of a node reserve request memory as one request, so together they get at most one caller's share.
 const OWNER: LeaseOwner<'static> = LeaseOwner {
@@ -51,6 +51,8 @@ const LINKED_ROWS_MAX: usize = 128;
 const SPARE_THREADS: usize = 4;
 /// The delays before an index is updated or built again.
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(600));
+/// How often the health of the indexes is checked, in addition to each change of the catalog.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between inspections of a graph. A rebuild begins at the second one after a vector was removed.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// How long an index without scheduled work waits for a change.
@@ -58,51 +60,66 @@ const IDLE_WAIT: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// Maintains the indexes that the catalog declares.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut changes = ctx.control.changes();
-        let mut tasks = JoinSet::new();
-        let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
-        let mut stored: Option<Vec<Spec>> = None;
-        Indexes::of(&ctx).clear();
-        let search: index::Search =
-            |ctx, caller, query, groups| Box::pin(crate::search(ctx, caller, query, groups));
-        index::register(&ctx, search, crate::state);
-        loop {
-            // Before the catalog has been read, it declares no index.
-            let is_known = ctx.control.current().cluster.is_some();
-            let wanted = declared(&ctx);
-            Indexes::of(&ctx).retain(|index| wanted.contains(&index.spec));
-            for (_, stop) in running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
-                stop.cancel();
-            }
-            if is_known && stored.as_ref() != Some(&wanted) {
-                let is_declared = persistence::declare(&ctx, &wanted).await;
-                stored = is_declared.then(|| wanted.clone());
-            }
-            for spec in wanted {
-                if running.iter().all(|(other, _)| *other != spec) {
-                    let stop = CancellationToken::new();
-                    running.push((spec.clone(), stop.clone()));
-                    let (index, changed) = create(&ctx, spec);
-                    Indexes::of(&ctx).push(Arc::clone(&index));
-                    tasks.spawn(maintain_until(ctx.clone(), index, changed, stop));
-                }
-            }
-            tokio::select! {
-                changed = changes.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                }
-                Some(ended) = tasks.join_next() => {
-                    // The supervisor restarts this loop, which rebuilds the indexes.
-                    if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
-                        std::panic::resume_unwind(panic);
-                    }
-                }
+    Indexes::of(&ctx).clear();
+    let search: index::Search =
+        |ctx, caller, query, groups| Box::pin(crate::search(ctx, caller, query, groups));
+    index::register(&ctx, search, crate::state);
+    let task = ctx
+        .periodic("vector indexes", CHECK_INTERVAL)
+        .on_change(&ctx.control);
+    let reconciler = Reconciler {
+        ctx,
+        tasks: JoinSet::new(),
+        running: Vec::new(),
+        stored: None,
+    };
+    task.run(reconciler, |reconciler| Box::pin(reconciler.pass()))
+}
+
+/// Runs one maintenance task per declared index.
+struct Reconciler {
+    ctx: Context,
+    tasks: JoinSet<()>,
+    running: Vec<(Spec, CancellationToken)>,
+    /// The indexes whose files are kept, once all other files are deleted.
+    stored: Option<Vec<Spec>>,
+}
+
+impl Reconciler {
+    /// Starts and stops tasks. Fails for as long as an index cannot be updated or saved.
+    async fn pass(&mut self) -> Result<(), Failure> {
+        while let Some(ended) = self.tasks.try_join_next() {
+            // The supervisor restarts this task, which rebuilds the indexes.
+            if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
             }
         }
-    })
+        let ctx = &self.ctx;
+        // Before the catalog has been read, it declares no index.
+        let is_known = ctx.control.current().cluster.is_some();
+        let wanted = declared(ctx);
+        Indexes::of(ctx).retain(|index| wanted.contains(&index.spec));
+        for (_, stop) in self.running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
+            stop.cancel();
+        }
+        let mut result = Ok(());
+        if is_known && self.stored.as_ref() != Some(&wanted) {
+            result = persistence::declare(ctx, &wanted).await;
+            self.stored = result.is_ok().then(|| wanted.clone());
+        }
+        for spec in wanted {
+            if self.running.iter().all(|(other, _)| *other != spec) {
+                let stop = CancellationToken::new();
+                self.running.push((spec.clone(), stop.clone()));
+                let (index, changed) = create(ctx, spec);
+                Indexes::of(ctx).push(Arc::clone(&index));
+                self.tasks
+                    .spawn(maintain_until(ctx.clone(), index, changed, stop));
+            }
+        }
+        result?;
+        Indexes::of(ctx).iter().try_for_each(|index| index.health())
+    }
 }
 
 fn declared(ctx: &Context) -> Vec<Spec> {
@@ -138,6 +155,7 @@ fn create(ctx: &Context, spec: Spec) -> (Arc<Index>, Arc<Notify>) {
         progress: Mutex::default(),
         cuts_followed: Notify::new(),
         lease: lease.expect("an empty reservation always fits"),
+        failures: Mutex::default(),
         spec,
     };
     (Arc::new(index), changed)
@@ -176,13 +194,18 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
             next
         };
         let step = ctx.compute.run(work).await;
-        if matches!(step, Ok(Next::Link | Next::Wait)) {
+        let is_loaded = matches!(step, Ok(Next::Link | Next::Wait));
+        if is_loaded {
             persistence.advance(ctx, index).await;
         }
         let step = match step {
             Ok(Next::Link) => link(ctx, index).await.map(|()| Next::Update(None)),
             step => step,
         };
+        // A scan that fails restarts, so the success of one page does not end a failure.
+        if is_loaded && step.is_ok() {
+            index.failures.lock().update = None;
+        }
         let delay = match step {
             Ok(Next::Update(next)) => {
                 load = next;
@@ -206,6 +229,7 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
                     error = chain(&failure),
                     "cannot update a vector index yet"
                 );
+                index.failures.lock().update = Some(Arc::new(failure));
                 RETRY.first
             }
             Err(Interruption::Discard(failure)) => {
@@ -226,10 +250,12 @@ async fn discard(ctx: &Context, index: &Arc<Index>, failure: Failure) {
         error = chain(&failure),
         "discarding a vector index; searches scan the stored rows"
     );
-    let state = match failure {
-        Failure::TooLarge { .. } => IndexState::OutOfMemory,
-        _ => IndexState::Building,
+    let (state, update) = match failure {
+        // The status of the index reports this.
+        Failure::TooLarge { .. } => (IndexState::OutOfMemory, None),
+        failure => (IndexState::Building, Some(Arc::new(failure))),
     };
+    *index.failures.lock() = Failures { update, save: None };
     let discarded = Arc::clone(index);
     ctx.compute.run(move || discarded.discard(state)).await;
 }
@@ -305,6 +331,24 @@ enum Interruption {
 }
 
 impl Index {
+    /// The failure from which the index has not recovered yet, if any.
+    fn health(&self) -> Result<(), Failure> {
+        let failures = self.failures.lock();
+        let Some(failure) = failures.update.as_ref().or(failures.save.as_ref()) else {
+            return Ok(());
+        };
+        let what = format!("maintenance of a vector index of view `{}`", self.spec.name);
+        let source: BoxError = Box::new(Arc::clone(failure));
+        if failure.is_transient() {
+            Err(Failure::Unavailable {
+                what,
+                source: Some(source),
+            })
+        } else {
+            Err(Failure::Internal { what, source })
+        }
+    }
+
     /// Follows the groups in a catalog, and returns the epoch of its slot table.
     fn update_groups(&self, catalog: &ControlState) -> u64 {
         let groups = catalog.slots.groups(self.spec.span).into();

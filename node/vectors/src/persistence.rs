@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::node::v1::{ReadVectorIndexReply, ReadVectorIndexRequest};
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::blocking;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -34,7 +35,8 @@ const ROWS_MIN: usize = 1_024;
 /// How long many changes to a busy graph, and a few changes to any graph, remain unsaved.
 const BUSY_DELAY: Duration = Duration::from_secs(60);
 const FEW_CHANGES_DELAY: Duration = Duration::from_secs(600);
-const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The delay before a failed save is repeated.
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(10));
 /// How long a restore waits for memory.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 const PEERS_MAX: usize = 4;
@@ -62,18 +64,11 @@ pub(super) fn is_enabled(catalog: &ControlState) -> bool {
     catalog.version().supports(ClusterFeature::StoredIndexes)
 }
 
-/// Deletes the files of all other indexes. Returns whether it succeeded.
-pub(super) async fn declare(ctx: &Context, specs: &[Spec]) -> bool {
+/// Deletes the files of all other indexes.
+pub(super) async fn declare(ctx: &Context, specs: &[Spec]) -> Result<(), Failure> {
     let names: BTreeSet<String> = specs.iter().map(graph_file::name).collect();
     let statedb = ctx.groups.statedb().clone();
-    let declared = on_disk(move || statedb.derived().declare(names)).await;
-    if let Err(failure) = &declared {
-        tracing::warn!(
-            error = chain(failure),
-            "cannot delete the file of a former vector index"
-        );
-    }
-    declared.is_ok()
+    on_disk(move || statedb.derived().declare(names)).await
 }
 
 /// A page of a stored graph on this node.
@@ -117,9 +112,11 @@ impl Persistence {
                     "cannot save a vector index; retrying"
                 );
             }
-            self.due = Some(Instant::now() + RETRY_DELAY);
+            self.due = Some(Instant::now() + RETRY.delay(0));
             self.is_retrying = true;
+            index.failures.lock().save = Some(Arc::new(failure));
         } else {
+            index.failures.lock().save = None;
             *self = Self {
                 epoch: Some(epoch),
                 is_partial: index.read().unlinked().len() > READY_BACKLOG_MAX,

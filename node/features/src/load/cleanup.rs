@@ -29,31 +29,32 @@ const OPEN_MICROS_MAX: i64 = DAY;
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("replaced rows", POLL_INTERVAL);
-        loop {
-            task.tick().await;
-            let catalog = ctx.control.current();
-            for (name, view) in &catalog.views {
-                if view.loads.is_empty() || !ctx.groups.leads(GroupId::CONTROL) {
-                    continue;
-                }
-                if let Err(failure) = clean_up_view(&ctx, view).await {
-                    task.fail();
-                    tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
-                }
-            }
-            for view in &catalog.deleted_views {
-                if !view.loads.is_empty()
-                    && ctx.groups.leads(GroupId::CONTROL)
-                    && let Err(failure) = purge(&ctx, view).await
-                {
-                    task.fail();
-                    tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
-                }
-            }
+    let task = ctx.periodic("replaced rows", POLL_INTERVAL);
+    task.run(ctx, |ctx| Box::pin(clean_up(ctx)))
+}
+
+async fn clean_up(ctx: &Context) -> Result<(), Failure> {
+    let catalog = ctx.control.current();
+    let mut result = Ok(());
+    for (name, view) in &catalog.views {
+        if view.loads.is_empty() || !ctx.groups.leads(GroupId::CONTROL) {
+            continue;
         }
-    })
+        if let Err(failure) = clean_up_view(ctx, view).await {
+            tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
+            result = result.and(Err(failure));
+        }
+    }
+    for view in &catalog.deleted_views {
+        if view.loads.is_empty() || !ctx.groups.leads(GroupId::CONTROL) {
+            continue;
+        }
+        if let Err(failure) = purge(ctx, view).await {
+            tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
+            result = result.and(Err(failure));
+        }
+    }
+    result
 }
 
 async fn clean_up_view(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {

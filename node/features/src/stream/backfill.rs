@@ -45,47 +45,67 @@ struct Pass<'a> {
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("stream backfill", TURN).on_change(&ctx.control);
-        let mut passes = Passes::new();
-        loop {
-            task.tick().await;
-            let catalog = ctx.control.current();
-            if !ctx.groups.leads(GroupId::CONTROL) || catalog.is_fenced {
-                passes.clear();
-                continue;
-            }
-            let mut previous = std::mem::take(&mut passes);
-            for pass in Pass::all(&catalog) {
-                let id = (pass.view.id, pass.view.schema_version, pass.history, pass.columns);
-                match pass.take_turn(&ctx, previous.remove(&id)).await {
-                    Ok(walks) => drop(passes.insert(id, walks)),
-                    Err(failure) => {
-                        task.fail();
-                        tracing::warn!(view = %pass.view.definition.name, %failure, "backfill interrupted; it will be resumed");
-                    }
+    let task = ctx.periodic("stream backfill", TURN).on_change(&ctx.control);
+    let driver = Driver {
+        ctx,
+        passes: Passes::new(),
+    };
+    task.run(driver, |driver| Box::pin(driver.take_turns()))
+}
+
+struct Driver {
+    ctx: Context,
+    passes: Passes,
+}
+
+impl Driver {
+    /// Gives each derived view a turn.
+    async fn take_turns(&mut self) -> Result<(), Failure> {
+        let ctx = &self.ctx;
+        let catalog = ctx.control.current();
+        let mut previous = std::mem::take(&mut self.passes);
+        if !ctx.groups.leads(GroupId::CONTROL) || catalog.is_fenced {
+            return Ok(());
+        }
+        let mut result = Ok(());
+        for view in catalog.views.values() {
+            let pass = match Pass::new(&catalog, view) {
+                Ok(Some(pass)) => pass,
+                Ok(None) => continue,
+                Err(failure) => {
+                    result = result.and(Err(failure));
+                    continue;
+                }
+            };
+            let id = (view.id, view.schema_version, pass.history, pass.columns);
+            match pass.take_turn(ctx, previous.remove(&id)).await {
+                Ok(walks) => drop(self.passes.insert(id, walks)),
+                Err(failure) => {
+                    tracing::warn!(view = %view.definition.name, %failure, "backfill interrupted; it will be resumed");
+                    result = result.and(Err(failure));
                 }
             }
         }
-    })
+        result
+    }
 }
 
 impl<'a> Pass<'a> {
-    fn all(catalog: &'a ControlState) -> Vec<Self> {
-        let pass = |view| {
-            let cluster = catalog.cluster.as_ref()?;
-            let stream = source_of(catalog, view)?;
-            let columns = Projection::new(stream, view).ok()?.digest();
-            let pass = Self {
-                stream,
-                view,
-                history: cluster.history(),
-                columns,
-            };
-            // A recovered group gets its schemas first.
-            (cluster.recoveries.repairs.is_empty() || view.phase == Phase::Installing).then_some(pass)
+    /// `None` if the view is not derived, or has to wait.
+    fn new(catalog: &'a ControlState, view: &'a InstalledView) -> Result<Option<Self>, Failure> {
+        let (Some(cluster), Some(stream)) = (catalog.cluster.as_ref(), source_of(catalog, view)) else {
+            return Ok(None);
         };
-        catalog.views.values().filter_map(pass).collect()
+        // A recovered group gets its schemas first.
+        if !cluster.recoveries.repairs.is_empty() && view.phase != Phase::Installing {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            stream,
+            view,
+            history: cluster.history(),
+            columns: Projection::new(stream, view)?.digest(),
+        }))
     }
 
     /// Begins the pass or continues its walks, and returns those that remain.

@@ -25,43 +25,60 @@ const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("stream expiry", INTERVAL);
-        let mut scanned = BTreeMap::<GroupId, Timestamp>::new();
-        loop {
-            task.tick().await;
-            let catalog = ctx.control.current();
-            let now = ctx.clock.now();
-            let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Timestamp>>::new();
-            let mut pause = SCAN_MICROS_MAX;
-            for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {
-                let Some(retention) = stream.definition.retention_micros else {
-                    continue;
-                };
-                pause = pause.min(retention / SCANS_PER_RETENTION);
-                for group in catalog
-                    .slots
-                    .groups(stream.span)
-                    .into_iter()
-                    .filter(|it| ctx.groups.leads(*it))
-                {
+    let task = ctx.periodic("stream expiry", INTERVAL);
+    let expiry = Expiry {
+        ctx,
+        scanned: BTreeMap::new(),
+    };
+    task.run(expiry, |expiry| Box::pin(expiry.pass()))
+}
+
+struct Expiry {
+    ctx: Context,
+    /// The time of each group's last complete scan.
+    scanned: BTreeMap<GroupId, Timestamp>,
+}
+
+impl Expiry {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let ctx = &self.ctx;
+        let catalog = ctx.control.current();
+        if catalog.is_fenced {
+            return Ok(());
+        }
+        let now = ctx.clock.now();
+        let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Timestamp>>::new();
+        let mut pause = SCAN_MICROS_MAX;
+        for stream in stored(&catalog) {
+            let Some(retention) = stream.definition.retention_micros else {
+                continue;
+            };
+            pause = pause.min(retention / SCANS_PER_RETENTION);
+            for group in catalog.slots.groups(stream.span) {
+                if ctx.groups.leads(group) {
                     due.entry(group)
                         .or_default()
                         .insert(stream.id, stream.stored_since(now));
                 }
             }
-            due.retain(|group, _| scanned.get(group).is_none_or(|at| at.plus_micros(pause) <= now));
-            for (group, oldest) in due {
-                match expire(&ctx, group, &oldest).await {
-                    Ok(()) => drop(scanned.insert(group, now)),
-                    Err(failure) => {
-                        task.fail();
-                        tracing::warn!(%group, %failure, "cannot delete expired events yet");
-                    }
+        }
+        due.retain(|group, _| {
+            self.scanned
+                .get(group)
+                .is_none_or(|at| at.plus_micros(pause) <= now)
+        });
+        let mut result = Ok(());
+        for (group, oldest) in due {
+            match expire(ctx, group, &oldest).await {
+                Ok(()) => drop(self.scanned.insert(group, now)),
+                Err(failure) => {
+                    tracing::warn!(%group, %failure, "cannot delete expired events yet");
+                    result = result.and(Err(failure));
                 }
             }
         }
-    })
+        result
+    }
 }
 
 /// `oldest` has the time of each stream's oldest retained event.

@@ -68,19 +68,26 @@ pub(crate) async fn derive_written(
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("stream outboxes", INTERVAL);
-        let mut oldest = Oldest::new();
-        loop {
-            task.tick().await;
-            let (acknowledged, abandoned) =
-                futures::join!(acknowledge(&ctx), derive_abandoned(&ctx, &mut oldest));
-            if let Err(failure) = acknowledged.and(abandoned) {
-                task.fail();
-                tracing::warn!(%failure, "the views of a stream may lack events; retrying");
-            }
-        }
-    })
+    let task = ctx.periodic("stream outboxes", INTERVAL);
+    let outboxes = Outboxes {
+        ctx,
+        oldest: Oldest::new(),
+    };
+    task.run(outboxes, |outboxes| Box::pin(outboxes.pass()))
+}
+
+struct Outboxes {
+    ctx: Context,
+    oldest: Oldest,
+}
+
+impl Outboxes {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let ctx = &self.ctx;
+        let oldest = &mut self.oldest;
+        let (acknowledged, abandoned) = futures::join!(acknowledge(ctx), derive_abandoned(ctx, oldest));
+        acknowledged.and(abandoned)
+    }
 }
 
 /// Derives the entries that a group's outbox has now.
@@ -175,8 +182,11 @@ async fn acknowledge(ctx: &Context) -> Result<(), Failure> {
 async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Failure> {
     let catalog = ctx.control.current();
     let previous = std::mem::take(oldest);
+    if catalog.is_fenced {
+        return Ok(());
+    }
     let mut result = Ok(());
-    for stream in stored(&catalog).filter(|_| !catalog.is_fenced) {
+    for stream in stored(&catalog) {
         for group in catalog
             .slots
             .groups(stream.span)
@@ -185,10 +195,16 @@ async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Fail
         {
             let caller = &internal_caller();
             let from = Key::Outbox(stream.id, 0);
-            let mut page = ctx
+            let scan = ctx
                 .groups
-                .scan(caller, group, from, same_stream, 1, Consistency::Local)
-                .await?;
+                .scan(caller, group, from, same_stream, 1, Consistency::Local);
+            let mut page = match scan.await {
+                Ok(page) => page,
+                Err(failure) => {
+                    result = result.and(Err(failure));
+                    continue;
+                }
+            };
             let Some((Key::Outbox(_, index), _)) = page.pop() else {
                 continue;
             };

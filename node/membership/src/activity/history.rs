@@ -13,6 +13,8 @@ use covey_proto::v1::durations::Range;
 use covey_proto::v1::traffic_history::Hour;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::periodic::NextPass;
 use covey_state::Digest;
 use covey_state::time_span::{DAY, HOUR};
 use futures::future::BoxFuture;
@@ -41,43 +43,56 @@ struct Ledger {
 
 /// Saves the traffic periodically, and when a deployment is removed or gets another model.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context
-            .periodic("traffic history", SAVE_INTERVAL)
-            .on_change(&context.control);
-        let mut due = Instant::now();
-        loop {
-            task.tick().await;
-            let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
-            let is_outdated = ledger.observe(&context.control.current());
-            drop(ledger);
-            if !is_outdated && Instant::now() < due {
-                task.postpone(due.saturating_duration_since(Instant::now()));
-            } else if !save(&context).await {
-                task.fail();
-                due = Instant::now();
-            } else if context.control.is_caught_up() {
-                due = Instant::now() + SAVE_INTERVAL;
-            }
-        }
-    })
+    let task = context
+        .periodic("traffic history", SAVE_INTERVAL)
+        .on_change(&context.control);
+    let saver = Saver {
+        context,
+        due: Instant::now(),
+    };
+    task.run_paced(saver, |saver, next| Box::pin(saver.pass(next)))
 }
 
-/// Writes the file if the traffic has changed, and returns whether it is up to date.
-pub fn save(context: &Context) -> BoxFuture<'_, bool> {
+struct Saver {
+    context: Context,
+    /// The time of the next regular save. After a failure it is in the past, so that every pass retries.
+    due: Instant,
+}
+
+impl Saver {
+    async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
+        let context = &self.context;
+        let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
+        let is_outdated = ledger.observe(&context.control.current());
+        drop(ledger);
+        if !is_outdated && Instant::now() < self.due {
+            next.after(self.due.saturating_duration_since(Instant::now()));
+            return Ok(());
+        }
+        if let Err(failure) = save(context).await {
+            self.due = Instant::now();
+            return Err(failure);
+        }
+        if context.control.is_caught_up() {
+            self.due = Instant::now() + SAVE_INTERVAL;
+        }
+        Ok(())
+    }
+}
+
+/// Writes the file if the traffic has changed.
+pub fn save(context: &Context) -> BoxFuture<'_, Result<(), Failure>> {
     Box::pin(async move {
         let mut ledger = updated(context).await;
         if ledger.saved.as_ref() == Some(&ledger.current) {
-            return true;
+            return Ok(());
         }
         let path = context.config.data_dir.join(FILE);
         let current = ledger.current.clone();
-        if let Err(error) = replace(&path, current.encode_to_vec()).await {
-            tracing::warn!(path = %path.display(), %error, "failed to save the traffic history");
-            return false;
-        }
+        let written = replace(&path, current.encode_to_vec()).await;
+        written.map_err(|error| Failure::internal(format!("writing {}", path.display()), error))?;
         ledger.saved = Some(current);
-        true
+        Ok(())
     })
 }
 
@@ -90,9 +105,14 @@ pub(super) async fn of(context: &Context, deployment: &str) -> Option<v1::Traffi
 async fn updated(context: &Context) -> MutexGuard<'_, Ledger> {
     let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
     if ledger.saved.is_none() {
-        let bytes = fs::read(context.config.data_dir.join(FILE))
-            .await
-            .unwrap_or_default();
+        let bytes = match fs::read(context.config.data_dir.join(FILE)).await {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            Err(error) => {
+                tracing::warn!(%error, "the traffic history is unreadable, and restarts at zero");
+                Vec::new()
+            }
+        };
         let stored = StoredTraffic::decode(bytes.as_slice()).unwrap_or_else(|error| {
             tracing::warn!(%error, "the traffic history is corrupt, and restarts at zero");
             StoredTraffic::default()
