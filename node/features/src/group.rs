@@ -4,7 +4,6 @@
 //! has applied the log up to the query's bound. Only searches in a vector index may differ between replicas.
 
 mod batch;
-mod bounds;
 pub mod bulk;
 pub mod column_pool;
 mod current;
@@ -36,13 +35,14 @@ use covey_state::{Fault, GroupId, Row, StateReader, ViewId};
 use serde::{Deserialize, Serialize};
 
 pub use batch::serve_batch;
-pub use bounds::Bounds;
+pub use covey_runtime::nearest::{
+    FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbour, Neighbours,
+};
+pub use covey_runtime::read_bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
 pub use events::{StoredEvents, StoredVersion};
-pub use nearest::{
-    FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbour, Neighbours, SCANNED_ROWS_MAX, TopK,
-};
+pub use nearest::{SCANNED_ROWS_MAX, TopK};
 pub use new_rows::{NewRows, NewRowsQuery};
 pub use pages::Pages;
 use peer::encode_schema;
@@ -255,8 +255,8 @@ fn execute_query(
         Query::Bulk(query) => Reply::Bulk(query.execute(view, through, reserve)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),
-        Query::Nearest(nearest) => Reply::Nearest(nearest.search(view)?),
-        Query::FilteredNearest(query) => Reply::FilteredNearest(query.search(view)?),
+        Query::Nearest(query) => Reply::Nearest(nearest::search(query, view)?),
+        Query::FilteredNearest(query) => Reply::FilteredNearest(nearest::search_filtered(query, view)?),
         Query::LetterDetails(query) => Reply::LetterDetails(dead_letters::detailed(view, *query)?),
         Query::Letters { view: id, limit } => Reply::Letters(dead_letters::newest(view, *id, *limit)?),
     })

@@ -2,8 +2,6 @@
 //!
 //! The local replicas are searched together in this node's index, if it has one. Every other group gets its own query.
 
-pub mod filter;
-pub mod index;
 mod request;
 
 use std::sync::Arc;
@@ -13,6 +11,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::nearest::IndexState;
 use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::vector_index::{EFFORT_MAX, VectorIndex};
@@ -23,6 +22,7 @@ use covey_state::value::vector::{Similarity, Vector};
 use covey_state::{ClusterFeature, ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
 
 pub use crate::group::Neighbour;
+pub use covey_runtime::nearest::filter;
 pub use request::find;
 
 use crate::consistency::{Freshness, ReadPoints};
@@ -31,7 +31,6 @@ use crate::group::{
     unsettled,
 };
 use filter::Filter;
-use index::IndexState;
 
 /// The maximum number of entities to return.
 pub const COUNT_MAX: usize = 1_000;
@@ -123,13 +122,18 @@ async fn search_all(
     if index_of(view, column).is_some() {
         let mut local = remaining.clone();
         local.retain(|(group, bounds)| ctx.groups.serves(*group, bounds.consistency));
-        match index::search(ctx, caller, query, &local).await? {
+        match ctx.vector_indexes.search(ctx, caller, query, &local).await? {
             Some(part) => {
                 remaining.retain(|(group, _)| local.iter().all(|(searched, _)| searched != group));
                 parts.push(part);
             }
             None if local.is_empty() => {}
-            None => state = index::state(ctx, &query.nearest).or(Some(IndexState::Building)),
+            None => {
+                state = ctx
+                    .vector_indexes
+                    .state(&query.nearest)
+                    .or(Some(IndexState::Building))
+            }
         }
     }
     if remaining.is_empty() {

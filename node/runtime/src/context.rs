@@ -3,9 +3,10 @@
 mod background;
 mod column_uses;
 mod compute;
-mod extension;
+mod derived_entries;
 mod results;
 mod slot;
+mod traffic_ledger;
 mod upload_receipts;
 mod vacated;
 
@@ -15,9 +16,10 @@ use std::sync::Arc;
 pub use background::Background;
 pub use column_uses::{ColumnUse, ColumnUses};
 pub use compute::ComputePool;
-pub use extension::Extension;
+pub use derived_entries::DerivedEntries;
 pub use results::ResultCache;
 pub use slot::Overdue;
+pub use traffic_ledger::TrafficLedger;
 pub use upload_receipts::UploadReceipts;
 pub use vacated::Vacated;
 
@@ -30,6 +32,7 @@ use crate::group_client::GroupClient;
 use crate::liveness::Liveness;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
+use crate::nearest::VectorIndexes;
 use crate::peers::Peers;
 use crate::running_jobs::RunningJobs;
 use crate::service_plan::PlanCache;
@@ -69,11 +72,11 @@ pub struct NodeComponents {
     /// Results that are expensive to compute.
     pub results: ResultCache,
     /// The vector indexes over this node's replicas.
-    pub vector_indexes: Extension,
+    pub vector_indexes: Box<dyn VectorIndexes>,
     /// The outbox entries of stored streams that this node has derived and not acknowledged yet.
-    pub derived_entries: Extension,
+    pub derived_entries: DerivedEntries,
     /// This node's traffic for each deployment, including that before its last start.
-    pub traffic_history: Extension,
+    pub traffic_history: tokio::sync::Mutex<TrafficLedger>,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// The artifact store of the cluster.

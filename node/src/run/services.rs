@@ -47,7 +47,7 @@ const LOOPS: [(&str, Loop); 30] = [
     ("traffic history", covey_membership::activity::history::run),
     ("upgrade", upgrade::auto_finalize),
     ("usage", covey_ops::cost::run_flusher),
-    ("vector indexes", covey_vectors::run),
+    ("vector indexes", |it| it.vector_indexes.maintain(it.clone())),
     ("verify", verify::run_periodic),
 ];
 

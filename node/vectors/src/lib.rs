@@ -31,6 +31,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::last_cut;
 use covey_runtime::memory::Lease;
+use covey_runtime::nearest::{IndexResult, IndexState, VectorIndexes};
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::vector_index::VectorIndex;
 use covey_state::entity::EntityKey;
@@ -40,17 +41,15 @@ use covey_state::topology::split::{ShardState, SlotTable};
 use covey_state::value::vector::Similarity;
 use covey_state::{DataType, GroupId, Timestamp, ViewId};
 use covey_storage::{RowFeed, StateDb};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-pub use maintenance::run;
 pub use persistence::read_stored;
 
 use covey_features::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest, unsettled};
 use covey_features::nearest::filter::Source;
-use covey_features::nearest::index::{self, IndexState};
 use covey_features::nearest::vector_column;
 use table::Table;
 use table_search::{Execution, TableSearch};
@@ -113,9 +112,9 @@ struct Progress {
     unlinked: usize,
 }
 
-/// The indexes of a node.
-#[derive(Default)]
-struct Indexes(Mutex<Vec<Arc<Index>>>);
+/// The indexes of a node. Clones share them.
+#[derive(Clone, Default)]
+pub struct Indexes(Arc<Mutex<Vec<Arc<Index>>>>);
 
 /// Why an index did not serve a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,42 +127,63 @@ enum Declined {
 
 /// The state on this node of each index of a view.
 pub fn statuses(ctx: &Context, view: &InstalledView) -> Vec<v1::VectorIndexStatus> {
-    let status = |declared: &VectorIndex| {
-        let spec = Spec::new(view, declared);
-        let index = Indexes::of(ctx)
-            .iter()
-            .find(|index| Some(&index.spec) == spec.as_ref())
-            .cloned();
-        let progress = index
-            .as_ref()
-            .map_or_else(Progress::default, |index| index.progress());
-        v1::VectorIndexStatus {
-            column: declared.column.clone(),
-            state: progress.state.into_wire().into(),
-            rows: progress.rows as u64,
-            pending_rows: progress.unlinked as u64,
-            memory_bytes: index.map_or(0, |index| index.lease.bytes()),
-        }
-    };
-    view.definition.indexes.iter().map(status).collect()
+    ctx.vector_indexes.statuses(view)
 }
 
-/// The state on this node of the index on a query's column, if there is one.
-fn state(ctx: &Context, query: &Nearest) -> Option<IndexState> {
-    Some(Indexes::find(ctx, query)?.progress().state)
+impl VectorIndexes for Indexes {
+    fn maintain(&self, ctx: Context) -> BoxFuture<'static, ()> {
+        maintenance::run(ctx, self.clone())
+    }
+
+    fn search<'a>(
+        &'a self,
+        ctx: &'a Context,
+        caller: &'a Caller,
+        query: &'a FilteredQuery,
+        groups: &'a [(GroupId, Bounds)],
+    ) -> BoxFuture<'a, IndexResult> {
+        Box::pin(search(self, ctx, caller, query, groups))
+    }
+
+    fn state(&self, query: &Nearest) -> Option<IndexState> {
+        Some(self.find(query)?.progress().state)
+    }
+
+    fn statuses(&self, view: &InstalledView) -> Vec<v1::VectorIndexStatus> {
+        let status = |declared: &VectorIndex| {
+            let spec = Spec::new(view, declared);
+            let index = self
+                .lock()
+                .iter()
+                .find(|index| Some(&index.spec) == spec.as_ref())
+                .cloned();
+            let progress = index
+                .as_ref()
+                .map_or_else(Progress::default, |index| index.progress());
+            v1::VectorIndexStatus {
+                column: declared.column.clone(),
+                state: progress.state.into_wire().into(),
+                rows: progress.rows as u64,
+                pending_rows: progress.unlinked as u64,
+                memory_bytes: index.map_or(0, |index| index.lease.bytes()),
+            }
+        };
+        view.definition.indexes.iter().map(status).collect()
+    }
 }
 
 /// Searches local replicas once they provide their consistency levels. Returns `None` if the stored rows must be scanned instead.
 async fn search(
+    indexes: &Indexes,
     ctx: &Context,
     caller: &Caller,
     query: &FilteredQuery,
     groups: &[(GroupId, Bounds)],
-) -> Result<Option<(FilteredNeighbours, Vec<ReadPoint>)>, Failure> {
+) -> IndexResult {
     if groups.is_empty() {
         return Ok(None);
     }
-    let Some(index) = Indexes::find(ctx, &query.nearest) else {
+    let Some(index) = indexes.find(&query.nearest) else {
         return Ok(None);
     };
     let host = ctx.groups.host();
@@ -272,14 +292,12 @@ impl Spec {
 }
 
 impl Indexes {
-    fn of(ctx: &Context) -> MutexGuard<'_, Vec<Arc<Index>>> {
-        let indexes: &Self = index::storage(ctx).get();
-        indexes.0.lock()
+    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Index>>> {
+        self.0.lock()
     }
 
-    fn find(ctx: &Context, query: &Nearest) -> Option<Arc<Index>> {
-        let indexes = Self::of(ctx);
-        indexes
+    fn find(&self, query: &Nearest) -> Option<Arc<Index>> {
+        self.lock()
             .iter()
             .find(|index| index.spec.view == query.view && index.spec.column == query.column)
             .cloned()

@@ -9,7 +9,6 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use covey_features::group::unsettled;
-use covey_features::nearest::index;
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
@@ -59,16 +58,14 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(30 * 60);
 const IDLE_WAIT: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// Maintains the indexes that the catalog declares.
-pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Indexes::of(&ctx).clear();
-    let search: index::Search =
-        |ctx, caller, query, groups| Box::pin(crate::search(ctx, caller, query, groups));
-    index::register(&ctx, search, crate::state);
+pub(super) fn run(ctx: Context, indexes: Indexes) -> BoxFuture<'static, ()> {
+    indexes.lock().clear();
     let task = ctx
         .periodic("vector indexes", CHECK_INTERVAL)
         .on_change(&ctx.control);
     let reconciler = Reconciler {
         ctx,
+        indexes,
         tasks: JoinSet::new(),
         running: Vec::new(),
         stored: None,
@@ -79,6 +76,7 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
 /// Runs one maintenance task per declared index.
 struct Reconciler {
     ctx: Context,
+    indexes: Indexes,
     tasks: JoinSet<()>,
     running: Vec<(Spec, CancellationToken)>,
     /// The indexes whose files are kept, once all other files are deleted.
@@ -98,7 +96,7 @@ impl Reconciler {
         // Before the catalog has been read, it declares no index.
         let is_known = ctx.control.current().cluster.is_some();
         let wanted = declared(ctx);
-        Indexes::of(ctx).retain(|index| wanted.contains(&index.spec));
+        self.indexes.lock().retain(|index| wanted.contains(&index.spec));
         for (_, stop) in self.running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
             stop.cancel();
         }
@@ -112,13 +110,13 @@ impl Reconciler {
                 let stop = CancellationToken::new();
                 self.running.push((spec.clone(), stop.clone()));
                 let (index, changed) = create(ctx, spec);
-                Indexes::of(ctx).push(Arc::clone(&index));
+                self.indexes.lock().push(Arc::clone(&index));
                 self.tasks
                     .spawn(maintain_until(ctx.clone(), index, changed, stop));
             }
         }
         result?;
-        Indexes::of(ctx).iter().try_for_each(|index| index.health())
+        self.indexes.lock().iter().try_for_each(|index| index.health())
     }
 }
 

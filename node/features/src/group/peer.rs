@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::hosted::{self, LocalQuery};
 use super::{Bounds, Query, READING, Reply};
-use crate::nearest::index;
 
 /// The size of a reply to another node without its values.
 pub(super) const ENVELOPE_BYTES: usize = 1 << 10;
@@ -101,7 +100,7 @@ async fn query_local(
     if let Query::FilteredNearest(search) = &mut query {
         search.nearest.set_time(ctx);
         let groups = [(group, bounds)];
-        if let Some((found, points)) = index::search(ctx, caller, search, &groups).await? {
+        if let Some((found, points)) = ctx.vector_indexes.search(ctx, caller, search, &groups).await? {
             return Ok((Reply::FilteredNearest(found), points[0]));
         }
     }
@@ -127,7 +126,7 @@ async fn query_local(
     let mut replies = hosted::read(ctx, caller, vec![local_query]).await;
     let mut reply = replies.pop().expect("the query has a reply")?;
     if let (Query::FilteredNearest(search), Reply::FilteredNearest(found)) = (&*query, &mut reply) {
-        found.state = index::state(ctx, &search.nearest);
+        found.state = ctx.vector_indexes.state(&search.nearest);
     }
     Ok((reply, point))
 }

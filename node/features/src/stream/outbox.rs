@@ -15,10 +15,9 @@ use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::machine::clock::GroupClock;
 use covey_state::machine::validation::ROWS_MAX;
-use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
+use covey_state::rows::derivation::{OutboxEntry, StreamCommand};
 use covey_state::{GroupId, Key, ViewId};
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Work, derive, internal_caller, propose, stored};
@@ -29,9 +28,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(10);
 /// The number of entries that are derived at once.
 const PAGE_ENTRIES: usize = 32;
-
-/// The entries that this node has derived, by stream, group and catalog.
-type Finished = BTreeMap<(ViewId, GroupId, LogTime), Vec<u64>>;
 
 /// When this node first saw the oldest entry of each outbox that it leads, by stream, group and log index.
 type Oldest = BTreeMap<(ViewId, GroupId, u64), Instant>;
@@ -56,13 +52,7 @@ pub(crate) async fn derive_written(
         },
     )
     .await?;
-    let mut finished = finished(ctx);
-    for (group, index) in entries {
-        finished
-            .entry((stream, *group, derived.catalog))
-            .or_default()
-            .push(*index);
-    }
+    ctx.derived_entries.add(stream, derived.catalog, entries);
     Ok(derived.positions)
 }
 
@@ -154,7 +144,7 @@ pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId) -> Result<(), 
 
 /// After a failure, the leaders derive the entries again.
 async fn acknowledge(ctx: &Context) -> Result<(), Failure> {
-    let finished = std::mem::take(&mut *finished(ctx));
+    let finished = ctx.derived_entries.take();
     let caller = &internal_caller();
     let mut proposals = Vec::new();
     for ((stream, group, catalog), entries) in finished {
@@ -223,8 +213,4 @@ async fn derive_abandoned(ctx: &Context, oldest: &mut Oldest) -> Result<(), Fail
 
 fn same_stream(from: &Key, key: &Key) -> bool {
     matches!((from, key), (Key::Outbox(one, _), Key::Outbox(other, _)) if one == other)
-}
-
-fn finished(ctx: &Context) -> MutexGuard<'_, Finished> {
-    ctx.derived_entries.get::<Mutex<Finished>>().lock()
 }

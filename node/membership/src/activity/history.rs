@@ -2,7 +2,7 @@
 //!
 //! Invariants: each increase of a counter is added once, and a removed deployment's traffic is dropped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use covey_proto::node::v1::StoredTraffic;
 use covey_proto::v1;
 use covey_proto::v1::durations::Range;
 use covey_proto::v1::traffic_history::Hour;
-use covey_runtime::context::Context;
+use covey_runtime::context::{Context, TrafficLedger};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::periodic::NextPass;
@@ -20,7 +20,7 @@ use covey_state::time_span::{DAY, HOUR};
 use futures::future::BoxFuture;
 use prost::Message as _;
 use tokio::fs;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 /// The file in the data directory. It is not encrypted, so it has hashes instead of names.
@@ -29,17 +29,6 @@ const FILE: &str = "traffic";
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long hourly counts are kept.
 const HOURS_RETENTION_MICROS: i64 = 7 * DAY;
-
-#[derive(Default)]
-struct Ledger {
-    current: StoredTraffic,
-    /// The content of the file; `None` until it has been read.
-    saved: Option<StoredTraffic>,
-    /// The counters of this process that have been added, by deployment.
-    added: BTreeMap<String, v1::DeploymentActivity>,
-    /// The model of each deployment at the last update, or when it was created after that.
-    models: BTreeMap<String, String>,
-}
 
 /// Saves the traffic periodically, and when a deployment is removed or gets another model.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
@@ -62,8 +51,8 @@ struct Saver {
 impl Saver {
     async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
         let context = &self.context;
-        let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
-        let is_outdated = ledger.observe(&context.control.current());
+        let mut ledger = context.traffic_history.lock().await;
+        let is_outdated = observe(&mut ledger, &context.control.current());
         drop(ledger);
         if !is_outdated && Instant::now() < self.due {
             next.after(self.due.saturating_duration_since(Instant::now()));
@@ -102,8 +91,8 @@ pub(super) async fn of(context: &Context, deployment: &str) -> Option<v1::Traffi
     ledger.current.deployments.get(&hash(deployment))?.history.clone()
 }
 
-async fn updated(context: &Context) -> MutexGuard<'_, Ledger> {
-    let mut ledger = context.traffic_history.get::<Mutex<Ledger>>().lock().await;
+async fn updated(context: &Context) -> MutexGuard<'_, TrafficLedger> {
+    let mut ledger = context.traffic_history.lock().await;
     if ledger.saved.is_none() {
         let bytes = match fs::read(context.config.data_dir.join(FILE)).await {
             Ok(bytes) => bytes,
@@ -120,7 +109,7 @@ async fn updated(context: &Context) -> MutexGuard<'_, Ledger> {
         ledger.saved = Some(stored.clone());
         ledger.current = stored;
     }
-    ledger.update(context);
+    update(&mut ledger, context);
     ledger
 }
 
@@ -131,62 +120,64 @@ async fn replace(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
     fs::rename(&unfinished, path).await
 }
 
-impl Ledger {
-    /// Records new deployments. Returns whether one was removed, created again or given another model, which needs an update.
-    fn observe(&mut self, catalog: &ControlState) -> bool {
-        let mut known = self.models.iter().peekable();
-        let mut created = Vec::new();
-        let mut is_outdated = false;
-        for (name, record) in &catalog.deployments {
-            if let Some((_, model)) = known.next_if(|(next, _)| *next == name) {
-                is_outdated |= *model != record.spec.model;
-            } else if !self.models.contains_key(name) {
-                is_outdated |= self.added.contains_key(name);
-                created.push((name.clone(), record.spec.model.clone()));
-            }
+/// Records new deployments. Returns whether one was removed, created again or given another model, which needs an update.
+fn observe(ledger: &mut TrafficLedger, catalog: &ControlState) -> bool {
+    let mut known = ledger.models.iter().peekable();
+    let mut created = Vec::new();
+    let mut is_outdated = false;
+    for (name, record) in &catalog.deployments {
+        if let Some((_, model)) = known.next_if(|(next, _)| *next == name) {
+            is_outdated |= *model != record.spec.model;
+        } else if !ledger.models.contains_key(name) {
+            is_outdated |= ledger.added.contains_key(name);
+            created.push((name.clone(), record.spec.model.clone()));
         }
-        is_outdated |= known.next().is_some();
-        self.models.extend(created);
-        is_outdated
     }
+    is_outdated |= known.next().is_some();
+    ledger.models.extend(created);
+    is_outdated
+}
 
-    /// Adds the traffic since the last update.
-    fn update(&mut self, context: &Context) {
-        let is_caught_up = context.control.is_caught_up();
-        let catalog = context.control.current();
-        // A catalog that is being replayed may lack deployments that exist.
-        if is_caught_up {
-            let existing: BTreeSet<String> = catalog.deployments.keys().map(|name| hash(name)).collect();
-            self.current.deployments.retain(|key, _| existing.contains(key));
-        }
-        let models = catalog
+/// Adds the traffic since the last update.
+fn update(ledger: &mut TrafficLedger, context: &Context) {
+    let is_caught_up = context.control.is_caught_up();
+    let catalog = context.control.current();
+    // A catalog that is being replayed may lack deployments that exist.
+    if is_caught_up {
+        let existing: BTreeSet<String> = catalog.deployments.keys().map(|name| hash(name)).collect();
+        ledger.current.deployments.retain(|key, _| existing.contains(key));
+    }
+    let models = catalog
+        .deployments
+        .iter()
+        .map(|(name, it)| (name.clone(), it.spec.model.clone()));
+    let earlier_models = std::mem::replace(&mut ledger.models, models.collect());
+    if catalog.deployments.is_empty() && ledger.added.is_empty() {
+        return;
+    }
+    for now in context.metrics.traffic() {
+        let before = ledger
+            .added
+            .insert(now.deployment.clone(), now.clone())
+            .unwrap_or_default();
+        let Some(record) = catalog.deployments.get(&now.deployment) else {
+            continue;
+        };
+        let entry = ledger
+            .current
             .deployments
-            .iter()
-            .map(|(name, it)| (name.clone(), it.spec.model.clone()));
-        let earlier_models = std::mem::replace(&mut self.models, models.collect());
-        if catalog.deployments.is_empty() && self.added.is_empty() {
-            return;
+            .entry(hash(&now.deployment))
+            .or_default();
+        let history = entry.history.get_or_insert_default();
+        add(history, &before, &now, context.clock.now().micros());
+        let model_hash = hash(&record.spec.model);
+        if entry.model_hash.is_empty() {
+            entry.model_hash = hash(earlier_models.get(&now.deployment).unwrap_or(&record.spec.model));
         }
-        for now in context.metrics.traffic() {
-            let before = self
-                .added
-                .insert(now.deployment.clone(), now.clone())
-                .unwrap_or_default();
-            let Some(record) = catalog.deployments.get(&now.deployment) else {
-                continue;
-            };
-            let entry = self.current.deployments.entry(hash(&now.deployment)).or_default();
-            let history = entry.history.get_or_insert_default();
-            add(history, &before, &now, context.clock.now().micros());
-            let model_hash = hash(&record.spec.model);
-            if entry.model_hash.is_empty() {
-                entry.model_hash = hash(earlier_models.get(&now.deployment).unwrap_or(&record.spec.model));
-            }
-            if is_caught_up && entry.model_hash != model_hash {
-                // The numbers are those of another model's versions.
-                history.version_rows.clear();
-                entry.model_hash = model_hash;
-            }
+        if is_caught_up && entry.model_hash != model_hash {
+            // The numbers are those of another model's versions.
+            history.version_rows.clear();
+            entry.model_hash = model_hash;
         }
     }
 }

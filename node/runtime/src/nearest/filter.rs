@@ -4,13 +4,14 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use covey_proto::convert::expression;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::transformation::{Expression, Formula, Transformation};
 use covey_state::entity::EntityKey;
 use covey_state::{DataType, Row, Timestamp, Value};
 use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::error::Failure;
 
 /// An estimate of a parsed filter's memory per byte of its text.
 const BYTES_PER_TEXT_BYTE: usize = 32;

@@ -1,10 +1,11 @@
 //! The state of a group that a query may see.
 
 use covey_cluster::Consistency;
-use covey_runtime::group_client::last_cut;
 use covey_state::GroupId;
 use covey_state::catalog::InstalledView;
 use covey_state::topology::split::SlotTable;
+
+use crate::group_client::last_cut;
 
 /// The bounds of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +16,7 @@ pub struct Bounds {
     pub through: Option<u64>,
     /// A replica that has not applied this index has only part of a bulk load, or still has a child's rows. It applies at every
     /// consistency level.
-    pub(crate) min_index: u64,
+    pub min_index: u64,
     /// For a query of the whole group, the log index up to which the caller has accounted for its cuts. A later cut fails the query.
     pub cuts_through: Option<u64>,
 }
@@ -40,7 +41,7 @@ impl Bounds {
     }
 
     /// These bounds, also requiring all of the group's rows from the view's last bulk load.
-    pub(crate) fn with_load_of(self, view: &InstalledView, group: GroupId) -> Self {
+    pub fn with_load_of(self, view: &InstalledView, group: GroupId) -> Self {
         let loaded = view.loads.whole_from.get(&group).copied().unwrap_or(0);
         Self {
             min_index: self.min_index.max(loaded),
@@ -49,12 +50,12 @@ impl Bounds {
     }
 
     /// These bounds, for a query of exactly the slots that the table lists for the group.
-    pub(crate) fn whole(self, slots: &SlotTable, group: GroupId) -> Self {
+    pub fn whole(self, slots: &SlotTable, group: GroupId) -> Self {
         self.after_cuts(last_cut(slots, group))
     }
 
     /// These bounds, for a query of exactly the slots that the group owned at a log index.
-    pub(super) fn after_cuts(self, index: u64) -> Self {
+    pub fn after_cuts(self, index: u64) -> Self {
         Self {
             min_index: self.min_index.max(index),
             cuts_through: Some(index),
