@@ -10,7 +10,7 @@ from support.noninterference.actor import Step
 from support.noninterference.roles import MEMBERS, Member
 from support.noninterference.runner import Result, compare, run_in_both
 from support.noninterference.workload import SCENARIOS, features, indirect_reads, models
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 
 # Reflection also lists the services of the peer port. The marker test shows that clients cannot call them.
 PEER_PACKAGES = ("covey.node.", "covey.peer.")
@@ -55,7 +55,7 @@ def test_the_cluster_admin_observes_both_kinds_of_secrets(results: list[Result])
     assert reads <= set(results[0].admin.disclosures)
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 def test_the_leaks_of_release_0_3_are_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COVEY_BINARY", str(unpack_binary("b8b6233", tmp_path)))
     safe = [features.define, features.read, features.build_datasets]

@@ -12,7 +12,7 @@ import pandas as pd
 import pytest
 from support.launcher import cli, connect_in, run, start_in, wait_until
 from support.manual import Shell
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 from support.scenarios.decisions import deploy
 from support.scenarios.file_sources import CARD, DAY, amounts, payment, source, view, wait_for_status, write
 from support.scenarios.prediction_log import logged, logging_deployment, predict
@@ -156,7 +156,7 @@ def test_a_restore_applies_a_list_or_a_newer_backup(shell: Shell) -> None:
         shell.kill(-1)
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 def test_a_restore_with_a_list_keeps_cluster_version_3(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,7 +10,7 @@ import lightgbm
 import numpy as np
 import pytest
 from support.launcher import Cluster, cli, enable_auth, output, run, running
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 
 import covey
 from covey.node import find_binary
@@ -190,7 +190,7 @@ def test_a_node_applies_with_the_callers_permissions_limits_and_name(tmp_path: P
         assert "view/cards" in json.dumps(records)
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 def test_both_clients_apply_through_every_node_of_a_rolling_upgrade(tmp_path: Path, files: Path) -> None:
     with Cluster(tmp_path, binary=str(unpack_binary("b8b6233", tmp_path))) as cluster:
         new, old = cluster.nodes

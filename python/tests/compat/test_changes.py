@@ -11,10 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-import pyarrow as pa
 import pytest
 from support.launcher import cli, enable_auth, run, wait_until
-from support.releases import RELEASES
+from support.releases import unpack_binary
 from support.scenarios.risk_model import (
     CAPS,
     CARDS,
@@ -195,11 +194,9 @@ def test_a_deleted_namespace_and_its_view_come_back_empty(client: covey.Client) 
             client.delete(kind, "scratch")
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 def test_the_upgrade_pins_existing_versions(tmp_path: Path) -> None:
-    with pa.input_stream(RELEASES / "338050b" / "covey.zst", compression="zstd") as archive:
-        (tmp_path / "covey").write_bytes(archive.read())
-    (tmp_path / "covey").chmod(0o755)
+    unpack_binary("338050b", tmp_path)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("COVEY_BINARY", str(tmp_path / "covey"))
         with covey.start(tmp_path / "node", timeout=60) as client:

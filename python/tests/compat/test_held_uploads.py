@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.launcher import cli, run, wait_until
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 from support.scenarios.single_sign_on import call
 
 import covey
@@ -53,7 +53,7 @@ def attach(client: covey.Client, file: registry.Artifact) -> tuple[int, str]:
     return status, reply.get("message", "")
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 @pytest.mark.parametrize("release", ["338050b", "b8b6233"])
 def test_earlier_uploads_are_held_until_they_are_released(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str

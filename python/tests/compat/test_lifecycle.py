@@ -20,7 +20,7 @@ from support.lifecycle.machines import EVENTS, MACHINES
 from support.lifecycle.registry import Step
 from support.lifecycle.runner import Run, explore, replay, replay_all
 from support.lifecycle.shrinking import shrink
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 
 SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))
 SEED = int(os.environ.get("COVEY_LIFECYCLE_SEED", "0"))
@@ -241,7 +241,7 @@ def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
                 pytest.fail("\n".join([*lines, str(run.steps)]))
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_known_fault_is_caught_in_the_release_that_has_it(faulty_cluster: Cluster, fault: str) -> None:
     invariant, steps = FAULTS[fault]
@@ -250,7 +250,7 @@ def test_a_known_fault_is_caught_in_the_release_that_has_it(faulty_cluster: Clus
     assert (run.violation.invariant, run.steps) == (invariant, steps), str(run.violation)
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 def test_the_known_faults_of_events_are_caught_in_the_release_that_has_them(tmp_path: Path) -> None:
     with release_cluster(RELEASE_WITH_EVENT_FAULTS, tmp_path) as cluster:
         runs = replay_event_faults(cluster)

@@ -21,7 +21,7 @@ from support.lifecycle.project import Project, timestamp
 from support.lifecycle.reference import DAY, HOUR, TICK
 from support.lifecycle.registry import Step
 from support.lifecycle.runner import replay
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 
 import covey
 from covey.node import find_binary
@@ -138,7 +138,7 @@ def check_reads(project: Project, visits: list[Row], orders: list[Row]) -> None:
     invariants.check(project)
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.full
 def test_released_history_is_converted_during_writes_and_a_crash(tmp_path: Path) -> None:
     released = unpack_binary("338050b", tmp_path)
     with Cluster(tmp_path, nodes=3, replication_factor=3, binary=str(released)) as cluster:

@@ -21,8 +21,6 @@ from support.releases import RELEASES, extract
 import covey
 from covey.node import find_binary
 
-pytestmark = pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
-
 LAKE = Path("/tmp/covey-lake")  # noqa: S108 (the path in the stored sources)
 
 

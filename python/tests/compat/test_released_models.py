@@ -12,7 +12,7 @@ import pandas as pd
 import pyarrow as pa
 import pytest
 from support.launcher import cli
-from support.releases import RELEASES, unpack_binary
+from support.releases import extract, unpack_binary
 from support.zoo.runner import predict
 
 import covey
@@ -50,10 +50,17 @@ def served(client: covey.Client, name: str) -> Any:
     return table.to_pydict()
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+def test_the_released_package_registers_a_model_on_the_current_server(tmp_path: Path) -> None:
+    extract(RELEASE, "python", tmp_path)
+    path = os.pathsep.join([str(tmp_path / "python"), *sys.path])
+    with covey.start(tmp_path / "node", timeout=60, python_runtime=True) as client:
+        register(client, "released", {**os.environ, "PYTHONPATH": path})
+        assert served(client, "released") == EXPECTED
+
+
+@pytest.mark.full
 def test_both_packages_register_models_before_and_after_an_upgrade(tmp_path: Path) -> None:
-    with pa.input_stream(RELEASES / RELEASE / "python.tar.zst", compression="zstd") as archive:
-        subprocess.run(["tar", "--extract"], input=archive.read(), cwd=tmp_path, check=True)
+    extract(RELEASE, "python", tmp_path)
     path = os.pathsep.join([str(tmp_path / "python"), *sys.path])
     packages = {"released": {**os.environ, "PYTHONPATH": path}, "current": dict(os.environ)}
     with pytest.MonkeyPatch.context() as patch:

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.releases import RECORDED, RELEASES, WITHOUT_PACKAGE, extract
+from support.releases import RECORDED, WITHOUT_PACKAGE, extract
 
 import covey
 
@@ -31,7 +31,6 @@ def run_program(packages: Path, directory: Path) -> None:
     assert Path(result.stdout.splitlines()[-1]) == packages / "covey" / "__init__.py"
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
 @pytest.mark.parametrize("commit", sorted({path.name for path in RECORDED.iterdir()} - WITHOUT_PACKAGE))
 def test_a_released_package_works_with_the_current_server(commit: str, tmp_path: Path) -> None:
     extract(commit, "python", tmp_path)

@@ -18,7 +18,7 @@ from support.kube import control_plane
 from support.kube.release import BACKUPS, Release, documented, runbooks
 from support.kube.sandbox import Sandbox, wait_until
 from support.manual import ROOT
-from support.releases import RELEASES, unpack_binary
+from support.releases import unpack_binary
 
 import covey
 
@@ -128,7 +128,6 @@ def test_a_serving_pool_and_alert_receivers_are_added(release: Release) -> None:
     sandbox.run("kubectl wait pvc/data-covey-serving-0 --namespace ml --for delete --timeout 2m")
 
 
-@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
 @pytest.mark.parametrize("version", RELEASED_CHARTS)
 def test_a_released_chart_is_upgraded_and_rolled_back(release: Release, version: str, tmp_path: Path) -> None:
     upgrade, roll_back, finalize = RUNBOOKS["Upgrade"]

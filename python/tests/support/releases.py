@@ -7,16 +7,24 @@ import subprocess
 from pathlib import Path
 
 import pyarrow as pa
+import pytest
 
 from support.manual import ROOT
 
-RELEASES = ROOT.parent / "shared" / "compat"
+RELEASES = ROOT / "compat"
 RECORDED = ROOT / "node" / "tests" / "compat" / "released"
 WITHOUT_PACKAGE = {"77fd508"}
 
 
 def unpack_binary(commit: str, directory: Path) -> Path:
-    binary, archive = directory / "covey", RELEASES / commit / "covey.zst"
+    """Extracts a release's binary. Skips the test if none is supplied or built."""
+    assert (RELEASES / commit).is_dir()
+    command = [str(ROOT / "deploy" / "releases.sh"), "path", commit]
+    found = subprocess.run(command, capture_output=True, text=True, check=False)
+    if found.returncode != 0:
+        pytest.skip(found.stderr.strip())
+    binary = directory / "covey"
+    archive = found.stdout.strip()
     with pa.input_stream(archive, compression="zstd") as source, binary.open("wb") as target:
         shutil.copyfileobj(source, target)
     binary.chmod(0o755)
