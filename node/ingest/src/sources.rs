@@ -73,8 +73,9 @@ pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result
     }
     check_stream(&source, &members)?;
     check_conventions(context, &source, &view)?;
-    let correcting = source.options.correcting_option();
-    if let Some(option) = correcting.filter(|_| view.definition.event_key.is_empty()) {
+    if let Some(option) = source.options.correcting_option()
+        && view.definition.event_key.is_empty()
+    {
         let reason = format!(
             "updates and deletes need an `event_key`, and view `{}` has none",
             source.view
@@ -103,13 +104,13 @@ fn check_conventions(context: &Context, source: &Source, view: &InstalledView) -
     }
     let is_new = |name: &str| source.is_topic() || !["decimal_separator", "date_order"].contains(&name);
     let new = options.value_pairs().iter().find(|(name, _)| is_new(name));
-    if let Some((name, _)) = new.filter(|_| {
-        context
+    if let Some((name, _)) = new
+        && context
             .control
             .current()
             .version()
             .lacks(ClusterFeature::ValueConversion)
-    }) {
+    {
         return Err(invalid(format!(
             "`{name}` needs cluster version 4; run `covey upgrade finalize`"
         )));
@@ -121,7 +122,10 @@ fn check_conventions(context: &Context, source: &Source, view: &InstalledView) -
 
 /// Rejects the options that track the join keys of a single view, if the source feeds a stream with these views.
 fn check_stream(source: &Source, members: &[Arc<InstalledView>]) -> Result<(), Failure> {
-    let Some(option) = source.options.correcting_option().filter(|_| !members.is_empty()) else {
+    if members.is_empty() {
+        return Ok(());
+    }
+    let Some(option) = source.options.correcting_option() else {
         return Ok(());
     };
     let stream = &source.view;

@@ -124,11 +124,12 @@ impl Artifacts {
     #[must_use]
     pub fn of(&self, name: &str) -> Self {
         let catalog = self.control.current();
-        let home = catalog
-            .home_of(name)
-            .filter(|_| catalog.unknown_qualifier(name).is_none());
+        let owner = match catalog.home_of(name) {
+            Some(home) if catalog.unknown_qualifier(name).is_none() => Some(GroupId::new(home.span.first)),
+            _ => None,
+        };
         Self {
-            owner: home.map(|home| GroupId::new(home.span.first)),
+            owner,
             ..self.clone()
         }
     }

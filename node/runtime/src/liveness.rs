@@ -182,7 +182,7 @@ impl Tracker {
         LivenessSnapshot {
             silent: &silent_for(SILENT_AFTER.min(dead_after)) | &self.unfit,
             dead: silent_for(dead_after),
-            weights: self.groups.iter().filter(|_| warm).map(weight).collect(),
+            weights: if warm { self.groups.iter().map(weight).collect() } else { BTreeMap::new() },
             since_last_response,
         }
     }

@@ -29,9 +29,12 @@ impl Context {
     /// The principal whose permissions apply; `None` without an owner or without authentication. Fails if the owner is a token
     /// that is no longer valid.
     pub fn owner_principal(&self, owner: Option<&WorkOwner>) -> Result<Option<Principal>, Failure> {
-        let Some(owner) = owner.filter(|_| self.checks_owners()) else {
+        let Some(owner) = owner else {
             return Ok(None);
         };
+        if !self.checks_owners() {
+            return Ok(None);
+        }
         match token_end(&self.control.current().access, owner, self.clock.now()) {
             None => Ok(Some(owner.principal())),
             Some(end) => {
@@ -65,10 +68,10 @@ impl Context {
         let stored = control.pipelines.get(&pipeline.name);
         let stored_predict = stored.and_then(|stored| stored.predict.as_deref());
         let Some(predict) = pipeline.predict.as_deref_mut() else {
-            pipeline.owner = match stored.filter(|_| stored_predict.is_none()) {
-                Some(stored) => stored.owner.clone(),
-                None if control.version().supports(ClusterFeature::Owners) => caller.work_owner(control),
-                None => None,
+            pipeline.owner = match stored {
+                Some(stored) if stored_predict.is_none() => stored.owner.clone(),
+                _ if control.version().supports(ClusterFeature::Owners) => caller.work_owner(control),
+                _ => None,
             };
             return;
         };

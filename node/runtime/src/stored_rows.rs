@@ -60,7 +60,10 @@ impl StoredRows {
         rows: u64,
         now: Timestamp,
     ) -> Result<(), Failure> {
-        let Some((name, limit)) = caller.stored_rows_max().filter(|_| rows > 0) else {
+        if rows == 0 {
+            return Ok(());
+        }
+        let Some((name, limit)) = caller.stored_rows_max() else {
             return Ok(());
         };
         let name = caller.successor_account(catalog).unwrap_or(name);
@@ -90,7 +93,10 @@ impl StoredRows {
         rows: u64,
         now: Timestamp,
     ) -> Result<(), Failure> {
-        let Some(limit) = project.quota.limits.stored_rows.filter(|_| rows > 0) else {
+        if rows == 0 {
+            return Ok(());
+        }
+        let Some(limit) = project.quota.limits.stored_rows else {
             return Ok(());
         };
         let name = project.name.as_str();

@@ -108,11 +108,11 @@ impl RecoverGroups {
             .map(|path| recover_groups::restore_points(path, &keys, plan));
         let points = points.transpose()?.unwrap_or_default();
         let choose = |lost: &v1::LostGroup| {
-            let source = recover_groups::choose(lost, &points, &keys, slots)?;
-            Ok((
-                lost.clone(),
-                source.or((self.empty && lost.group != 0).then_some(Source::Empty)),
-            ))
+            let mut source = recover_groups::choose(lost, &points, &keys, slots)?;
+            if source.is_none() && self.empty && lost.group != 0 {
+                source = Some(Source::Empty);
+            }
+            Ok((lost.clone(), source))
         };
         plan.groups.iter().map(choose).collect()
     }

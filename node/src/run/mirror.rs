@@ -95,7 +95,9 @@ impl Mirror {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut report_at = Instant::now();
         for round in 0.. {
-            if let Some(as_of_micros) = self.status.as_of_micros.filter(|_| report_at <= Instant::now()) {
+            if let Some(as_of_micros) = self.status.as_of_micros
+                && report_at <= Instant::now()
+            {
                 report_progress(source, &self.status.cluster_id, as_of_micros).await;
                 report_at = Instant::now() + REPORT_INTERVAL;
             }

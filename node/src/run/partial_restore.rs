@@ -190,8 +190,11 @@ impl Origin<'_> {
             .project(name)
             .cloned()
             .map(v1::Project::from);
-        let project = stored.or((name == DEFAULT_PROJECT).then(v1::Project::default));
-        let project = project.ok_or_else(|| self.lacks("project", name))?;
+        let project = match stored {
+            Some(project) => project,
+            None if name == DEFAULT_PROJECT => v1::Project::default(),
+            None => return Err(self.lacks("project", name)),
+        };
         target.check_regions(&self.catalog, &project.namespace, &project.namespace)?;
         let project = v1::Project {
             name: new_name.to_owned(),
@@ -351,10 +354,10 @@ impl Origin<'_> {
             .iter()
             .filter_map(|(view, _)| source_of(&self.catalog, view));
         let mut erased = EventIds::new();
-        for group in streams
-            .filter(|_| !self.list.entries.is_empty())
-            .flat_map(|it| self.catalog.slots.groups(it.span))
-        {
+        if self.list.entries.is_empty() {
+            return Ok(erased);
+        }
+        for group in streams.flat_map(|it| self.catalog.slots.groups(it.span)) {
             let scratch = Scratch::new()?;
             let state = scratch.restore(self.point, group, &self.catalog.slots)?;
             for (stream, ids) in erase_listed_events(&state, &self.catalog, &self.list)? {

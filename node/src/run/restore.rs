@@ -168,7 +168,10 @@ fn restore_stores(
     let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
     let missing = if missing.is_empty() { missing } else { &created_groups(stores)? - &groups };
     let reset = Reset {
-        as_of: point.at.or((!missing.is_empty()).then(|| point.complete_until())),
+        as_of: match point.at {
+            None if !missing.is_empty() => Some(point.complete_until()),
+            at => at,
+        },
         operation: Operation::new("restore", &format!("backup {}", point.base.name)),
         behind: missing
             .iter()
@@ -316,15 +319,16 @@ fn restart_groups(
     groups: &BTreeSet<GroupId>,
     local: &Peer,
     now: Timestamp,
-    control: Vec<Change>,
+    mut control: Vec<Change>,
 ) -> anyhow::Result<()> {
     // No log has more than one entry per microsecond.
-    let mut control = Some(control);
     let index = now.micros().unsigned_abs();
     for group in groups {
-        let mut changes = control
-            .take_if(|_| *group == GroupId::CONTROL)
-            .unwrap_or_default();
+        let mut changes = if *group == GroupId::CONTROL {
+            std::mem::take(&mut control)
+        } else {
+            Vec::new()
+        };
         changes.extend(restore::lift_fence(&stores.statedb.group(*group).read())?);
         reinitialize(&stores.raftdb, &stores.statedb, *group, local, index, changes)?;
     }

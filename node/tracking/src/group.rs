@@ -135,9 +135,11 @@ impl StateReader for RemoteReader {
                 self.consistency,
             );
             let page = self.runtime.block_on(page)?;
-            next = (page.len() == records)
-                .then(|| page.last().map(|(last, _)| last.clone()))
-                .flatten();
+            next = if page.len() == records {
+                page.last().map(|(last, _)| last.clone())
+            } else {
+                None
+            };
             for (key, record) in page {
                 // A page begins with the last record of the one before it.
                 let is_duplicate = records > SCAN_RECORDS_MIN && key == start;

@@ -59,9 +59,10 @@ pub fn search<'a>(
             last = chunk.last();
         }
         let is_truncated = last != hits.last();
-        let next = last
-            .filter(|_| has_more || is_truncated)
-            .map(|last| token::encode(search, last));
+        let next = match last {
+            Some(last) if has_more || is_truncated => Some(token::encode(search, last)),
+            _ => None,
+        };
         Ok(Page { items, next })
     })
 }
@@ -180,8 +181,10 @@ pub fn history<'a>(
         let mut items = found.ok_or_else(|| Failure::not_found("run", run))?;
         let has_more = items.len() > limit;
         items.truncate(limit);
-        let last = items.last().filter(|_| has_more);
-        let next = last.map(|last| token::encode(&(run, metric), &last.key()));
+        let next = match items.last() {
+            Some(last) if has_more => Some(token::encode(&(run, metric), &last.key())),
+            _ => None,
+        };
         Ok(Page { items, next })
     })
 }

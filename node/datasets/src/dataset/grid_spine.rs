@@ -395,10 +395,13 @@ fn example_schema(
     label: Option<&str>,
     has_date: bool,
 ) -> Result<ExampleSchema, Failure> {
-    let added = [
+    let mut added = vec![
         (HORIZON_COLUMN, DataType::Int64),
         (TARGET_TIME_COLUMN, DataType::Timestamp),
     ];
+    if has_date {
+        added.push((TARGET_DATE_COLUMN, DataType::Int64));
+    }
     let keys = view
         .join_keys
         .iter()
@@ -409,9 +412,7 @@ fn example_schema(
             format!("it adds the column `{name}`, which is also a join key or the label; rename that one");
         return Err(Failure::invalid("spine.grid", reason));
     }
-    let keys = keys
-        .chain(added)
-        .chain(has_date.then_some((TARGET_DATE_COLUMN, DataType::Int64)));
+    let keys = keys.chain(added);
     let columns = keys.clone().chain(label.map(|name| (name, DataType::Float64)));
     let column = |(name, data_type): (&str, DataType)| ExampleColumn {
         name: name.to_owned(),

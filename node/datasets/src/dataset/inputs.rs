@@ -243,9 +243,8 @@ pub(super) async fn definitions(
 }
 
 fn check_options(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Failure> {
-    if let Some(field) = spec
-        .option_of_version_4()
-        .filter(|_| version.lacks(ClusterFeature::Fingerprints))
+    if let Some(field) = spec.option_of_version_4()
+        && version.lacks(ClusterFeature::Fingerprints)
     {
         return Err(Failure::invalid(
             field,

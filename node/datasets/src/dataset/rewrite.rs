@@ -167,7 +167,9 @@ async fn copy(
         let Some(copied) = copied else { break };
         let (found, kept, bytes) = copied.map_err(|error| Failure::internal("rewriting a file", error))?;
         read += found;
-        sizes.extend((kept > 0).then_some(kept));
+        if kept > 0 {
+            sizes.push(kept);
+        }
         upload.push(bytes).await?;
     }
     upload.push(writer.finish()?).await?;

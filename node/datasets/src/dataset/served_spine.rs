@@ -163,9 +163,9 @@ impl ServedSpine {
         let unlogged = gaps.remove_entry(&Gap::Unlogged);
         let warnings = gaps.into_iter().map(|it| self.gap_warning(build, it));
         let warnings: Vec<String> = warnings.chain(self.maturity_warning()).collect();
-        census
-            .warnings
-            .extend((!warnings.is_empty()).then(|| warnings.join("; ")));
+        if !warnings.is_empty() {
+            census.warnings.push(warnings.join("; "));
+        }
         census
             .warnings
             .extend(unlogged.map(|it| self.gap_warning(build, it)));

@@ -73,7 +73,9 @@ impl ViewSpine {
             .get(name)
             .ok_or_else(|| Failure::not_found("view", name))?;
         let mut named = required_columns(view, &inputs.plan, spec.label.as_deref(), &spec.keep)?;
-        named.extend(spec.at_arrival.then_some((CREATED_TIME, CREATED_TIME_POSITION)));
+        if spec.at_arrival {
+            named.push((CREATED_TIME, CREATED_TIME_POSITION));
+        }
         let columns: Vec<usize> = named.iter().map(|(_, position)| *position).collect();
         let time = timestamp
             .as_ref()
@@ -84,7 +86,9 @@ impl ViewSpine {
             .as_ref()
             .map(|name| label_column(view, name))
             .transpose()?;
-        if let Some(name) = spec.label.as_ref().filter(|_| label == time) {
+        if let Some(name) = &spec.label
+            && label == time
+        {
             let reason = format!("`{name}` is also an input, which would cause label leakage");
             return Err(Failure::invalid("label", reason));
         }

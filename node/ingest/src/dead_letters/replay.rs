@@ -201,7 +201,7 @@ impl Decoded {
             }
             for (position, column) in page.view.columns() {
                 let is_written = written(page, *letter).is_none_or(|it| it.contains(position));
-                if let Some(value) = row.values.get(position).filter(|_| is_written) {
+                if is_written && let Some(value) = row.values.get(position) {
                     columns.column(&column.name)[number] = value.clone();
                 }
             }

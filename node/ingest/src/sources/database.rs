@@ -202,11 +202,11 @@ impl Poll<'_> {
         }
         let overlap = sql.overlap_micros.unwrap_or(OVERLAP_DEFAULT_MICROS);
         let is_skipping = self.checkpoint.watermark.is_skipping(started, overlap);
-        let start = self
-            .checkpoint
-            .watermark
-            .start(started, overlap)
-            .filter(|_| !self.is_snapshot);
+        let start = if self.is_snapshot {
+            None
+        } else {
+            self.checkpoint.watermark.start(started, overlap)
+        };
         let is_first = !self.checkpoint.is_loaded && self.checkpoint.written_at == Timestamp::default();
         let is_load = is_first && stored::is_empty(session).await?;
         result.start(start.as_ref()).await?;
@@ -222,10 +222,9 @@ impl Poll<'_> {
         } else if is_skipping || start.is_some() && sql.snapshot_every_micros.is_some() {
             self.refused.extend(std::mem::take(&mut self.refused_before.0));
         }
-        result
-            .seen
-            .warnings(overlap)
-            .for_each(|it| session.warnings.add(it));
+        for warning in result.seen.warnings(overlap) {
+            session.warnings.add(warning);
+        }
         self.checkpoint.watermark.advance(&result.seen, overlap);
         if self.is_snapshot {
             self.checkpoint.snapshot_at = sql.snapshot_every_micros.map(|_| started);

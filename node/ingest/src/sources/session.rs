@@ -88,7 +88,10 @@ impl IngestSession {
         let health = ReportState {
             error: lane.map_or(&record.trouble, |lane| &lane.error).clone(),
             lag: lane.map(|lane| lane.lag).unwrap_or_default(),
-            reported: lane.filter(|_| is_known).map(|lane| (lane.reported_at, lane.lag)),
+            reported: match lane {
+                Some(lane) if is_known => Some((lane.reported_at, lane.lag)),
+                _ => None,
+            },
             unreadable: String::new(),
         };
         let Destination {
@@ -269,8 +272,10 @@ impl IngestSession {
     /// Sets the lag for the next reports: the number of unread items, and the time of the oldest one if it is known.
     pub(super) fn set_lag(&self, pending: u64, unit: LagUnit, oldest: Option<Timestamp>) {
         let now = self.context.clock.now().micros();
-        let age = oldest.filter(|_| pending > 0);
-        let micros = age.map_or(0, |oldest| now.saturating_sub(oldest.micros()).max(0));
+        let micros = match oldest {
+            Some(oldest) if pending > 0 => now.saturating_sub(oldest.micros()).max(0),
+            _ => 0,
+        };
         self.health().lag = Lag {
             pending,
             unit,

@@ -86,9 +86,10 @@ pub(super) async fn read(
     }
     // Before cluster version 3, marks have no errors.
     let first = state.writers.values().find_map(|writer| writer.error.clone());
-    first
-        .filter(|_| !session.has_details())
-        .map_or(Ok(()), |error| Err(error.into()))
+    match first {
+        Some(error) if !session.has_details() => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Decodes dead-lettered messages again. Each change gets its own time as its created time, so later changes still win.

@@ -84,7 +84,9 @@ pub async fn ineffective_settings(
         // Jobs and calls need not exist yet, and findings have several kinds of subjects.
         _ => None,
     };
-    if let Some(kind) = unmatched.filter(|_| !rule.of.is_empty()) {
+    if let Some(kind) = unmatched
+        && !rule.of.is_empty()
+    {
         found.push(("of", format!("`{}` matches no {kind}", rule.of)));
     }
     if rule.watch.is_quality() {

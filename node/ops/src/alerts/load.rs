@@ -48,8 +48,10 @@ impl RequestWindow {
                 // A restarted node counts from zero.
                 let is_same_process = node.running_seconds >= *last_uptime;
                 for (subject, all) in &counts {
-                    let before = before.get(subject).filter(|_| is_same_process);
-                    let new = before.map_or_else(|| all.clone(), |before| all.since(before));
+                    let new = match before.get(subject) {
+                        Some(before) if is_same_process => all.since(before),
+                        _ => all.clone(),
+                    };
                     delta.entry(subject.clone()).or_default().merge(&new);
                 }
             }

@@ -130,7 +130,10 @@ impl Bill<'_> {
         let team = service.map_or("", |service| service.annotations.owner.as_str());
         let mut cost = zero_cost(files.kind, &files.name, team);
         cost.stored_bytes = files.bytes;
-        for node in self.reports().filter(|_| files.kind == MODEL) {
+        if files.kind != MODEL {
+            return cost;
+        }
+        for node in self.reports() {
             count(&mut cost, node, node.models.get(&files.name));
             for (deployment, bytes) in &node.deployment_bytes {
                 let record = self.catalog.deployments.get(deployment);
@@ -139,9 +142,7 @@ impl Bill<'_> {
                 }
             }
         }
-        if files.kind == MODEL {
-            self.add_stored(&mut cost, Kind::Model);
-        }
+        self.add_stored(&mut cost, Kind::Model);
         cost
     }
 

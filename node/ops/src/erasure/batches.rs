@@ -55,8 +55,11 @@ pub(super) async fn erase(
             || pinned_columns(run, &job, batch)
                 .iter()
                 .any(|columns| !columns.bound.is_empty());
-        if !is_reached || job.erased_at.is_some() {
-            affected.extend(is_reached.then(|| job.id.clone()));
+        if !is_reached {
+            continue;
+        }
+        if job.erased_at.is_some() {
+            affected.insert(job.id.clone());
             continue;
         }
         let reason = match search(run, &job, batch, set, &mut lookups).await {

@@ -34,9 +34,9 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<DatasetF
         }
         let mut to_rewrite: BTreeMap<String, Vec<(DatasetManifest, Contents)>> = BTreeMap::new();
         for manifest in manifests {
-            if let Some(rewrite) = manifest
-                .rewritten
-                .filter(|_| pass > 0 && run.options.rewrite_datasets)
+            if pass > 0
+                && run.options.rewrite_datasets
+                && let Some(rewrite) = manifest.rewritten
             {
                 let added = v1::RewrittenDataset {
                     dataset: manifest.spec.name.clone(),

@@ -61,7 +61,7 @@ fn key_fields(run: &Run<'_>, view: &InstalledView) -> Option<Vec<Field>> {
     let is_searched = view.definition.stores_stream()
         && run.target.has_project(project_of(&view.definition.entity))
         && (!run.target.is_exclusive() || refers(run.target, view));
-    is_searched.then(|| view.key_fields(&run.target.names))?
+    if is_searched { view.key_fields(&run.target.names) } else { None }
 }
 
 /// Whether a view is a stored stream whose events this step erases, or is derived from one.
@@ -301,7 +301,7 @@ pub(super) async fn scan_stream(
     let mut rows = Vec::new();
     let mut walk = GroupWalk::of_span(stream.span);
     while let Some(group) = walk.current() {
-        let mut next = Some(scan.from.clone()).filter(|_| !run.caller.skips(group));
+        let mut next = if run.caller.skips(group) { None } else { Some(scan.from.clone()) };
         while let Some(from) = next {
             let TraceMatches::Events(page) = find(
                 run,

@@ -68,15 +68,17 @@ pub(super) async fn record(
         }
     }
     // A backup may hold the entities of a project that no longer declares them, or that was deleted.
-    for project in all_projects(catalog).filter(|_| target.covers_all_projects) {
-        hashes.entry(project).or_insert_with(|| {
-            let values = |key: &Vec<String>| Vec::from_iter(key.iter().cloned().map(Value::String));
-            target
-                .given
-                .iter()
-                .map(|it| key.hash(project, &target.listed_names(&target.names), &values(it)))
-                .collect()
-        });
+    if target.covers_all_projects {
+        for project in all_projects(catalog) {
+            hashes.entry(project).or_insert_with(|| {
+                let values = |key: &Vec<String>| Vec::from_iter(key.iter().cloned().map(Value::String));
+                target
+                    .given
+                    .iter()
+                    .map(|it| key.hash(project, &target.listed_names(&target.names), &values(it)))
+                    .collect()
+            });
+        }
     }
     set(ctx, caller, &hashes, level).await?;
     Ok(hashes.into_values().flatten().collect())

@@ -135,8 +135,10 @@ impl Target {
 
     /// The names under which the suppression list has these join keys.
     pub(super) fn listed_names(&self, names: &[String]) -> Vec<String> {
-        let entity = self.qualifier.as_deref().filter(|_| self.is_exclusive());
-        entity.map_or_else(|| names.to_vec(), |it| qualified_names(it, names))
+        match self.qualifier.as_deref() {
+            Some(entity) if self.is_exclusive() => qualified_names(entity, names),
+            _ => names.to_vec(),
+        }
     }
 
     fn add_aliases(&mut self, catalog: &ControlState) {
@@ -308,9 +310,12 @@ fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize, spelling: Sp
 /// A string as a join key of this type, if it has such a form.
 fn key_part(text: &str, data_type: DataType, spelling: Spelling) -> Option<KeyPart> {
     let value = covey_files::value_from_json(&text.into(), Some(data_type)).ok()?;
-    value
-        .key_part()
-        .filter(|_| spelling == Spelling::Any || key_to_string(&value) == text)
+    let part = value.key_part()?;
+    if spelling == Spelling::Any || key_to_string(&value) == text {
+        Some(part)
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

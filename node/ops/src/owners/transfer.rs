@@ -192,13 +192,14 @@ fn user(visibility: &Visibility, name: &str) -> Result<WorkOwner, Failure> {
         project: None,
     };
     let is_bound = visibility.rules().roles_of(&principal).next().is_some();
-    WorkOwner::of(&principal).filter(|_| is_bound).ok_or_else(|| {
-        let reason = format!(
-            "no role binding names `user:{}`; a user whose roles come from groups must run the transfer",
-            abbreviate(name)
-        );
-        Failure::invalid("to_owner", reason)
-    })
+    if is_bound && let Some(owner) = WorkOwner::of(&principal) {
+        return Ok(owner);
+    }
+    let reason = format!(
+        "no role binding names `user:{}`; a user whose roles come from groups must run the transfer",
+        abbreviate(name)
+    );
+    Err(Failure::invalid("to_owner", reason))
 }
 
 /// Adds the object to a denial.

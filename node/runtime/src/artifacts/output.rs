@@ -114,10 +114,10 @@ fn runs(sizes: &[u64]) -> Vec<Range<usize>> {
     let mut open: Option<u64> = None;
     for (position, &size) in sizes.iter().enumerate() {
         let is_small = size < PART_BYTES_MIN;
-        let before = open.filter(|_| is_small);
-        match runs.last_mut().filter(|_| before.is_some()) {
-            Some(run) => run.end = position + 1,
-            None => runs.push(position..position + 1),
+        let before = if is_small { open } else { None };
+        match runs.last_mut() {
+            Some(run) if before.is_some() => run.end = position + 1,
+            _ => runs.push(position..position + 1),
         }
         let total = before.unwrap_or(0) + size;
         open = (is_small && total < PART_BYTES_TARGET).then_some(total);

@@ -80,9 +80,10 @@ impl Caller {
 
     /// The owner of the objects that this caller creates; `None` if it is not authenticated.
     pub fn work_owner(&self, control: &ControlState) -> Option<WorkOwner> {
-        let Some(sender) = self.sender.as_ref().filter(|_| self.owner.is_none()) else {
-            return self.owner.clone();
-        };
+        if let Some(owner) = &self.owner {
+            return Some(owner.clone());
+        }
+        let sender = self.sender.as_ref()?;
         match sender.token.and_then(|secret| control.access.tokens.get(&secret)) {
             // A job token ends with its job.
             Some(token) if token.spec.job.is_some() => token.owner.clone(),
@@ -159,10 +160,7 @@ impl Caller {
             operation: is_v3.then_some(operation),
             on_behalf_of: user.or_else(|| self.owner.as_ref().map(|owner| recordable(owner.name()))),
             creators,
-            account: command
-                .is_high_volume()
-                .then(|| self.successor_account(control))
-                .flatten(),
+            account: if command.is_high_volume() { self.successor_account(control) } else { None },
             owner,
         })
     }

@@ -47,9 +47,10 @@ impl Mail {
             (None, None) => None,
             _ => return Err("only one of `user` and `secret`".to_owned()),
         };
-        let from = from
-            .filter(|_| !to.is_empty())
-            .ok_or("a missing `from` or `to`")?;
+        let from = match from {
+            Some(from) if !to.is_empty() => from,
+            _ => return Err("a missing `from` or `to`".to_owned()),
+        };
         let mailbox = |text: &String| {
             text.parse()
                 .map_err(|_| format!("the invalid email address `{text}`"))

@@ -122,7 +122,9 @@ impl QuorumMonitor {
             };
             if age.at(Instant::now()) > PROBE_AFTER {
                 stale.insert(group, age);
-                led.extend(self.groups.leads(group).then_some(group));
+                if self.groups.leads(group) {
+                    led.push(group);
+                }
             }
         }
         let probes: Vec<_> = led

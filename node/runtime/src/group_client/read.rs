@@ -129,8 +129,11 @@ impl GroupClient {
             let from = scan.from.clone();
             let in_range = scan.in_range;
             let limit = scan.limit;
-            let applied = self.applied(group).map(|applied| *applied.borrow());
-            let applied = applied.filter(|_| consistency == Consistency::Local && limit > 0);
+            let applied = if consistency == Consistency::Local && limit > 0 {
+                self.applied(group).map(|applied| *applied.borrow())
+            } else {
+                None
+            };
             if applied.is_some_and(|applied| self.empty_scans.contains(group, applied, (&from, in_range))) {
                 return Ok(Vec::new());
             }

@@ -38,10 +38,8 @@ pub(super) fn clean(stores: &NodeStores) -> anyhow::Result<()> {
     let referenced = referenced_chunks(stores)?;
     for first in 0..=u8::MAX {
         for chunk in stores.artifacts.list_prefix(first)? {
-            if let Some(put_at) = stores
-                .artifacts
-                .put_at(chunk)
-                .filter(|_| !referenced.contains(&chunk))
+            if !referenced.contains(&chunk)
+                && let Some(put_at) = stores.artifacts.put_at(chunk)
             {
                 stores.artifacts.remove(chunk, put_at)?;
             }

@@ -27,11 +27,9 @@ pub(super) async fn copy(
     let list = |from: Key| {
         let mut records: Vec<(Key, Record)> = Vec::new();
         scan_kind(&state.read(), &from, &mut |key, record| {
-            records.extend(
-                key.name()
-                    .is_some_and(|it| origin.owns(it))
-                    .then_some((key, record)),
-            );
+            if key.name().is_some_and(|it| origin.owns(it)) {
+                records.push((key, record));
+            }
         })?;
         anyhow::Ok(records)
     };
@@ -57,9 +55,11 @@ pub(super) async fn copy(
             let old = version.number;
             match copy_version(origin, target, &name, version).await? {
                 Ok(new) => {
-                    report
-                        .notices
-                        .extend((new != old).then(|| format!("`{name}@{old}` is now version {new}")));
+                    if new != old {
+                        report
+                            .notices
+                            .push(format!("`{name}@{old}` is now version {new}"));
+                    }
                     numbers.insert(old, new);
                 }
                 Err(reason) => report

@@ -56,7 +56,7 @@ pub(super) async fn copy(
     };
     loop {
         let mut page = collect(group, &from, same_kind, PAGE_KEYS + 1)?;
-        let next = (page.len() > PAGE_KEYS).then(|| page.pop()).flatten();
+        let next = if page.len() > PAGE_KEYS { page.pop() } else { None };
         for (key, record) in page {
             match key {
                 Key::Latest(entity, id) if id == view.id => {
@@ -241,10 +241,7 @@ impl Pusher<'_> {
         let mut from = (oldest > Timestamp::MIN).then(|| Key::Latest(EntityKey(Vec::new()), id));
         while let Some(first) = from {
             let mut page = collect(group, &first, same_kind, PAGE_KEYS + 1)?;
-            from = (page.len() > PAGE_KEYS)
-                .then(|| page.pop())
-                .flatten()
-                .map(|(key, _)| key);
+            from = if page.len() > PAGE_KEYS { page.pop().map(|(key, _)| key) } else { None };
             for (key, record) in page {
                 let (Key::Latest(entity, view), row) = (key, Row::try_from(record)?) else {
                     continue;
@@ -309,7 +306,9 @@ impl Pusher<'_> {
         }
         let mut values: Vec<Value> = entity.0.iter().map(Value::from).collect();
         values.extend([row.event_time, row.created_time].map(Value::Timestamp));
-        values.extend((!self.view.definition.event_key.is_empty()).then_some(Value::Bool(is_deletion)));
+        if !self.view.definition.event_key.is_empty() {
+            values.push(Value::Bool(is_deletion));
+        }
         values.extend(
             columns().map(|(position, column)| row.value(position).clone().read_as(column.data_type)),
         );
@@ -331,14 +330,18 @@ impl Pusher<'_> {
         for ((_, written), mut table) in std::mem::take(&mut self.pending) {
             let mut names: Vec<String> = self.view.join_keys.iter().map(|key| key.name.clone()).collect();
             names.extend(["event_time", "created_time"].map(str::to_owned));
-            names.extend((!self.view.definition.event_key.is_empty()).then(|| "deleted".to_owned()));
+            if !self.view.definition.event_key.is_empty() {
+                names.push("deleted".to_owned());
+            }
             let positions: Option<BTreeSet<usize>> = written.map(BTreeSet::from_iter);
             let columns = self
                 .view
                 .columns()
                 .filter(|(it, _)| positions.as_ref().is_none_or(|all| all.contains(it)));
             names.extend(columns.map(|(_, column)| column.name.clone()));
-            if let Some(placeholder) = placeholder(self.view).filter(|_| positions.is_some()) {
+            if positions.is_some()
+                && let Some(placeholder) = placeholder(self.view)
+            {
                 names.push(placeholder.name);
                 table.push(vec![Value::Null; table[0].len()]);
             }

@@ -60,12 +60,11 @@ impl Inheritance {
         for time in origins.iter().map(|origin| origin.restored_at) {
             for (hash, entry) in &self.missing.entries {
                 let hash = snapshot_hash(hash, time);
-                let entry = self
-                    .missing
-                    .entries
-                    .get(&hash)
-                    .or((entry.at <= time).then_some(entry));
-                saved.entries.extend(entry.map(|entry| (hash, *entry)));
+                if let Some(listed) = self.missing.entries.get(&hash) {
+                    saved.entries.insert(hash, *listed);
+                } else if entry.at <= time {
+                    saved.entries.insert(hash, *entry);
+                }
             }
         }
         add_entries(cluster, saved).await

@@ -245,8 +245,9 @@ impl<'a> Target<'a> {
             })
             .await,
         )?;
-        self.created
-            .extend(created.is_ok().then_some(Created::Service(name)));
+        if created.is_ok() {
+            self.created.push(Created::Service(name));
+        }
         Ok(created)
     }
 

@@ -47,7 +47,9 @@ impl Survivors {
                 data_dir: path.clone(),
                 ..config.clone()
             };
-            config.key.take_if(|_| position > 0 && !identity.encrypted);
+            if position > 0 && !identity.encrypted {
+                config.key = None;
+            }
             let encryption = encryption::unlock(&config, &data).await?;
             let stores = NodeStores::open(&config, &Metrics::new()?, &encryption).await?;
             for group in stores

@@ -30,8 +30,11 @@ pub(in crate::run) fn erase_listed_events(
     list: &ListFile,
 ) -> anyhow::Result<EventIds> {
     let mut ids = EventIds::new();
+    if list.entries.is_empty() {
+        return Ok(ids);
+    }
     let mut erasures = Vec::new();
-    for stream in covey_features::stream::stored(catalog).filter(|_| !list.entries.is_empty()) {
+    for stream in covey_features::stream::stored(catalog) {
         let mut keys = stream.entity_keys(catalog.entities.values(), catalog.views.values());
         keys.push(stream.join_keys.iter().map(|key| key.name.clone()).collect());
         let keys: Vec<_> = keys
@@ -94,10 +97,13 @@ pub(in crate::run) fn erase_derived(
         let (Key::Event(entity, id, event), Record::Event(stored)) = (&key, record) else {
             return;
         };
+        if *id != view.id {
+            return;
+        }
         let times = stream
             .event_id(view, entity, event)
             .and_then(|it| erased.get(&it));
-        let Some(times) = times.filter(|_| *id == view.id) else {
+        let Some(times) = times else {
             return;
         };
         if times.contains(&WHOLE) {

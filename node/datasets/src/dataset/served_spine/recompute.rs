@@ -95,10 +95,10 @@ impl Recomputer {
             Origin::Absent => Some(Gap::Unlogged),
         };
         let mut gaps: Vec<Option<Gap>> = origins.iter().map(gap).collect();
-        let Some(started) = pinned
-            .pinned_at
-            .filter(|_| build.spec.recompute && gaps.iter().any(Option::is_some))
-        else {
+        if !build.spec.recompute || gaps.iter().all(Option::is_none) {
+            return gaps;
+        }
+        let Some(started) = pinned.pinned_at else {
             return gaps;
         };
         // What is computed from a request column would reveal it, also if only the serving service marks it as PII.
@@ -118,16 +118,22 @@ impl Recomputer {
             let of_lookups = view
                 .lookup_keys()
                 .find_map(|key| gaps[plan.names.iter().position(|it| *it == key.name)?]);
-            let cause = (!has_keys)
-                .then_some(Gap::Input)
-                .or(of_lookups)
-                .or((!has_rows).then_some(Gap::Rows));
+            let cause = if !has_keys {
+                Some(Gap::Input)
+            } else if of_lookups.is_none() && !has_rows {
+                Some(Gap::Rows)
+            } else {
+                of_lookups
+            };
             for gap in &mut gaps[view.first..][..view.sources.len()] {
                 *gap = gap.and(cause);
             }
         }
         for (position, computed) in (plan.names.len() - plan.computed.len()..).zip(&plan.computed) {
-            let cause = |input: &usize| gaps[*input].or(is_masked(&plan.names[*input]).then_some(Gap::Input));
+            let cause = |input: &usize| match gaps[*input] {
+                None if is_masked(&plan.names[*input]) => Some(Gap::Input),
+                gap => gap,
+            };
             gaps[position] = gaps[position].and(computed.positions.iter().find_map(cause));
         }
         gaps

@@ -83,9 +83,11 @@ impl Watermark {
         let due = self
             .pending
             .take_if(|(at, _)| at.plus_micros(overlap_micros) <= seen.started);
-        self.skip_to = largest
-            .clone()
-            .filter(|_| due.is_none() && seen.rows > REREAD_ROWS_MAX);
+        self.skip_to = if due.is_none() && seen.rows > REREAD_ROWS_MAX {
+            largest.clone()
+        } else {
+            None
+        };
         // A timestamp itself shows that an overlap has passed since older ones.
         let older = match &largest {
             Some(Position::Time(at)) => Some(at.plus_micros(-overlap_micros)),
@@ -136,14 +138,15 @@ impl CursorValues {
         Ok(())
     }
 
-    pub(super) fn warnings(&self, overlap_micros: i64) -> impl Iterator<Item = &'static str> {
-        let is_ahead = self.latest_time > Some(self.finished.plus_micros(overlap_micros));
-        let nulls = self
-            .has_nulls
-            .then_some("rows whose cursor is null or infinite are read at every poll");
-        nulls
-            .into_iter()
-            .chain(is_ahead.then_some("rows whose cursor is in the future are read at every poll"))
+    pub(super) fn warnings(&self, overlap_micros: i64) -> Vec<&'static str> {
+        let mut warnings = Vec::new();
+        if self.has_nulls {
+            warnings.push("rows whose cursor is null or infinite are read at every poll");
+        }
+        if self.latest_time > Some(self.finished.plus_micros(overlap_micros)) {
+            warnings.push("rows whose cursor is in the future are read at every poll");
+        }
+        warnings
     }
 }
 

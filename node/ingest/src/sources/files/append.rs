@@ -89,8 +89,10 @@ pub(super) async fn read(
 
 /// Before cluster version 3, checkpoints cannot report the errors of files.
 fn result(session: &IngestSession, issues: &Issues) -> Result<(), IngestError> {
-    let error = issues.first_error().filter(|_| !session.has_details());
-    error.map_or(Ok(()), |error| Err(error.clone().into()))
+    match issues.first_error() {
+        Some(error) if !session.has_details() => Err(error.clone().into()),
+        _ => Ok(()),
+    }
 }
 
 async fn read_snapshot(

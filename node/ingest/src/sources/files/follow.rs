@@ -227,10 +227,12 @@ impl Follower<'_> {
         duplicates: u64,
     ) -> Result<(Scope, Comparison), IngestError> {
         let is_resumed = false;
-        for scope in [Scope::Changes, Scope::ChangedKeys]
-            .into_iter()
-            .skip(usize::from(duplicates > 0))
-        {
+        let scopes = if duplicates > 0 {
+            vec![Scope::ChangedKeys]
+        } else {
+            vec![Scope::Changes, Scope::ChangedKeys]
+        };
+        for scope in scopes {
             let compared = compare::compare(self.session, snapshot, change, scope, is_resumed).await;
             match self.unless_unreadable(compared)? {
                 Some(Some(comparison)) => return Ok((scope, comparison)),

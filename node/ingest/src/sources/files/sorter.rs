@@ -123,13 +123,14 @@ impl<T: Item> Sorted<T> {
         accept: impl FnOnce(&T) -> bool + Send,
     ) -> Result<Option<T>, FileReadError> {
         let is_accepted = self.peek().await?.is_some_and(accept);
-        Ok(is_accepted.then(|| self.chunk.pop_front()).flatten())
+        Ok(if is_accepted { self.chunk.pop_front() } else { None })
     }
 
     /// The next item.
     pub(crate) async fn peek(&mut self) -> Result<Option<&T>, FileReadError> {
-        let is_drained = self.chunk.is_empty();
-        if let Some(mut merge) = self.rest.take_if(|_| is_drained) {
+        if self.chunk.is_empty()
+            && let Some(mut merge) = self.rest.take()
+        {
             (self.chunk, self.rest) = blocking(move || {
                 let mut chunk = VecDeque::new();
                 let mut bytes = 0;

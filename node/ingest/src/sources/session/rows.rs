@@ -221,7 +221,7 @@ impl IngestSession {
             let is_skipped = skipped.as_ref().is_some_and(|skipped| skipped[row as usize]);
             (matches!(value, Value::Bool(true)) && !is_skipped).then_some(row)
         };
-        let deleted = rows.column(DELETED).filter(|_| has_events).unwrap_or_default();
+        let deleted = if has_events { rows.column(DELETED).unwrap_or_default() } else { &[] };
         let deletions: BTreeSet<u64> = (0..).zip(deleted).filter_map(is_deletion).collect();
         let raw = |row: usize| raw_content(origin, &batch, inputs[row]);
         let trace = self
@@ -243,9 +243,10 @@ impl IngestSession {
         let upload = input.upload;
         let write = ViewWrite::new(&self.context, view, input, trace)?;
         write.record_usage(&self.context, &rows);
-        let deferrable = upload
-            .filter(|_| !deletions.is_empty())
-            .map(|it| (name, rows, it));
+        let deferrable = match upload {
+            Some(upload) if !deletions.is_empty() => Some((name, rows, upload)),
+            _ => None,
+        };
         Ok(Some((
             write,
             SentRows {

@@ -64,7 +64,7 @@ pub(super) fn decoder(
         units,
         format: options.format,
         envelope: options.envelope,
-        identity: identity.filter(|_| can_delete).cloned().collect(),
+        identity: if can_delete { identity.cloned().collect() } else { Vec::new() },
     };
     Ok(settings::connector()?.decoder(config, settings::registry(context, source)?)?)
 }

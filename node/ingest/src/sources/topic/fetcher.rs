@@ -210,13 +210,10 @@ impl Fetch {
 
     /// The offset of the source's `start`, if the partition begins there.
     async fn start(&self, checkpoint: &Checkpoint, offsets: &Range<i64>) -> Result<Option<i64>, Stop> {
-        let start = self
-            .shared
-            .source
-            .options
-            .start
-            .filter(|_| checkpoint.begin == Some(Begin::Start));
-        Ok(match start {
+        if checkpoint.begin != Some(Begin::Start) {
+            return Ok(None);
+        }
+        Ok(match self.shared.source.options.start {
             None | Some(StartPosition::Earliest) => None,
             Some(StartPosition::Latest) => Some(offsets.end),
             Some(StartPosition::At(at)) => Some(
@@ -361,8 +358,10 @@ impl Fetch {
 
     /// A whole topic would become dead letters, which expire, for lack of one option.
     fn check_framing(&self, messages: &[RawMessage]) -> Result<(), FileReadError> {
-        let framed = self.shared.decoder.first_framed(messages);
-        let Some(offset) = framed.filter(|_| self.shared.requires_registry) else {
+        if !self.shared.requires_registry {
+            return Ok(());
+        }
+        let Some(offset) = self.shared.decoder.first_framed(messages) else {
             return Ok(());
         };
         Err(FileReadError::new(

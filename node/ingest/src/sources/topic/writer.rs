@@ -195,7 +195,7 @@ impl PartitionWriter {
                     self.write_batch(poll, &messages[first..end], until, finished)
                         .await?;
                     let has_more = fetched.has_more || end < messages.len();
-                    self.behind_since = messages[end - 1].at.filter(|_| has_more);
+                    self.behind_since = if has_more { messages[end - 1].at } else { None };
                     self.advance(poll, until);
                     first = end;
                     length = length + length.div_ceil(8);

@@ -94,7 +94,9 @@ async fn inherited(
             .keys
             .first()
             .map(|key| key.hash(&project.name, names, values));
-        found.extend(hash.filter(|_| !entries.is_empty()));
+        if !entries.is_empty() {
+            found.extend(hash);
+        }
     }
     Ok(found)
 }

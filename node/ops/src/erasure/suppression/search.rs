@@ -89,9 +89,11 @@ pub(super) async fn find(
     for root in roots {
         let mut walk = GroupWalk::new(root);
         while let Some(group) = walk.current() {
-            for from in KeyScan::start_keys().into_iter().filter(|_| !caller.skips(group)) {
-                let entities = in_group(ctx, caller, wanted, group, from).await?;
-                found.entities.extend(entities);
+            if !caller.skips(group) {
+                for from in KeyScan::start_keys() {
+                    let entities = in_group(ctx, caller, wanted, group, from).await?;
+                    found.entities.extend(entities);
+                }
             }
             walk.advance(&ctx.groups, caller).await?;
         }
