@@ -94,7 +94,10 @@ impl Failures {
         if error.code().1 == "limit" {
             self.lasting = Some(error);
         }
-        self.lasting.take_if(|_| have_all_failed).map_or(Ok(()), Err)
+        if have_all_failed && let Some(lasting) = self.lasting.take() {
+            return Err(lasting);
+        }
+        Ok(())
     }
 }
 
