@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_features::prediction_log::layout;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -29,7 +30,7 @@ const LOOKUP_BATCH_SIZE: usize = 300;
 /// The keys under which a group can hold an id: its prediction, and an early label of today or yesterday.
 const KEYS_PER_ID: usize = 3;
 /// The pause before ids are routed again after a split.
-const SPLIT_RETRY_DELAY: Duration = Duration::from_millis(20);
+const SPLIT_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(20));
 
 /// The group of each id.
 pub(super) async fn route(
@@ -65,11 +66,12 @@ pub(super) async fn route(
 
 /// Pauses after a group has rejected ids because it was split. Fails if the deadline is too close for another attempt.
 pub(super) async fn await_split(caller: &Caller, group: GroupId) -> Result<(), Failure> {
-    if Instant::now() + SPLIT_RETRY_DELAY >= caller.deadline {
+    let delay = SPLIT_RETRY.delay(0);
+    if Instant::now() + delay >= caller.deadline {
         return Err(Failure::Rejected(Rejection::Moved(group)));
     }
     // sleep: either the slot table will be published shortly, or an id expired after it was routed, which no event reports.
-    tokio::time::sleep(SPLIT_RETRY_DELAY).await;
+    tokio::time::sleep(delay).await;
     Ok(())
 }
 

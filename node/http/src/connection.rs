@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use axum::http::{Extensions, Request, Version};
 use covey_proto::online;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::error::{BoxError, chain};
 use futures::{Stream, StreamExt as _};
 use hyper::body::Incoming;
@@ -39,7 +40,7 @@ pub(crate) use limiter::ConnectionLimiter;
 use socket::Socket;
 
 /// The delay after a failed accept, usually caused by the open file limit.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(100));
 /// The maximum number of concurrent HTTP/2 streams per connection. The client queues further requests.
 const STREAMS_MAX: u32 = 1_024;
 /// The maximum size of an HTTP/2 request's headers. A JWT with many groups exceeds the default of 16 KiB.
@@ -80,7 +81,7 @@ pub async fn serve<C>(
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     // sleep: no event signals that OS resources are available again.
-                    sleep(ACCEPT_BACKOFF).await;
+                    sleep(ACCEPT_RETRY.delay(0)).await;
                 }
             }
         }

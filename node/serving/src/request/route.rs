@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -32,7 +33,7 @@ use crate::request::{explanations, staleness, validation};
 use crate::rollout;
 
 /// The pause after every node has been tried.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
+pub(crate) const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(20));
 /// How long a request waits for a replica to become available, unless its deadline is earlier.
 pub(crate) const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for one node while there are others to try.
@@ -81,14 +82,14 @@ pub(crate) async fn predict(
         match failure {
             Some(busy @ Failure::Busy { .. }) => return Err(busy),
             Some(stale) if staleness::is_exceeded(&stale) => return Err(stale),
-            failure if Instant::now() + RETRY_DELAY >= retry_deadline => {
+            failure if Instant::now() + RETRY.delay(0) >= retry_deadline => {
                 return Err(failure.unwrap_or_else(|| Failure::unavailable(replica_of(&query.deployment))));
             }
             Some(_) | None => {}
         }
         tried.clear();
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
-        tokio::time::sleep(RETRY_DELAY).await;
+        tokio::time::sleep(RETRY.delay(0)).await;
     }
 }
 

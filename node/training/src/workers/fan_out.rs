@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use covey_ml::training::task::Partial;
 use covey_proto::node::v1 as node_v1;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, is_limit};
 use covey_state::NodeId;
@@ -23,7 +24,7 @@ pub(crate) const ROUNDS_MAX: usize = 8;
 /// The longest deadline that a peer accepts. Used for library-based training, whose duration is unknown.
 const LIBRARY_FIT_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// The pause after a round without any response.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(500));
 
 /// Returns the partial result of every partition, in the order of the partitions.
 pub(crate) async fn gather(
@@ -74,7 +75,7 @@ pub(crate) async fn gather(
         }
         if !progressed {
             // sleep: no node responded; gives the nodes time to recover before the next round.
-            tokio::time::sleep(RETRY_DELAY).await;
+            tokio::time::sleep(RETRY.delay(0)).await;
         }
     }
     let complete: Option<Vec<Partial>> = results.into_iter().collect();

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use covey_ml::boosting::coordinator::Coordinator;
 use covey_ml::boosting::message::{WorkerCommand as TreeOrder, WorkerResponse};
 use covey_proto::node::v1 as node_v1;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::NodeId;
@@ -25,7 +26,7 @@ use crate::workers::grower::{Grower, sum};
 use crate::workers::order::{RESPONSE_TIMEOUT, WorkerTask};
 
 /// The pause after a round in which no worker could start.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(500));
 
 /// The workers of a job.
 pub(crate) struct TreeWorkerPool<'a> {
@@ -140,7 +141,7 @@ impl<'a> TreeWorkerPool<'a> {
                 .or(last_error);
             if self.workers.len() == workers {
                 // sleep: no node could start a worker; gives the nodes time to recover before the next round.
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(RETRY.delay(0)).await;
             }
         }
         if !self.missing().is_empty() {

@@ -17,7 +17,7 @@ use super::deployment_of;
 use super::entries::entry;
 use crate::replicas::replica_table::ReplicaTable;
 use crate::request::query::PredictQuery;
-use crate::request::route::{self, REPLICA_WAIT_TIMEOUT, RETRY_DELAY};
+use crate::request::route::{self, REPLICA_WAIT_TIMEOUT, RETRY};
 
 /// The remaining time is divided by this to get the time reserved for the fallback.
 const RESERVE_DIVISOR: u32 = 4;
@@ -68,11 +68,11 @@ pub(crate) async fn predict(
                 });
             }
             Err(other) if crate::request::staleness::is_exceeded(&other) => return Err(other),
-            Err(other) if triggers_fallback(&other) && Instant::now() + RETRY_DELAY < retry_deadline => {}
+            Err(other) if triggers_fallback(&other) && Instant::now() + RETRY.delay(0) < retry_deadline => {}
             Err(_) => return Err(failure),
         }
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
-        tokio::time::sleep(RETRY_DELAY).await;
+        tokio::time::sleep(RETRY.delay(0)).await;
     }
 }
 
