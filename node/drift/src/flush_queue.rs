@@ -92,6 +92,10 @@ impl FlushQueue {
         }
     }
 
+    pub(super) fn deployment(&self) -> &str {
+        &self.deployment
+    }
+
     /// Whether a flush would send nothing. A failed flush leaves its tally in the backlog.
     pub(super) fn is_idle(&self) -> bool {
         self.backlog.is_empty()

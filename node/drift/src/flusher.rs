@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 
 use super::Tallies;
@@ -18,6 +20,8 @@ use super::flush_queue::FlushQueue;
 
 /// How often counters are flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
+/// The name under which results are recorded.
+const TASK: &str = "drift counter flushing";
 
 pub(super) struct Flusher;
 
@@ -39,6 +43,8 @@ pub(super) struct Queues {
     context: Context,
     tallies: Tallies,
     queues: Mutex<BTreeMap<String, SharedQueue>>,
+    /// The deployments whose last background flush failed.
+    failures: Mutex<BTreeMap<String, RecordedFailure>>,
 }
 
 /// The state of the actor. Its tasks end with it.
@@ -70,29 +76,41 @@ impl Actor for Flusher {
     ) -> Result<(), ActorProcessingErr> {
         while let Some(finished) = state.tasks.try_join_next() {
             if let Err(error) = finished {
-                tracing::error!(%error, "a flush of drift counters failed");
+                let failure = Failure::internal("a flush of drift counters", error);
+                state.queues.context.tasks.record(TASK, Err(failure));
             }
         }
         match message {
             Message::FlushAll => {
                 // A queue that is being flushed is skipped: tasks would pile up behind a group that does not respond.
                 for queue in state.queues.select(None) {
-                    if let Ok(mut queue) = queue.try_lock_owned()
-                        && !queue.is_idle()
-                    {
+                    let Ok(queue) = queue.try_lock_owned() else {
+                        continue;
+                    };
+                    if queue.is_idle() {
+                        state.queues.failures.lock().remove(queue.deployment());
+                    } else {
                         state
                             .tasks
-                            .spawn(async move { warn_if_failed(queue.flush().await) });
+                            .spawn(Arc::clone(&state.queues).flush_in_background(queue));
                     }
                 }
+                state
+                    .queues
+                    .context
+                    .tasks
+                    .record(TASK, state.queues.first_failure());
                 myself.send_after(FLUSH_INTERVAL, || Message::FlushAll);
             }
             // A tally sends this once, until its contents have been taken.
             Message::Flush(deployment) => {
-                let queues = state.queues.select(Some(&deployment));
-                state
-                    .tasks
-                    .spawn(async move { warn_if_failed(flush_all(queues).await) });
+                for queue in state.queues.select(Some(&deployment)) {
+                    let queues = Arc::clone(&state.queues);
+                    state.tasks.spawn(async move {
+                        let queue = queue.lock_owned().await;
+                        queues.flush_in_background(queue).await;
+                    });
+                }
             }
             Message::FlushAndReply(deployment, reply) => {
                 let queues = state.queues.select(deployment.as_deref());
@@ -113,6 +131,7 @@ impl Queues {
             context,
             tallies,
             queues: Mutex::default(),
+            failures: Mutex::default(),
         })
     }
 
@@ -140,6 +159,33 @@ impl Queues {
         selected.map(|(_, queue)| Arc::clone(queue)).collect()
     }
 
+    /// Flushes a queue that no caller is waiting for, and keeps its failure until a later flush succeeds.
+    async fn flush_in_background(self: Arc<Self>, mut queue: OwnedMutexGuard<FlushQueue>) {
+        let result = queue.flush().await;
+        let deployment = queue.deployment();
+        match result {
+            Ok(_) => {
+                self.failures.lock().remove(deployment);
+            }
+            Err(failure) => {
+                tracing::warn!(
+                    deployment,
+                    error = chain(&failure),
+                    "drift counters not flushed; retrying"
+                );
+                self.failures.lock().insert(deployment.to_owned(), failure.into());
+            }
+        }
+    }
+
+    fn first_failure(&self) -> Result<(), Failure> {
+        let first = self.failures.lock().values().next().cloned();
+        match first {
+            Some(failure) => Err(failure.into()),
+            None => Ok(()),
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, SharedQueue>> {
         self.queues.lock()
     }
@@ -153,10 +199,4 @@ async fn flush_all(queues: Vec<SharedQueue>) -> Result<u64, Failure> {
 
 async fn flush_one(queue: SharedQueue) -> Result<u64, Failure> {
     queue.lock_owned().await.flush().await
-}
-
-fn warn_if_failed(result: Result<u64, Failure>) {
-    if let Err(error) = result {
-        tracing::warn!(error = chain(&error), "drift counters not flushed; retrying");
-    }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -51,6 +52,8 @@ pub(super) struct ScorerState {
     trackers: BTreeMap<String, FlushTracker>,
     /// The deployments that are not polled until their summary changes, or the window with this start is over.
     idle: BTreeMap<String, (RecordChange, Option<Timestamp>)>,
+    /// The deployments whose last scoring failed.
+    failures: BTreeMap<String, RecordedFailure>,
     summaries: RecordWatch,
     references: References,
 }
@@ -72,6 +75,7 @@ impl Actor for Scorer {
         Ok(ScorerState {
             summaries: RecordWatch::new(context.groups.clone(), POLL_INTERVAL),
             idle: BTreeMap::new(),
+            failures: BTreeMap::new(),
             context,
             trackers: BTreeMap::new(),
             references: References::default(),
@@ -86,12 +90,16 @@ impl Actor for Scorer {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Poll => {
-                state.poll().await;
+                let result = state.poll().await;
+                state.context.tasks.record("drift scoring", result);
                 // Scheduled only now: checks that take longer than their interval would pile up and delay other messages.
                 myself.send_after(POLL_INTERVAL, || Message::Poll);
             }
             Message::Score(deployment, reply) => {
                 let scored = state.score(&deployment, Due::All).await;
+                if scored.as_ref().is_ok_and(|scored| scored.failure.is_none()) {
+                    state.failures.remove(&deployment);
+                }
                 // An error means that the caller has stopped waiting.
                 let _ = reply.send(scored.map(|scored| scored.verdicts));
             }
@@ -105,7 +113,7 @@ impl Actor for Scorer {
 }
 
 /// The result of scoring the open windows of a deployment.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct ScoreSummary {
     /// How many got a verdict.
     verdicts: usize,
@@ -113,6 +121,8 @@ struct ScoreSummary {
     open: usize,
     /// The start of the oldest window that was open.
     oldest: Option<Timestamp>,
+    /// The first permanent failure of a window.
+    failure: Option<Failure>,
 }
 
 impl ScorerState {
@@ -136,6 +146,8 @@ impl ScorerState {
             let is_closing = oldest.is_some_and(|start| is_over(start, length, now));
             !is_closing && !change.has_occurred() && catalog.deployments.contains_key(name)
         });
+        self.failures
+            .retain(|name, _| catalog.deployments.contains_key(name) && is_led(name));
         let mut due = Vec::new();
         for name in catalog.deployments.keys() {
             if !is_led(name) {
@@ -148,7 +160,9 @@ impl ScorerState {
         due
     }
 
-    async fn poll(&mut self) {
+    /// Polls the deployments that are due. Fails for as long as the last scoring of one has failed.
+    async fn poll(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
         for name in self.due() {
             if let Err(error) = self.poll_deployment(&name).await {
                 tracing::warn!(
@@ -156,7 +170,13 @@ impl ScorerState {
                     error = chain(&error),
                     "failed to score drift; retrying"
                 );
+                result = result.and(Err(error));
             }
+        }
+        result?;
+        match self.failures.values().next() {
+            Some(failure) => Err(failure.clone().into()),
+            None => Ok(()),
         }
     }
 
@@ -188,7 +208,18 @@ impl ScorerState {
             return Ok(());
         };
         let is_settled = tracker.is_settled();
-        let scored = self.score(name, due).await?;
+        let mut scored = match self.score(name, due).await {
+            Ok(scored) => scored,
+            Err(failure) => {
+                let failure = RecordedFailure::from(failure);
+                self.failures.insert(name.to_owned(), failure.clone());
+                return Err(failure.into());
+            }
+        };
+        match scored.failure.take() {
+            Some(failure) => self.failures.insert(name.to_owned(), failure.into()),
+            None => self.failures.remove(name),
+        };
         let length = window_micros_of(&self.context.control.current(), name);
         if is_settled
             && scored
@@ -284,13 +315,16 @@ impl ScorerState {
                 match result {
                     Ok(is_scored) => scored.verdicts += usize::from(is_scored),
                     Err(failure) if failure.is_transient() => return Err(failure),
-                    Err(failure) => tracing::error!(
-                        deployment = name,
-                        %version,
-                        window = start.micros(),
-                        error = chain(&failure),
-                        "drift window cannot be scored"
-                    ),
+                    Err(failure) => {
+                        tracing::error!(
+                            deployment = name,
+                            %version,
+                            window = start.micros(),
+                            error = chain(&failure),
+                            "drift window cannot be scored"
+                        );
+                        scored.failure.get_or_insert(failure);
+                    }
                 }
             }
             match next {

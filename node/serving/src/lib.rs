@@ -115,7 +115,8 @@ pub async fn apply(
     let record = &catalog.deployments[&name];
     if record.spec.rollout.is_some() && record.progress.is_none() {
         // Record the stable version now, or an alias move right after this call would bypass the rollout.
-        rollout::check_rollout(context, record).await;
+        // A failure is logged, and the rollout driver repeats the check.
+        drop(rollout::check_rollout(context, record).await);
     }
     let mut record = record.clone();
     if let CommandOutput::Number(revision) = committed.response {

@@ -24,7 +24,7 @@ use covey_state::access::{Action, Object, ObjectKind, Principal, Role, Rules, Ve
 use covey_state::jobs::custom_job::{Network, Program, is_claimable};
 use covey_state::jobs::job::{Job, JobKind, JobSpec};
 use covey_state::jobs::pipeline::Pipeline;
-use covey_state::{Command, Key, Record, Rejection};
+use covey_state::{Command, GroupId, Key, Record, Rejection};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
@@ -38,6 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The caller name for the node's own requests in the log.
 const RUNNER: &str = "job runner";
+/// The name of the background task.
+const TASK: &str = "custom jobs";
 
 /// Submits a custom job for `principal`. Submitting the same job again returns the existing one.
 pub async fn submit(
@@ -233,33 +235,31 @@ fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
 
 /// Claims and runs jobs one at a time, until the future is dropped.
 pub fn run_jobs(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        if !context.config.allow_job_commands && !context.config.allow_job_images {
-            return;
-        }
-        let mut task = context.periodic("custom jobs", POLL_INTERVAL);
-        loop {
-            task.tick().await;
-            if context.jobs.is_stopped() {
-                return;
-            }
-            match claim_next(&context).await {
-                Ok(Some(claim)) => attempt::execute(claim).await,
-                Ok(None) => {}
-                Err(error) => {
-                    task.fail();
-                    tracing::debug!(error = chain(&error), "cannot claim a job; retrying");
-                }
-            }
-        }
-    })
+    if !context.config.allow_job_commands && !context.config.allow_job_images {
+        return Box::pin(std::future::ready(()));
+    }
+    let task = context.periodic(TASK, POLL_INTERVAL);
+    task.run(context, |context| Box::pin(run_next(context)))
 }
 
-/// Claims the oldest unclaimed job that this node can run, if any.
-async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
+/// Runs the oldest unclaimed job that this node can run, if any.
+async fn run_next(context: &Context) -> Result<(), Failure> {
+    if context.jobs.is_stopped() {
+        return Ok(());
+    }
+    let (open, listed) = open_jobs(context).await;
+    if let Some(claim) = claim_first(context, open).await? {
+        // An earlier failure must not be reported for as long as the job runs.
+        context.tasks.record(TASK, Ok(()));
+        attempt::execute(claim).await?;
+    }
+    listed
+}
+
+/// The open custom jobs of the available groups, oldest first, and the first failure to list a group.
+async fn open_jobs(context: &Context) -> (Vec<(String, GroupId)>, Result<(), Failure>) {
     let groups = &context.groups;
-    let caller = Caller::internal(RUNNER);
-    let scanner = caller.clone().with_deadline(Instant::now() + SCAN_TIMEOUT);
+    let scanner = Caller::internal(RUNNER).with_deadline(Instant::now() + SCAN_TIMEOUT);
     let catalog = context.control.current();
     let mut scans = Vec::new();
     for group in groups.data_groups() {
@@ -270,11 +270,18 @@ async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
         }
     }
     let mut open = Vec::new();
+    let mut listed = Ok(());
     for (group, entries) in join_all(scans).await {
         // An unavailable group must not hold up the jobs of the others.
-        let entries =
-            entries.inspect_err(|error| tracing::debug!(%group, error = chain(error), "cannot list jobs"));
-        for (key, record) in entries.unwrap_or_default() {
+        let entries = match entries {
+            Ok(entries) => entries,
+            Err(error) => {
+                tracing::debug!(%group, error = chain(&error), "cannot list jobs");
+                listed = listed.and(Err(error));
+                continue;
+            }
+        };
+        for (key, record) in entries {
             if let (Key::OpenJob(id), Some(JobKind::Custom(submitted_at))) =
                 (key, JobKind::from_record(&record))
             {
@@ -283,7 +290,15 @@ async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
         }
     }
     open.sort();
-    for (_, id, group) in open {
+    let open = open.into_iter().map(|(_, id, group)| (id, group)).collect();
+    (open, listed)
+}
+
+/// Claims the first of these jobs that is unclaimed and that this node can run.
+async fn claim_first(context: &Context, open: Vec<(String, GroupId)>) -> Result<Option<Claim>, Failure> {
+    let groups = &context.groups;
+    let caller = Caller::internal(RUNNER);
+    for (id, group) in open {
         let Some(Record::Job(job)) = groups
             .get(&caller, group, Key::Job(id), Consistency::Local)
             .await?

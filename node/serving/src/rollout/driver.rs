@@ -29,19 +29,16 @@ const ALIASES_PER_READ_MAX: usize = 256;
 
 /// Checks all rollouts while this node leads the control group.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("rollouts", POLL_INTERVAL).delayed();
-        loop {
-            task.tick().await;
-            if context.groups.leads(GroupId::CONTROL) {
-                check_all(&context).await;
-            }
-        }
-    })
+    let task = context.periodic("rollouts", POLL_INTERVAL).delayed();
+    task.run(context, |context| Box::pin(check_all(context)))
 }
 
 /// Checks the deployments that have or may need a rollout. The aliases of those without one are read together.
-async fn check_all(context: &Context) {
+async fn check_all(context: &Context) -> Result<(), Failure> {
+    if !context.groups.leads(GroupId::CONTROL) {
+        return Ok(());
+    }
+    let mut result = Ok(());
     let catalog = context.control.current();
     let mut waiting: BTreeMap<GroupId, Vec<(Key, &DeploymentRecord)>> = BTreeMap::new();
     for record in catalog.deployments.values() {
@@ -53,16 +50,17 @@ async fn check_all(context: &Context) {
             let group = context.groups.group_of_name(&spec.model);
             waiting.entry(group).or_default().push((key, record));
         } else if spec.rollout.is_some() || record.progress.is_some() {
-            check_rollout(context, record).await;
+            let checked = check_rollout(context, record).await;
+            result = result.and(checked);
         }
     }
     for (group, waiting) in waiting {
         for page in waiting.chunks(ALIASES_PER_READ_MAX) {
-            if let Err(error) = check_moved(context, group, page).await {
-                tracing::warn!(%group, error = chain(&error), "cannot read the aliases of rollouts");
-            }
+            let checked = check_moved(context, group, page).await;
+            result = result.and(checked);
         }
     }
+    result
 }
 
 /// Checks the deployments whose alias points to a new version.
@@ -76,7 +74,11 @@ async fn check_moved(
     let aliases = context
         .groups
         .get_many(&caller, group, keys, Consistency::Linearizable)
-        .await?;
+        .await
+        .inspect_err(
+            |error| tracing::warn!(%group, error = chain(error), "cannot read the aliases of rollouts"),
+        )?;
+    let mut result = Ok(());
     for (position, alias) in aliases.into_iter().enumerate() {
         let record = waiting[position].1;
         if let (Some(Record::AliasMove(last)), Some(progress)) = (&alias, &record.progress)
@@ -86,13 +88,14 @@ async fn check_moved(
         {
             continue;
         }
-        check_rollout(context, record).await;
+        let checked = check_rollout(context, record).await;
+        result = result.and(checked);
     }
-    Ok(())
+    result
 }
 
 /// Proposes the next change of a rollout, if one is due.
-pub(crate) async fn check_rollout(context: &Context, record: &DeploymentRecord) {
+pub(crate) async fn check_rollout(context: &Context, record: &DeploymentRecord) -> Result<(), Failure> {
     let caller = Caller::internal("rollout").with_deadline(Instant::now() + CHECK_TIMEOUT);
     let name = &record.spec.name;
     let proposal = async {
@@ -107,16 +110,19 @@ pub(crate) async fn check_rollout(context: &Context, record: &DeploymentRecord) 
             .map(drop)
     };
     match proposal.await {
-        Ok(()) => {}
+        Ok(()) => Ok(()),
         // The decision was based on a stale catalog; the next check uses a newer one.
         Err(Failure::Rejected(
             Rejection::Conflict { .. } | Rejection::NotFound { .. } | Rejection::WrongState { .. },
-        )) => {}
-        Err(error) => tracing::warn!(
-            deployment = name,
-            error = chain(&error),
-            "cannot check the rollout"
-        ),
+        )) => Ok(()),
+        Err(error) => {
+            tracing::warn!(
+                deployment = name,
+                error = chain(&error),
+                "cannot check the rollout"
+            );
+            Err(error)
+        }
     }
 }
 

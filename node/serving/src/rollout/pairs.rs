@@ -146,17 +146,25 @@ impl Actor for PairFlusher {
         let rollouts = state.1.rollouts();
         rollouts.assessments.forget_ended(&context.control.current());
         let flushes = rollouts.pairs.take().into_iter();
-        let flushes = flushes.map(|(rollout, pairs)| flush_or_warn(context, &rollouts.pairs, rollout, pairs));
+        let flushes = flushes.map(|(rollout, pairs)| flush_rollout(context, &rollouts.pairs, rollout, pairs));
         let flushes: Vec<_> = flushes.collect();
-        join_all(flushes).await;
+        let results = join_all(flushes).await;
+        context
+            .tasks
+            .record("score pair flushing", results.into_iter().collect());
         myself.send_after(FLUSH_INTERVAL, || FlushPairs);
         Ok(())
     }
 }
 
-async fn flush_or_warn(context: &Context, buffer: &PairBuffer, rollout: RolloutKey, pairs: Pairs) {
+async fn flush_rollout(
+    context: &Context,
+    buffer: &PairBuffer,
+    rollout: RolloutKey,
+    pairs: Pairs,
+) -> Result<(), Failure> {
     let Err(failure) = buffer.flush(context, &rollout, pairs).await else {
-        return;
+        return Ok(());
     };
     if !failure.is_transient() {
         buffer.lock().remove(&rollout);
@@ -164,6 +172,7 @@ async fn flush_or_warn(context: &Context, buffer: &PairBuffer, rollout: RolloutK
     let deployment = rollout.0;
     let error = chain(&failure);
     tracing::warn!(deployment, error, "cannot write the score pairs of a rollout");
+    Err(failure)
 }
 
 /// The retention of the deployment's prediction log, in microseconds, and the rollout's `days_min`; `None` if it has ended.

@@ -81,7 +81,8 @@ impl Actor for Driver {
     ) -> Result<(), ActorProcessingErr> {
         let control = state.context.control.clone();
         let checked = control.current().deployments.len();
-        state.check().await;
+        let result = state.check().await;
+        state.context.tasks.record("replica placement", result);
         // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
         // The wait is outside the actor, so that it does not delay stopping.
         tokio::spawn(async move {
@@ -104,7 +105,7 @@ async fn next_check(control: &ControlWatch, checked: usize) {
 }
 
 impl DriverState {
-    async fn check(&mut self) {
+    async fn check(&mut self) -> Result<(), Failure> {
         let catalog = self.context.control.current();
         if !self.context.groups.leads(GroupId::CONTROL) {
             self.context.metrics.serving.desired_replicas.reset();
@@ -112,7 +113,7 @@ impl DriverState {
             self.last_response.clear();
             self.loads.clear();
             self.settled = None;
-            return;
+            return Ok(());
         }
         if self
             .settled
@@ -122,9 +123,9 @@ impl DriverState {
             self.export_desired_replicas(&catalog);
         }
         if catalog.deployments.is_empty() {
-            return;
+            return Ok(());
         }
-        let reports = self.poll_nodes(&catalog).await;
+        let (reports, mut result) = self.poll_nodes(&catalog).await;
         self.loads.retain(|name| catalog.deployments.contains_key(name));
         for (name, record) in &catalog.deployments {
             if record.spec.scaling.is_none() {
@@ -133,13 +134,14 @@ impl DriverState {
             let change = self.loads.decide(record, &reports, self.context.clock.now());
             if let Some(change) = change {
                 tracing::info!(deployment = name, ?change, "scaling replicas to the load");
-                self.propose(name, Command::Scale(name.clone(), change)).await;
+                let proposed = self.propose(name, Command::Scale(name.clone(), change)).await;
+                result = result.and(proposed);
             }
         }
         let live = self.live_nodes(&catalog);
         let inputs = (catalog.index, live.keys().copied().collect::<Vec<_>>());
         if self.settled.as_ref() == Some(&inputs) {
-            return;
+            return result;
         }
         let changes = placement_changes(&catalog, &live);
         self.settled = changes.is_empty().then_some(inputs);
@@ -151,8 +153,10 @@ impl DriverState {
                 expected,
                 placement,
             };
-            self.propose(&name, command).await;
+            let proposed = self.propose(&name, command).await;
+            result = result.and(proposed);
         }
+        result
     }
 
     fn export_desired_replicas(&mut self, catalog: &ControlState) {
@@ -170,7 +174,8 @@ impl DriverState {
     }
 
     /// Requests every active node's report on autoscaled and busy deployments, and records which of them respond.
-    async fn poll_nodes(&mut self, catalog: &ControlState) -> Reports {
+    /// Also returns the failure of this node's own report, which counts as empty.
+    async fn poll_nodes(&mut self, catalog: &ControlState) -> (Reports, Result<(), Failure>) {
         let context = &self.context;
         let filter = &node_v1::DeploymentFilter {
             names: autoscaled(catalog),
@@ -178,7 +183,18 @@ impl DriverState {
         };
         let requests =
             active(catalog).map(|node| async move { (node, fetch_report(context, node, filter).await) });
-        let responses: Vec<_> = join_all(requests).await;
+        let mut result = Ok(());
+        let mut responses = Vec::new();
+        for (node, fetched) in join_all(requests).await {
+            let response = match fetched {
+                Ok(response) => response,
+                Err(failure) => {
+                    result = Err(failure);
+                    Some(local_report(context, Vec::new()))
+                }
+            };
+            responses.push((node, response));
+        }
         let now = Instant::now();
         for (node, response) in &responses {
             // A node that is seen for the first time counts as having just responded.
@@ -193,7 +209,7 @@ impl DriverState {
         let deployments = |(node, response): (NodeId, Option<node_v1::ReportReply>)| {
             (node, response.map(|report| report.deployments))
         };
-        responses.into_iter().map(deployments).collect()
+        (responses.into_iter().map(deployments).collect(), result)
     }
 
     fn live_nodes(&self, catalog: &ControlState) -> Eligible {
@@ -204,35 +220,51 @@ impl DriverState {
         active(catalog).filter_map(if_live).collect()
     }
 
-    async fn propose(&self, name: &str, command: Command) {
+    async fn propose(&self, name: &str, command: Command) -> Result<(), Failure> {
         let caller = Caller::internal("placement");
         let groups = &self.context.groups;
         match groups.propose_unique(&caller, GroupId::CONTROL, command).await {
             // The decision was based on an old copy of the catalog; the next check uses a newer one.
-            Ok(_) | Err(Failure::Rejected(Rejection::Conflict { .. } | Rejection::NotFound { .. })) => {}
-            Err(error) => tracing::warn!(deployment = name, error = chain(&error), "cannot change replicas"),
+            Ok(_) | Err(Failure::Rejected(Rejection::Conflict { .. } | Rejection::NotFound { .. })) => Ok(()),
+            Err(error) => {
+                tracing::warn!(deployment = name, error = chain(&error), "cannot change replicas");
+                Err(error)
+            }
         }
     }
 }
 
-/// The report of a node; `None` if it does not respond.
+/// The report of a node; `None` if it does not respond. Only this node's own report can fail.
 async fn fetch_report(
     context: &Context,
     node: NodeId,
     filter: &node_v1::DeploymentFilter,
-) -> Option<node_v1::ReportReply> {
-    if node == context.groups.node() {
-        let machine = node_v1::Machine {
-            memory_bytes: context.config.memory.0,
-            memory_used_bytes: resident_memory().unwrap_or(0),
-            ..node_v1::Machine::default()
-        };
-        return Some(node_v1::ReportReply {
-            deployments: crate::report(context, Some(filter)).await.unwrap_or_default(),
-            machine: Some(machine),
-            ..node_v1::ReportReply::default()
-        });
+) -> Result<Option<node_v1::ReportReply>, Failure> {
+    if node != context.groups.node() {
+        return Ok(peer_report(context, node, filter).await);
     }
+    let deployments = crate::report(context, Some(filter)).await?;
+    Ok(Some(local_report(context, deployments)))
+}
+
+fn local_report(context: &Context, deployments: Vec<node_v1::DeploymentReplicas>) -> node_v1::ReportReply {
+    let machine = node_v1::Machine {
+        memory_bytes: context.config.memory.0,
+        memory_used_bytes: resident_memory().unwrap_or(0),
+        ..node_v1::Machine::default()
+    };
+    node_v1::ReportReply {
+        deployments,
+        machine: Some(machine),
+        ..node_v1::ReportReply::default()
+    }
+}
+
+async fn peer_report(
+    context: &Context,
+    node: NodeId,
+    filter: &node_v1::DeploymentFilter,
+) -> Option<node_v1::ReportReply> {
     let mut peer = context.peers.node_peer(node).ok()?;
     let mut request = tonic::Request::new(node_v1::ReportRequest {
         deployments: Some(filter.clone()),

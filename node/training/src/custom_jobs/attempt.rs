@@ -39,8 +39,8 @@ enum AttemptOutcome {
     Interrupted,
 }
 
-/// Runs a claimed job until its process exits or the lease is lost.
-pub(super) async fn execute(claim: Claim) {
+/// Runs a claimed job until its process exits or the lease is lost. Fails if its outcome cannot be recorded.
+pub(super) async fn execute(claim: Claim) -> Result<(), Failure> {
     let secret = Secret::new(rand::random());
     let id = claim.job.id.clone();
     let epoch = claim.job.epoch;
@@ -86,12 +86,17 @@ pub(super) async fn execute(claim: Claim) {
         Ok(AttemptOutcome::Interrupted) => Ok(()),
         Err(error) => Err(error),
     };
-    if let Err(error) = recorded {
+    if let Err(error) = &recorded {
         tracing::warn!(
             job = claim.job.id,
-            error = chain(&error),
+            error = chain(error),
             "cannot record the job's outcome"
         );
+    }
+    match recorded {
+        // The job was cancelled, or claimed by another node.
+        Err(Failure::Rejected(_)) => Ok(()),
+        recorded => recorded,
     }
 }
 

@@ -7,12 +7,15 @@
 //!
 //! Invariant: a node runs at most one attempt of each job or run. Work that is still open after an attempt is resumed with backoff.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use covey_auth::Authorizer;
 use covey_cluster::Consistency;
 use covey_proto::retry::RetryPolicy;
+use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -20,6 +23,8 @@ use covey_runtime::group_client::{LedGroups, same_kind};
 use covey_state::jobs::job::JobKind;
 use covey_state::{GroupId, Key, Record};
 use futures::future::BoxFuture;
+use futures::stream;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
@@ -50,60 +55,122 @@ pub struct JobRunner {
 /// The latest attempt of a job or a run.
 struct Attempt {
     task: AbortHandle,
+    group: GroupId,
     began: Instant,
     number: u32,
+    last_failure: LastFailure,
+}
+
+/// Why a job could not be claimed, or a run could not advance. Its attempts share it, so it lasts until one of them succeeds.
+type LastFailure = watch::Sender<Option<RecordedFailure>>;
+
+/// The state of the runner between passes.
+struct Dispatcher {
+    runner: JobRunner,
+    groups: LedGroups,
+    /// Whether a submitter has woken the runner since the last pass.
+    is_woken: Arc<AtomicBool>,
+    /// The groups whose open work the last pass could not list.
+    unlisted: BTreeSet<GroupId>,
+    running: JoinSet<()>,
+    attempts: BTreeMap<Key, Attempt>,
+}
+
+impl Dispatcher {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        fail::fail_point!("training::look");
+        let mut result = Ok(());
+        while let Some(ended) = self.running.try_join_next() {
+            result = result.and(ended.map_err(|error| Failure::internal("a job executor", error)));
+        }
+        self.attempts
+            .retain(|_, it| !it.task.is_finished() || it.began.elapsed() < RETRY_RESET_AFTER);
+        for group in self.due_groups() {
+            if self.runner.context.jobs.is_stopped() {
+                return result;
+            }
+            match self.runner.open_work(group).await {
+                Ok(open) => self.start_attempts(group, open),
+                Err(failure) => {
+                    tracing::debug!(%group, error = chain(&failure), "cannot list open jobs; retrying");
+                    self.unlisted.insert(group);
+                    result = result.and(Err(failure));
+                }
+            }
+        }
+        for attempt in self.attempts.values() {
+            let failure = attempt.last_failure.borrow().clone();
+            if let Some(failure) = failure
+                && self.runner.context.groups.leads(attempt.group)
+            {
+                return result.and(Err(failure.into()));
+            }
+        }
+        result
+    }
+
+    /// The led groups that may have new open work.
+    fn due_groups(&mut self) -> BTreeSet<GroupId> {
+        let groups = &self.runner.context.groups;
+        // The job may be stored before its group announces the new index, so all groups are checked.
+        if self.is_woken.swap(false, Ordering::Relaxed) {
+            self.groups = LedGroups::new(groups.clone());
+        }
+        let mut due = std::mem::take(&mut self.unlisted);
+        due.retain(|group| groups.leads(*group));
+        due.extend(self.groups.poll_changed());
+        due
+    }
+
+    /// Starts an attempt for the open work that has no running one.
+    fn start_attempts(&mut self, group: GroupId, open: Vec<(Key, Record)>) {
+        for (key, record) in open {
+            let (number, last_failure) = match self.attempts.get(&key) {
+                Some(earlier) if !earlier.task.is_finished() => continue,
+                Some(earlier) => (earlier.number + 1, earlier.last_failure.clone()),
+                None => (0, LastFailure::new(None)),
+            };
+            let work = self
+                .runner
+                .clone()
+                .attempt(group, key.clone(), record, number, last_failure.clone());
+            let attempt = Attempt {
+                task: self.running.spawn(work),
+                group,
+                began: Instant::now(),
+                number,
+                last_failure,
+            };
+            self.attempts.insert(key, attempt);
+        }
+    }
 }
 
 impl JobRunner {
     /// Runs until the future is dropped, which aborts all attempts.
     pub fn run(self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let context = &self.context;
-            let mut task = context.periodic("jobs", POLL_INTERVAL);
-            let mut groups = LedGroups::new(context.groups.clone());
-            let mut running = JoinSet::new();
-            let mut attempts = BTreeMap::<Key, Attempt>::new();
-            loop {
-                tokio::select! {
-                    () = task.tick() => {}
-                    // The job may be stored before its group announces the new index, so all groups are checked.
-                    () = context.jobs.woken() => groups = LedGroups::new(context.groups.clone()),
-                }
-                fail::fail_point!("training::look");
-                while let Some(ended) = running.try_join_next() {
-                    if let Err(error) = ended {
-                        tracing::error!(%error, "job executor failed");
-                    }
-                }
-                attempts.retain(|_, it| !it.task.is_finished() || it.began.elapsed() < RETRY_RESET_AFTER);
-                for group in groups
-                    .poll_changed()
-                    .into_iter()
-                    .filter(|_| !context.jobs.is_stopped())
-                {
-                    let open = self.open_work(group).await.unwrap_or_else(|error| {
-                        task.fail();
-                        tracing::warn!(%group, error = chain(&error), "cannot list open jobs; retrying");
-                        Vec::new()
-                    });
-                    for (key, record) in open {
-                        let number = match attempts.get(&key) {
-                            Some(earlier) if !earlier.task.is_finished() => continue,
-                            earlier => earlier.map_or(0, |it| it.number + 1),
-                        };
-                        let task = running.spawn(self.clone().attempt(group, key.clone(), record, number));
-                        attempts.insert(
-                            key,
-                            Attempt {
-                                task,
-                                began: Instant::now(),
-                                number,
-                            },
-                        );
-                    }
-                }
-            }
-        })
+        let is_woken = Arc::new(AtomicBool::new(false));
+        let submissions = stream::unfold(
+            (self.context.clone(), Arc::clone(&is_woken)),
+            |(context, is_woken)| async move {
+                context.jobs.woken().await;
+                is_woken.store(true, Ordering::Relaxed);
+                Some(((), (context, is_woken)))
+            },
+        );
+        let task = self
+            .context
+            .periodic("jobs", POLL_INTERVAL)
+            .on_wakeup(submissions);
+        let dispatcher = Dispatcher {
+            groups: LedGroups::new(self.context.groups.clone()),
+            runner: self,
+            is_woken,
+            unlisted: BTreeSet::new(),
+            running: JoinSet::new(),
+            attempts: BTreeMap::new(),
+        };
+        task.run(dispatcher, |dispatcher| Box::pin(dispatcher.pass()))
     }
 
     /// The index entries of a group's open jobs and runs, except for custom jobs.
@@ -119,7 +186,10 @@ impl JobRunner {
         Ok(open)
     }
 
-    async fn attempt(self, group: GroupId, key: Key, record: Record, number: u32) {
+    async fn attempt(self, group: GroupId, key: Key, record: Record, number: u32, last_failure: LastFailure) {
+        let report = |result: Result<(), Failure>| {
+            last_failure.send_replace(result.err().map(RecordedFailure::from));
+        };
         if let Some(retries) = number.checked_sub(1) {
             // sleep: backs off after an interrupted attempt.
             sleep(RETRY.jittered(retries)).await;
@@ -144,16 +214,22 @@ impl JobRunner {
                     pipeline,
                     number,
                 }
-                .run()
+                .run(report)
                 .await;
             }
             _ => return,
         };
         match Claim::acquire(&self.context, &id).await {
-            Ok(claim) => execute(claim).await,
+            Ok(claim) => {
+                report(Ok(()));
+                execute(claim).await;
+            }
             // The job has ended since the scan.
-            Err(Failure::Rejected(_)) => {}
-            Err(error) => tracing::warn!(job = id, %error, "cannot claim the job"),
+            Err(Failure::Rejected(_)) => report(Ok(())),
+            Err(error) => {
+                tracing::warn!(job = id, %error, "cannot claim the job");
+                report(Err(error));
+            }
         }
     }
 }

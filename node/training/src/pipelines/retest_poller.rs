@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_auth::work;
+use covey_proto::retry::RetryPolicy;
+use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -24,76 +26,92 @@ const PAUSE_PER_COUNT: u32 = 20;
 /// It is also at least this fraction of the time since the pipeline's last run, up to [`AGE_PAUSE_MAX`].
 const AGE_DIVISOR: u32 = 100;
 const AGE_PAUSE_MAX: Duration = Duration::from_secs(600);
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(10));
 const AUTHOR: &str = "retest";
 
 /// When a pipeline is checked again, unless its definition changes first.
 enum Next {
     At(Instant),
-    Retry(Instant),
+    Retry(Instant, RecordedFailure),
     /// When it has a new run.
     Run(RecordChange),
 }
 
+struct Poller {
+    context: Context,
+    watch: RecordWatch,
+    /// The pipelines that are not due, with the definition that was checked.
+    waiting: BTreeMap<String, (Pipeline, Next)>,
+}
+
 /// Runs as long as the node does.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("pipeline retests", POLL_INTERVAL);
-        let watch = RecordWatch::new(context.groups.clone(), POLL_INTERVAL);
+    let task = context.periodic("pipeline retests", POLL_INTERVAL);
+    let poller = Poller {
+        watch: RecordWatch::new(context.groups.clone(), POLL_INTERVAL),
+        waiting: BTreeMap::new(),
+        context,
+    };
+    task.run(poller, |poller| Box::pin(poller.pass()))
+}
+
+impl Poller {
+    /// Checks the pipelines that are due. Fails for as long as one is waiting for a retry.
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let context = &self.context;
+        let catalog = context.control.current();
+        if catalog.version().lacks(ClusterFeature::RetrainingLoop) {
+            return Ok(());
+        }
         let is_led = |name: &str| context.groups.leads(context.groups.group_of_name(name));
-        let mut waiting: BTreeMap<String, (Pipeline, Next)> = BTreeMap::new();
-        loop {
-            task.tick().await;
-            let catalog = context.control.current();
-            if catalog.version().lacks(ClusterFeature::RetrainingLoop) {
+        self.waiting.retain(|name, (checked, next)| {
+            catalog.pipelines.get(name) == Some(checked) && is_led(name) && !next.is_due()
+        });
+        for (name, pipeline) in catalog.pipelines.iter() {
+            if pipeline.predict.is_some()
+                || pipeline.paused
+                || self.waiting.contains_key(name)
+                || !is_led(name)
+            {
                 continue;
             }
-            waiting.retain(|name, (checked, next)| {
-                catalog.pipelines.get(name) == Some(checked) && is_led(name) && !next.is_due()
-            });
-            for (name, pipeline) in catalog.pipelines.iter() {
-                if pipeline.predict.is_some()
-                    || pipeline.paused
-                    || waiting.contains_key(name)
-                    || !is_led(name)
-                {
-                    continue;
-                }
-                let next = match check(&context, &watch, pipeline).await {
-                    Ok(next) => next,
-                    Err(failure) => after_failure(name, &failure),
-                };
-                waiting.insert(name.clone(), (pipeline.clone(), next));
-            }
-            if waiting.values().any(|(_, next)| matches!(next, Next::Retry(_))) {
-                task.fail();
+            let next = match check(context, &self.watch, pipeline).await {
+                Ok(next) => next,
+                Err(failure) => after_failure(name, failure),
+            };
+            self.waiting.insert(name.clone(), (pipeline.clone(), next));
+        }
+        for (_, next) in self.waiting.values() {
+            if let Next::Retry(_, failure) = next {
+                return Err(failure.clone().into());
             }
         }
-    })
+        Ok(())
+    }
 }
 
 impl Next {
     fn is_due(&mut self) -> bool {
         match self {
-            Self::At(time) | Self::Retry(time) => *time <= Instant::now(),
+            Self::At(time) | Self::Retry(time, _) => *time <= Instant::now(),
             Self::Run(change) => change.has_occurred(),
         }
     }
 }
 
-fn after_failure(pipeline: &str, failure: &Failure) -> Next {
-    let time = Instant::now() + FAILURE_PAUSE;
+fn after_failure(pipeline: &str, failure: Failure) -> Next {
+    let time = Instant::now() + RETRY.delay(0);
     // A rollout, another run or an owner without access postpones a retest, and each is reported elsewhere.
     if matches!(failure, Failure::Rejected(_) | Failure::Denied { .. }) {
-        tracing::debug!(pipeline, error = chain(failure), "retest postponed");
+        tracing::debug!(pipeline, error = chain(&failure), "retest postponed");
         return Next::At(time);
     }
     tracing::warn!(
         pipeline,
-        error = chain(failure),
+        error = chain(&failure),
         "cannot check for retests; retrying"
     );
-    Next::Retry(time)
+    Next::Retry(time, failure.into())
 }
 
 /// Starts the retest of the newest candidate that has enough new labels.

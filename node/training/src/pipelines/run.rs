@@ -46,23 +46,28 @@ enum Step {
 
 impl RunExecutor {
     /// Advances the run until it ends, fails temporarily, or another node leads its group.
-    pub(crate) async fn run(self) {
-        let pipeline = &self.pipeline;
-        let run = self.number;
+    /// Passes the result of each step to `report`.
+    pub(crate) async fn run(self, report: impl Fn(Result<(), Failure>) + Send) {
         loop {
-            match self.advance().await {
-                // sleep: the job of the current stage may be in another group.
-                Ok(true) => tokio::time::sleep(JOB_POLL_INTERVAL).await,
-                Ok(false) => return,
+            let continues = match self.advance().await {
+                Ok(continues) => continues,
                 Err(error) => {
-                    return tracing::warn!(
-                        pipeline,
-                        run,
+                    tracing::warn!(
+                        pipeline = self.pipeline,
+                        run = self.number,
                         error = chain(&error),
                         "pipeline run interrupted; it will be resumed"
                     );
+                    report(Err(error));
+                    return;
                 }
+            };
+            report(Ok(()));
+            if !continues {
+                return;
             }
+            // sleep: the job of the current stage may be in another group.
+            tokio::time::sleep(JOB_POLL_INTERVAL).await;
         }
     }
 

@@ -25,38 +25,40 @@ struct Scheduler {
 
 /// Runs as long as the node does.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("pipeline schedules", POLL_INTERVAL);
-        let mut scheduler = Scheduler {
-            context,
-            last_handled: BTreeMap::new(),
-            denied_at: BTreeMap::new(),
-        };
-        loop {
-            task.tick().await;
-            scheduler.denied_at.retain(|_, at| at.elapsed() < DENIED_INTERVAL);
-            let catalog = scheduler.context.control.current();
-            for pipeline in catalog.pipelines.values() {
-                scheduler.start_if_due(pipeline).await;
-            }
-        }
-    })
+    let task = context.periodic("pipeline schedules", POLL_INTERVAL);
+    let scheduler = Scheduler {
+        context,
+        last_handled: BTreeMap::new(),
+        denied_at: BTreeMap::new(),
+    };
+    task.run(scheduler, |scheduler| Box::pin(scheduler.pass()))
 }
 
 impl Scheduler {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        self.denied_at.retain(|_, at| at.elapsed() < DENIED_INTERVAL);
+        let catalog = self.context.control.current();
+        let mut result = Ok(());
+        for pipeline in catalog.pipelines.values() {
+            let started = self.start_if_due(pipeline).await;
+            result = result.and(started);
+        }
+        result
+    }
+
     /// Starts a pipeline that is due, if this node leads its group.
-    async fn start_if_due(&mut self, pipeline: &Pipeline) {
+    async fn start_if_due(&mut self, pipeline: &Pipeline) -> Result<(), Failure> {
         let name = &pipeline.name;
         let groups = &self.context.groups;
         let Some(schedule) = pipeline.schedule.as_ref() else {
-            return;
+            return Ok(());
         };
         if pipeline.paused || !groups.leads(groups.group_of_name(name)) || self.denied_at.contains_key(name) {
-            return;
+            return Ok(());
         }
         let due = schedule::last_due(schedule, self.context.clock.now());
         let Some(due) = due.filter(|due| self.last_handled.get(name) != Some(due)) else {
-            return;
+            return Ok(());
         };
         match super::start_scheduled(&self.context, pipeline, schedule, due).await {
             Ok(true) => {
@@ -71,8 +73,10 @@ impl Scheduler {
                     pipeline = name,
                     error = chain(&error),
                     "cannot start the scheduled run; retrying"
-                )
+                );
+                return Err(error);
             }
         }
+        Ok(())
     }
 }
