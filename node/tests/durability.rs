@@ -202,7 +202,9 @@ async fn assert_draining_transfers_leadership(cluster: &Nodes) {
     };
     let leader_count = async || {
         let status = cluster.node(2).status().await?;
-        (status.groups_without_leader == 0).then_some(())?;
+        if status.groups_without_leader > 0 {
+            return None;
+        }
         status
             .nodes
             .into_iter()

@@ -51,9 +51,11 @@ fn data_keys(directory: &Path) -> Vec<(PathBuf, String)> {
                 .extension()
                 .is_some_and(|extension| extension == "sst" || extension == "log");
             let is_chunk = path.components().any(|part| part.as_os_str() == "artifacts");
+            if !is_database_file && !is_chunk {
+                return Vec::new();
+            }
             // The key ID follows the magic bytes.
             let header = fs::read(&path).unwrap_or_default().get(8..16).map(hex::encode);
-            let header = header.filter(|_| is_database_file || is_chunk);
             header.map(|key| (path, key)).into_iter().collect()
         }
     };

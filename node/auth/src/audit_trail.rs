@@ -101,10 +101,10 @@ pub async fn list(
             let mut next = Some(from);
             while let Some(from) = next {
                 let page = read_page(context, caller, group, from).await?;
-                next = page
-                    .last()
-                    .map(|(key, _)| successor(key))
-                    .filter(|_| page.len() == PAGE_SIZE);
+                next = match page.last() {
+                    Some((key, _)) if page.len() == PAGE_SIZE => Some(successor(key)),
+                    _ => None,
+                };
                 let mut records = Vec::new();
                 let mut bytes = 0;
                 let count = page.len();
@@ -225,10 +225,10 @@ async fn check(
     let mut next = Some(Key::Audit(0));
     while let Some(from) = next {
         let page = read_page(context, caller, group, from).await?;
-        next = page
-            .last()
-            .map(|(key, _)| successor(key))
-            .filter(|_| page.len() == PAGE_SIZE);
+        next = match page.last() {
+            Some((key, _)) if page.len() == PAGE_SIZE => Some(successor(key)),
+            _ => None,
+        };
         let ended = page.iter().try_for_each(|(key, record)| match (key, record) {
             (Key::Audit(number), Record::Audit(sealed)) if *number < end => {
                 check.verify_record(*number, sealed)

@@ -125,12 +125,11 @@ impl Authorizer {
                 Failure::unavailable("the list of tokens")
             }
         })?;
-        let ended = token.ended(self.0.context.clock.now());
-        match ended.filter(|_| !token.spec.once) {
-            None => Ok(token),
-            Some((_, end)) => Err(Failure::Unauthenticated {
+        match token.ended(self.0.context.clock.now()) {
+            Some((_, end)) if !token.spec.once => Err(Failure::Unauthenticated {
                 reason: format!("token `{}` is {}", token.spec.name, end.name()),
             }),
+            _ => Ok(token),
         }
     }
 

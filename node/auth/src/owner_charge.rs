@@ -62,8 +62,10 @@ impl Authorizer {
         scope: &Scope,
         object: &Object,
     ) -> Result<(), Failure> {
-        let is_chargeable = object.kind.is_owned() && !charge.is_charged();
-        let Some(name) = object.name.as_deref().filter(|_| is_chargeable) else {
+        if !object.kind.is_owned() || charge.is_charged() {
+            return Ok(());
+        }
+        let Some(name) = object.name.as_deref() else {
             return Ok(());
         };
         let control = self.control_state();

@@ -47,7 +47,10 @@ impl PiiPolicy {
         logged: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Arc<Provenance>, Failure>> {
         Box::pin(async move {
-            let Some(cache) = self.log_cache().filter(|_| self.can_hide()) else {
+            if !self.can_hide() {
+                return Ok(Arc::default());
+            }
+            let Some(cache) = self.log_cache() else {
                 return Ok(Arc::default());
             };
             let key = (deployment.to_owned(), logged.map(str::to_owned));

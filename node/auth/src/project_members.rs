@@ -47,7 +47,7 @@ impl Visibility {
         stored: &[RoleBinding],
         binding: &mut RoleBinding,
     ) -> Result<AccessCommand, Failure> {
-        let Some(admin) = self.principal().filter(|_| !self.manages_all(Action::Alter)) else {
+        let Some(admin) = self.limited_admin() else {
             return Ok(put_cluster_wide(stored, binding));
         };
         let denied = |what: String| Failure::Denied {
@@ -72,10 +72,10 @@ impl Visibility {
             .is_some_and(|it| it.role == binding.role && binding.subjects.is_subset(&it.subjects));
         let role = self.rules().role(&binding.role);
         let role = role.ok_or_else(|| Failure::not_found("role", &binding.role))?;
-        match self.excess(admin, role, &project).filter(|_| !only_removes) {
-            Some(excess) => Err(denied(format!("grant role `{}`, which {excess}", role.name))),
-            None => Ok(AccessCommand::PutProjectBinding(binding.clone())),
+        if !only_removes && let Some(excess) = self.excess(admin, role, &project) {
+            return Err(denied(format!("grant role `{}`, which {excess}", role.name)));
         }
+        Ok(AccessCommand::PutProjectBinding(binding.clone()))
     }
 
     /// Authorizes the removal of one of these bindings, and returns the command.
@@ -84,7 +84,7 @@ impl Visibility {
         stored: &[RoleBinding],
         name: String,
     ) -> Result<AccessCommand, Failure> {
-        let Some(admin) = self.principal().filter(|_| !self.manages_all(Action::Alter)) else {
+        let Some(admin) = self.limited_admin() else {
             return Ok(AccessCommand::RemoveBinding(name));
         };
         let managed = stored.iter().filter(|it| self.manages_binding(Action::Alter, it));

@@ -15,7 +15,7 @@ use super::Visibility;
 impl Visibility {
     /// Authorizes the creation of a token, and returns it as it is to be stored.
     pub fn admit_token(&self, mut spec: TokenSpec) -> Result<TokenSpec, Failure> {
-        let Some(creator) = self.principal().filter(|_| !self.manages_all(Action::Alter)) else {
+        let Some(creator) = self.limited_admin() else {
             return Ok(spec);
         };
         let project = spec
@@ -98,6 +98,11 @@ impl Visibility {
 
     pub(super) fn manages_all(&self, action: Action) -> bool {
         self.allows(action, &Object::all(ObjectKind::Access))
+    }
+
+    /// The caller, unless it may alter the access rules of the whole cluster.
+    pub(super) fn limited_admin(&self) -> Option<&Principal> {
+        if self.manages_all(Action::Alter) { None } else { self.principal() }
     }
 
     /// How a role that is held in a project exceeds the creator's own permissions and limits, if it does.

@@ -152,10 +152,10 @@ impl Visibility {
         kind: ObjectKind,
         audited: Object,
     ) -> Result<(), Failure> {
-        let Some(principal) = self
-            .principal()
-            .filter(|_| !self.holds(Some(project), action, kind))
-        else {
+        if self.holds(Some(project), action, kind) {
+            return Ok(());
+        }
+        let Some(principal) = self.principal() else {
             return Ok(());
         };
         let rules = self.rules();

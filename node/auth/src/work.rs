@@ -156,10 +156,10 @@ async fn check_run_permission(
 ) -> Result<(), Failure> {
     let checked = context.check_owner(pipeline.owner(), std::slice::from_ref(permission));
     let object = &permission.1;
-    let Some(owner) = pipeline
-        .owner()
-        .filter(|_| checked.is_err() && object.kind == ObjectKind::Column)
-    else {
+    if checked.is_ok() || object.kind != ObjectKind::Column {
+        return checked;
+    }
+    let Some(owner) = pipeline.owner() else {
         return checked;
     };
     let used = columns::of_champion(context, caller, pipeline).await?;

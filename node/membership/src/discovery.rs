@@ -183,8 +183,10 @@ fn validate_reply(
         return Err(InvalidPeer::OtherCluster(reply.cluster_id));
     }
     let advertised = reply.asked.unwrap_or_default();
-    let node = advertised.node.parse().ok().filter(|_| advertised.node != own);
-    let node = node.ok_or_else(|| InvalidPeer::InvalidId(advertised.node.clone()))?;
+    let node = match advertised.node.parse() {
+        Ok(node) if advertised.node != own => node,
+        _ => return Err(InvalidPeer::InvalidId(advertised.node)),
+    };
     if advertised.peer_addr != address {
         let address = advertised.peer_addr;
         return Err(InvalidPeer::AddressMismatch { address });

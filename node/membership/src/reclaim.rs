@@ -172,12 +172,14 @@ pub fn reclaim<'a>(
             let hint = "finish the upgrade with `covey upgrade finalize`";
             return Err(wrong_state("cluster version", &version, "too old to reclaim space", hint).into());
         }
-        let views = catalog.views.iter().filter(|_| !request.keep_dropped);
-        let dropped = views.map(|(name, view)| Dropped {
-            view: name.clone(),
-            features: catalog.dropped(view).names(view),
-        });
-        let dropped: Vec<Dropped> = dropped.filter(|it| !it.features.is_empty()).collect();
+        let mut dropped: Vec<Dropped> = Vec::new();
+        if !request.keep_dropped {
+            let views = catalog.views.iter().map(|(name, view)| Dropped {
+                view: name.clone(),
+                features: catalog.dropped(view).names(view),
+            });
+            dropped.extend(views.filter(|it| !it.features.is_empty()));
+        }
         let nodes = catalog
             .nodes
             .values()

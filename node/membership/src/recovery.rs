@@ -105,7 +105,9 @@ impl Membership {
                 .iter()
                 .filter(|(group, _)| **group != GroupId::CONTROL)
             {
-                if let Some(survivor) = survivor.filter(|_| !order.loads.contains_key(group)) {
+                if let Some(survivor) = survivor
+                    && !order.loads.contains_key(group)
+                {
                     self.order_restart(caller, survivor.node, order.restart(*group, &survey))
                         .await?;
                 }

@@ -251,7 +251,7 @@ pub fn local_replicas(context: &Context) -> Vec<Replica> {
     let replicas = statuses.iter().map(|status| {
         let state = context.groups.statedb().group(status.group);
         let is_pending = catalog.slots.pending.contains_key(&status.group);
-        let copied = is_pending.then(|| state.copied_child().ok().flatten()).flatten();
+        let copied = if is_pending { state.copied_child().ok().flatten() } else { None };
         let is_parent = !catalog.slots.cuts_of(status.group).is_empty();
         Replica {
             bytes: state.bytes_in_files(),

@@ -92,13 +92,14 @@ pub fn examine<'a>(
         let node = context.groups.node();
         let degraded = context.groups.degraded();
         let is_isolated = degraded.is_some_and(|it| it.is_isolated);
-        let local_state = is_local_state.then(|| quorum::examine(node, is_isolated));
-        Ok(local_state
-            .into_iter()
-            .chain(fence::examine(&catalog))
-            .chain(backups::examine(&catalog, context.clock.now()))
-            .chain(findings(&facts))
-            .collect())
+        let mut found = Vec::new();
+        if is_local_state {
+            found.push(quorum::examine(node, is_isolated));
+        }
+        found.extend(fence::examine(&catalog));
+        found.extend(backups::examine(&catalog, context.clock.now()));
+        found.extend(findings(&facts));
+        Ok(found)
     })
 }
 

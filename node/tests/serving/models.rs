@@ -283,7 +283,7 @@ async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model
     let rows = || {
         let column = |index: usize| {
             let value = |row: usize| v1::Value {
-                kind: Some(Kind::Float64Value(0.5)).filter(|_| (row, index) != (1, 2)),
+                kind: if (row, index) == (1, 2) { None } else { Some(Kind::Float64Value(0.5)) },
             };
             v1::TableColumn {
                 name: format!("x{index}"),

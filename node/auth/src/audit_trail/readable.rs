@@ -22,9 +22,11 @@ impl AuditAccess {
     pub fn new(visibility: Visibility) -> Result<Self, Failure> {
         let rules = visibility.rules();
         let audit = Object::all(ObjectKind::Audit);
-        let limited = visibility
-            .principal()
-            .filter(|_| !visibility.allows(Action::Read, &audit));
+        let limited = if visibility.allows(Action::Read, &audit) {
+            None
+        } else {
+            visibility.principal()
+        };
         let projects = limited.map(|principal| {
             let held = rules.roles_of(principal).filter_map(|held| held.project);
             let reads =

@@ -32,7 +32,10 @@ impl Authorizer {
 
     /// Consumes a single-use token. A retry of the request counts as the same use.
     pub async fn consume_token(&self, requester: &Requester, caller: &Caller) -> Result<(), Failure> {
-        let Some(secret) = requester.secret.filter(|_| requester.is_single_use) else {
+        if !requester.is_single_use {
+            return Ok(());
+        }
+        let Some(secret) = requester.secret else {
             return Ok(());
         };
         let name = requester.principal.name.clone();

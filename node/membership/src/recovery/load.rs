@@ -69,7 +69,7 @@ impl Membership {
     async fn target(&self, caller: &Caller, group: GroupId) -> Result<NodeId, Failure> {
         let catalog = fresh_catalog(&self.context, caller).await?;
         let is_awaited = require_cluster(&catalog)?.recoveries.repairs.contains_key(&group);
-        let placement = catalog.placements.get(&group).filter(|_| is_awaited);
+        let placement = if is_awaited { catalog.placements.get(&group) } else { None };
         let node = placement.and_then(|it| it.preferred_leader.or(it.voters.first().copied()));
         let hint = "run `covey recover groups` to see the lost groups";
         Ok(node.ok_or_else(|| wrong_state("group", &group.to_string(), "not being recovered", hint))?)

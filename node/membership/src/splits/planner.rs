@@ -152,10 +152,12 @@ impl Planner {
             for (group, shard) in shards {
                 let first_seen = *self.first_seen.entry((group, shard)).or_insert_with(Instant::now);
                 let is_cooling = (1u64 << shard.bits) > span.groups && first_seen.elapsed() < COOLDOWN;
-                let weight = weights.get(&group).copied().filter(|_| !is_cooling);
+                let weight = match weights.get(&group) {
+                    Some(weight) if !is_cooling => *weight,
+                    _ => Weight::default(),
+                };
                 let is_created = catalog.placements.get(&group).is_some_and(|it| it.is_created());
                 if is_created && !table.pending.contains_key(&group) {
-                    let weight = weight.unwrap_or_default();
                     candidates.push(Candidate { group, shard, weight });
                 }
             }

@@ -55,12 +55,15 @@ fn unfinished_upgrade(facts: &Facts) -> Option<Finding> {
 }
 
 fn authentication_bypass(facts: &Facts) -> Option<Finding> {
+    if !facts.authentication {
+        return None;
+    }
     let is_open = |machine: &covey_proto::node::v1::Machine| {
         machine.settings.get("without-authentication").map(String::as_str) == Some("on")
     };
-    let nodes = facts.nodes.iter();
-    let (node, _) = nodes
-        .filter(|_| facts.authentication)
+    let (node, _) = facts
+        .nodes
+        .iter()
         .find(|(_, machine)| machine.as_ref().is_some_and(is_open))?;
     let subject = format!("node/{}", node.id);
     let what = "authentication is on, but this node allows all requests";
