@@ -111,23 +111,23 @@ fn event(requester: &Requester, (action, object): (Action, Object), outcome: Out
 
 /// Flushes the buffer periodically until the node stops.
 pub fn run_audit_flusher(context: Context, buffer: AuditBuffer) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        // Each pass batches a burst of requests into one log entry.
-        let mut task = context.periodic("audit", FLUSH_INTERVAL).delayed();
-        loop {
-            task.tick().await;
-            // Cluster version 1 has no audit log.
-            if context
-                .control
-                .current()
-                .version()
-                .supports(ClusterFeature::AccessControl)
-            {
-                flush_events(&context, &buffer).await;
-            }
-            flush_token_uses(&context, &buffer).await;
-        }
+    // Each pass batches a burst of requests into one log entry.
+    let task = context.periodic("audit", FLUSH_INTERVAL).delayed();
+    task.run((context, buffer), |(context, buffer)| {
+        Box::pin(flush(context, buffer))
     })
+}
+
+async fn flush(context: &Context, buffer: &AuditBuffer) -> Result<(), Failure> {
+    let version = context.control.current().version();
+    // Cluster version 1 has no audit log.
+    let events = if version.supports(ClusterFeature::AccessControl) {
+        flush_events(context, buffer).await
+    } else {
+        Ok(())
+    };
+    let uses = flush_token_uses(context, buffer).await;
+    events.and(uses)
 }
 
 /// Moves the uses of PII columns by deployments into the buffer.
@@ -147,7 +147,7 @@ fn collect_column_uses(context: &Context, buffer: &AuditBuffer) {
     }
 }
 
-async fn flush_events(context: &Context, buffer: &AuditBuffer) {
+async fn flush_events(context: &Context, buffer: &AuditBuffer) -> Result<(), Failure> {
     collect_column_uses(context, buffer);
     let window = context.clock.now().floor_to(AGGREGATION_WINDOW_MICROS);
     let (events, left_out) = buffer.events().drain(window);
@@ -163,11 +163,10 @@ async fn flush_events(context: &Context, buffer: &AuditBuffer) {
         let group = name.map_or(GroupId::CONTROL, |name| context.groups.group_of_name(name));
         by_group.entry(group).or_default().push((event, counted));
     }
+    let mut result = Ok(());
     for (group, events) in by_group {
         for batch in events.chunks(OBSERVATIONS_MAX) {
-            let command = Command::Observe(observations(context, batch));
-            let caller = Caller::internal("access");
-            let Err(failure) = context.groups.propose_unique(&caller, group, command).await else {
+            let Err(failure) = write_records(context, group, observations(context, batch)).await else {
                 continue;
             };
             tracing::warn!(%group, reason = chain(&failure), "failed to write audit records");
@@ -177,8 +176,23 @@ async fn flush_events(context: &Context, buffer: &AuditBuffer) {
                     buffer.events().add_times(event.clone(), counted.clone());
                 }
             }
+            result = result.and(Err(failure));
         }
     }
+    if left_out > 0 {
+        let reason = format!("the buffer was full, and {left_out} were dropped");
+        result = result.and(Err(Failure::internal("buffering audit records", reason)));
+    }
+    result
+}
+
+async fn write_records(context: &Context, group: GroupId, records: Vec<Observation>) -> Result<(), Failure> {
+    let caller = Caller::internal("access");
+    context
+        .groups
+        .propose_unique(&caller, group, Command::Observe(records))
+        .await?;
+    Ok(())
 }
 
 fn observations(context: &Context, events: &[(Event, (RequestId, u64))]) -> Vec<Observation> {
@@ -209,7 +223,7 @@ fn observations(context: &Context, events: &[(Event, (RequestId, u64))]) -> Vec<
 }
 
 /// Updates the last-use times that are stale.
-async fn flush_token_uses(context: &Context, buffer: &AuditBuffer) {
+async fn flush_token_uses(context: &Context, buffer: &AuditBuffer) -> Result<(), Failure> {
     let uses = take(&mut *buffer.uses());
     let control = context.control.current();
     let is_stale = |(name, at): &(String, Timestamp)| {
@@ -218,16 +232,14 @@ async fn flush_token_uses(context: &Context, buffer: &AuditBuffer) {
     };
     let updates: Vec<(String, Timestamp)> = uses.into_iter().filter(is_stale).collect();
     if updates.is_empty() {
-        return;
+        return Ok(());
     }
     let command = Command::Access(AccessCommand::NoteUses(updates));
     let caller = Caller::internal("access");
-    if let Err(failure) = context
+    // After a failure, the token's next use updates it.
+    context
         .groups
         .propose_unique(&caller, GroupId::CONTROL, command)
-        .await
-    {
-        // The token's next use updates it.
-        tracing::debug!(reason = chain(&failure), "failed to record token last-use times");
-    }
+        .await?;
+    Ok(())
 }

@@ -191,6 +191,17 @@ pub fn request_dismissal(
     })
 }
 
+/// The failure of a pass that could not change a group.
+pub(crate) fn to_failure(error: MembershipError) -> Failure {
+    match error {
+        MembershipError::Host(error) => error.into(),
+        MembershipError::Unavailable(what) => Failure::unavailable(what),
+        MembershipError::Rejected(_) | MembershipError::NoMajority { .. } => {
+            Failure::internal("changing a group", error)
+        }
+    }
+}
+
 pub(crate) fn to_obstacle(failure: &Failure) -> MembershipError {
     if failure.is_transient() {
         MembershipError::Unavailable(chain(failure))

@@ -11,6 +11,7 @@ use std::time::Duration;
 use covey_proto::metadata::{DISOWNED, FENCED};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader as _, Timestamp};
 use futures::future::join_all;
@@ -28,6 +29,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after the start of a round this node may acknowledge writes.
 pub(crate) const WRITE_LEASE: Duration = Duration::from_secs(10);
+
+/// The state that one round of polls leaves to the next.
+#[derive(Default)]
+struct Rounds {
+    count: usize,
+    was_skewed: bool,
+    leased_until: Option<Instant>,
+}
 
 impl Membership {
     /// Makes writes wait for the first round. A node without a catalog has no peers to poll, and needs writes to get one.
@@ -50,59 +59,65 @@ impl Membership {
         {
             return;
         }
-        let mut task = self.context.periodic("clocks", POLL_INTERVAL);
-        let mut was_skewed = false;
-        let mut round = 0;
-        let mut leased_until = None;
-        loop {
-            task.tick().await;
-            let polled_at = Instant::now();
-            // After a pause, a connection may fail once although its peer is reachable. That poll must not renew the lease.
-            if leased_until.is_some_and(|until| until <= polled_at + POLL_INTERVAL) {
-                self.poll_clocks(usize::MAX, 0).await;
-            }
-            leased_until = Some(polled_at + WRITE_LEASE);
-            if !self.context.disks.is_any_full() {
-                self.poll_clocks(PEERS_PER_ROUND, round).await;
-            }
-            // This includes a full disk that the poll above has just found.
-            if self.context.disks.is_any_full() {
-                self.poll_clocks(usize::MAX, 0).await;
-            }
-            round += 1;
-            self.context
-                .groups
-                .host()
-                .renew_write_lease(polled_at + WRITE_LEASE);
-            let clock = &self.context.clock;
-            clock.mark_compared();
-            self.context.groups.mark_peers_polled();
-            let skew = clock.assessment();
-            let skewed = skew.is_suspect();
-            self.context.metrics.clocks.update(&clock.offsets(), skewed);
-            let ahead_micros = skew.ahead_micros;
-            let differing = skew.differing;
-            let heard = skew.peers;
-            match (was_skewed, skewed) {
-                (false, true) => {
-                    tracing::error!(
-                        ahead_micros,
-                        differing,
-                        heard,
-                        "the clocks of other nodes differ from this node's; rejecting writes until they agree"
-                    );
-                }
-                (true, false) => {
-                    tracing::info!(ahead_micros, "this node's clock agrees with the others again")
-                }
-                (false, false) | (true, true) => {}
-            }
-            was_skewed = skewed;
-            let disks = &self.context.disks;
-            if skewed || (disks.local().1 && disks.any_peer_has_space()) {
-                self.members.hand_over(TRANSFER_TIMEOUT).await;
-            }
+        let task = self.context.periodic("clocks", POLL_INTERVAL);
+        task.run((self, Rounds::default()), |(this, rounds)| {
+            Box::pin(this.compare_clocks(rounds))
+        })
+        .await;
+    }
+
+    /// One round. A peer that does not respond is not a failure: the assessment counts the peers that do.
+    async fn compare_clocks(&self, rounds: &mut Rounds) -> Result<(), Failure> {
+        let polled_at = Instant::now();
+        // After a pause, a connection may fail once although its peer is reachable. That poll must not renew the lease.
+        if rounds
+            .leased_until
+            .is_some_and(|until| until <= polled_at + POLL_INTERVAL)
+        {
+            self.poll_clocks(usize::MAX, 0).await;
         }
+        rounds.leased_until = Some(polled_at + WRITE_LEASE);
+        if !self.context.disks.is_any_full() {
+            self.poll_clocks(PEERS_PER_ROUND, rounds.count).await;
+        }
+        // This includes a full disk that the poll above has just found.
+        if self.context.disks.is_any_full() {
+            self.poll_clocks(usize::MAX, 0).await;
+        }
+        rounds.count += 1;
+        self.context
+            .groups
+            .host()
+            .renew_write_lease(polled_at + WRITE_LEASE);
+        let clock = &self.context.clock;
+        clock.mark_compared();
+        self.context.groups.mark_peers_polled();
+        let skew = clock.assessment();
+        let skewed = skew.is_suspect();
+        self.context.metrics.clocks.update(&clock.offsets(), skewed);
+        let ahead_micros = skew.ahead_micros;
+        let differing = skew.differing;
+        let heard = skew.peers;
+        match (rounds.was_skewed, skewed) {
+            (false, true) => {
+                tracing::error!(
+                    ahead_micros,
+                    differing,
+                    heard,
+                    "the clocks of other nodes differ from this node's; rejecting writes until they agree"
+                );
+            }
+            (true, false) => {
+                tracing::info!(ahead_micros, "this node's clock agrees with the others again")
+            }
+            (false, false) | (true, true) => {}
+        }
+        rounds.was_skewed = skewed;
+        let disks = &self.context.disks;
+        if skewed || (disks.local().1 && disks.any_peer_has_space()) {
+            self.members.hand_over(TRANSFER_TIMEOUT).await;
+        }
+        Ok(())
     }
 
     async fn poll_clocks(&self, limit: usize, round: usize) {

@@ -270,9 +270,11 @@ impl Membership {
                     "cannot announce this node to the cluster yet; trying again"
                 );
             }
+            self.context.tasks.record("announce", Err(failure));
             // sleep: there is no leader, and no event signals when there is one.
             sleep(backoff.next_delay()).await;
         }
+        self.context.tasks.record("announce", Ok(()));
     }
 
     pub(super) async fn announce_once(&self) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ mod clocks;
 mod discovery;
 mod disk;
 pub mod durability;
+mod failures;
 pub mod groups;
 mod join;
 mod machine;
@@ -29,7 +30,7 @@ pub mod upgrade;
 pub mod verify;
 mod watch;
 
-use std::future::Future;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -43,7 +44,8 @@ pub use discovery::PeerDiscovery;
 pub use join::{join, node_spec, persist_seeds, split_addresses};
 
 use covey_runtime::context::Context;
-use covey_runtime::error::chain;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::periodic::Pass;
 use covey_runtime::supervisor::RootSupervisor;
 
 use self::calls::NodeCalls;
@@ -99,54 +101,69 @@ impl Membership {
         root.run("placement", move || this.clone().run_placement());
         let this = self.clone();
         root.run("split-planner", move || this.clone().run_split_planner());
-        self.spawn_periodic(root, "splits", SPLIT_INTERVAL, async |this| {
-            this.advance_splits().await
+        self.spawn_periodic(root, "splits", SPLIT_INTERVAL, |this| {
+            Box::pin(this.advance_splits())
         });
-        self.spawn_periodic(root, "rejoin", REPAIR_INTERVAL, async |this| {
-            if this.context.control.is_caught_up() {
-                let catalog = this.context.control.current();
-                this.members.rejoin_children(&catalog.slots).await;
-            }
+        self.spawn_periodic(root, "rejoin", REPAIR_INTERVAL, |this| {
+            Box::pin(this.rejoin_children())
         });
-        self.spawn_periodic(root, "members", CHANGE_INTERVAL, async |this| {
-            this.members.reconcile()
+        self.spawn_periodic(root, "members", CHANGE_INTERVAL, |this| {
+            this.members.reconcile();
+            Box::pin(ready(Ok(())))
         });
-        self.spawn_periodic(root, "founding", BOOTSTRAP_INTERVAL, async |this| {
-            // A catalog that is being replayed passes through states from before a group existed, which would bootstrap it again.
-            if this.context.control.is_caught_up() {
-                this.members.bootstrap_groups().await;
-            }
+        self.spawn_periodic(root, "founding", BOOTSTRAP_INTERVAL, |this| {
+            Box::pin(this.bootstrap_groups())
         });
-        self.spawn_periodic(root, "repair", REPAIR_INTERVAL, async |this| {
-            this.members.repair().await
+        self.spawn_periodic(root, "repair", REPAIR_INTERVAL, |this| {
+            Box::pin(this.repair_replicas())
         });
-        self.spawn_periodic(root, "release", RELEASE_INTERVAL, async |this| {
-            this.members.release().await;
-            this.check_own_removal().await;
+        self.spawn_periodic(root, "release", RELEASE_INTERVAL, |this| {
+            Box::pin(this.release_replicas())
         });
     }
 
     /// Runs a pass when the catalog changes, and at least once per `period`.
-    fn spawn_periodic<F, P>(&self, root: &RootSupervisor, name: &'static str, period: Duration, pass: F)
-    where
-        F: Fn(Self) -> P + Clone + Send + 'static,
-        P: Future<Output = ()> + Send,
-    {
+    fn spawn_periodic(
+        &self,
+        root: &RootSupervisor,
+        name: &'static str,
+        period: Duration,
+        pass: fn(&Self) -> Pass<'_>,
+    ) {
         let this = self.clone();
         root.run(name, move || {
-            let this = this.clone();
-            let pass = pass.clone();
-            async move {
-                let mut task = this
-                    .context
-                    .periodic(name, period)
-                    .on_change(&this.context.control);
-                loop {
-                    task.tick().await;
-                    pass(this.clone()).await;
-                }
-            }
+            let context = &this.context;
+            let task = context.periodic(name, period).on_change(&context.control);
+            task.run(this.clone(), move |this| pass(this))
         });
+    }
+
+    async fn rejoin_children(&self) -> Result<(), Failure> {
+        if !self.context.control.is_caught_up() {
+            return Ok(());
+        }
+        let catalog = self.context.control.current();
+        self.members.rejoin_children(&catalog.slots).await;
+        Ok(())
+    }
+
+    async fn bootstrap_groups(&self) -> Result<(), Failure> {
+        // A catalog that is being replayed passes through states from before a group existed, which would bootstrap it again.
+        if !self.context.control.is_caught_up() {
+            return Ok(());
+        }
+        self.members.bootstrap_groups().await;
+        Ok(())
+    }
+
+    async fn repair_replicas(&self) -> Result<(), Failure> {
+        self.members.repair().await;
+        Ok(())
+    }
+
+    async fn release_replicas(&self) -> Result<(), Failure> {
+        self.members.release().await;
+        self.check_own_removal().await
     }
 
     /// This node, if it no longer belongs to the cluster.
@@ -176,7 +193,7 @@ impl Membership {
 
     /// Asks the cluster whether it has removed this node. A node that has left the control group learns of its removal only in
     /// this way.
-    async fn check_own_removal(&self) {
+    async fn check_own_removal(&self) -> Result<(), Failure> {
         let node = self.context.groups.node();
         let state = self
             .context
@@ -187,16 +204,12 @@ impl Membership {
             .map(|node| node.state);
         let is_leaving = matches!(state, Some(NodeState::Decommissioning | NodeState::Removed));
         if !is_leaving || !self.members.is_placed_elsewhere(GroupId::CONTROL) {
-            return;
+            return Ok(());
         }
-        if self.members.local_member_status(GroupId::CONTROL).await == MemberStatus::NonMember
-            && let Err(failure) = self.announce_once().await
-        {
-            tracing::debug!(
-                reason = chain(&failure),
-                "cannot determine whether this node has been removed"
-            );
+        if self.members.local_member_status(GroupId::CONTROL).await == MemberStatus::NonMember {
+            self.announce_once().await?;
         }
+        Ok(())
     }
 
     /// Passes the addresses of all nodes and the names in their certificates to the host, whenever the catalog changes.
@@ -212,11 +225,14 @@ impl Membership {
             let certificate_name = |node: &Node| Some((node.id, node.certificate.clone()?));
             let names = present.clone().filter_map(certificate_name).collect();
             self.context.groups.host().set_certificate_names(names);
+            let mut result = Ok(());
             for node in present {
                 if let Err(failure) = self.context.peers.update_from_catalog(node) {
                     tracing::warn!(node = %node.id, reason = chain(&failure), "the node's address is not usable");
+                    result = result.and(Err(failure));
                 }
             }
+            self.context.tasks.record("addresses", result);
             if changes.changed().await.is_err() {
                 return;
             }

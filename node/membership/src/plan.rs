@@ -8,7 +8,7 @@ use covey_placement::{Demand, Problem, place};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::Failure;
 use covey_runtime::liveness::LivenessSnapshot;
 use covey_state::topology::namespace::Namespace;
 use covey_state::topology::{NodeState, Placement};
@@ -25,24 +25,25 @@ type CachedSolution = (Problem, BTreeMap<GroupId, Placement>);
 impl Membership {
     /// Periodically checks the placement and replans if necessary.
     pub(super) async fn run_placement(self) {
-        let mut task = self
+        let task = self
             .context
             .periodic("placement", POLL_INTERVAL)
             .on_change(&self.context.control);
-        let mut solved = None;
-        loop {
-            task.tick().await;
-            // Only the leader of the control group observes which nodes are alive.
-            if let Some(observed) = self.context.liveness.snapshot() {
-                match self.place(&observed, &mut solved).await {
-                    // The group was placed by another request in the meantime; the next copy of the catalog shows it.
-                    Ok(()) | Err(Failure::Rejected(Rejection::Conflict { .. })) => {}
-                    Err(failure) => {
-                        task.fail();
-                        tracing::warn!(reason = chain(&failure), "the groups could not be placed");
-                    }
-                }
-            }
+        task.run((self, None), |(this, solved)| {
+            Box::pin(this.check_placement(solved))
+        })
+        .await;
+    }
+
+    async fn check_placement(&self, solved: &mut Option<CachedSolution>) -> Result<(), Failure> {
+        // Only the leader of the control group observes which nodes are alive.
+        let Some(observed) = self.context.liveness.snapshot() else {
+            return Ok(());
+        };
+        match self.place(&observed, solved).await {
+            // The group was placed by another request in the meantime; the next copy of the catalog shows it.
+            Err(Failure::Rejected(Rejection::Conflict { .. })) => Ok(()),
+            result => result,
         }
     }
 

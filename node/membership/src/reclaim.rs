@@ -41,20 +41,26 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reclaims this node's space where that is worth a compaction. Runs as long as the node does.
 pub(crate) async fn run(context: Context) {
-    let mut task = context.periodic("reclaim", POLL_INTERVAL);
-    loop {
-        task.tick().await;
-        for (group, deleted) in deletions(&context) {
-            if let Err(failure) = reclaim_if_due(&context, group, deleted).await {
-                task.fail();
-                tracing::debug!(%group, reason = chain(&failure), "failed to reclaim disk space; retrying");
-            }
-        }
-    }
+    let task = context.periodic("reclaim", POLL_INTERVAL);
+    task.run(context, |context| Box::pin(reclaim_due(context))).await;
 }
 
-async fn reclaim_if_due(context: &Context, group: GroupId, deleted: Deleted) -> Result<(), Failure> {
+async fn reclaim_due(context: &Context) -> Result<(), Failure> {
+    let mut result = Ok(());
+    for group in context.groups.host().group_ids() {
+        if let Err(failure) = reclaim_if_due(context, group).await {
+            tracing::debug!(%group, reason = chain(&failure), "failed to reclaim disk space; retrying");
+            result = result.and(Err(failure));
+        }
+    }
+    result
+}
+
+async fn reclaim_if_due(context: &Context, group: GroupId) -> Result<(), Failure> {
     let state = context.groups.statedb().group(group);
+    let Some(deleted) = state.deleted()? else {
+        return Ok(());
+    };
     let (_, is_full) = context.disks.local();
     if !is_full && deleted.at.plus_micros(QUIET_MICROS) > context.clock.now() {
         return Ok(());

@@ -70,22 +70,21 @@ pub fn auto_finalize(context: Context) -> BoxFuture<'static, ()> {
         if !context.config.finalize_upgrades {
             return;
         }
-        let mut task = context.periodic("upgrade", POLL_INTERVAL);
-        loop {
-            task.tick().await;
-            let catalog = context.control.current();
-            let is_due = catalog.cluster.is_some()
-                && catalog.version() < ClusterVersion::CURRENT
-                && find_outdated_node(&catalog).is_none();
-            if is_due && context.groups.leads(GroupId::CONTROL) {
-                // The next check tries again.
-                if let Err(failure) = finalize(&context, &Caller::internal("upgrade")).await {
-                    task.fail();
-                    tracing::warn!(%failure, "the upgrade is not finalized yet");
-                }
-            }
-        }
+        let task = context.periodic("upgrade", POLL_INTERVAL);
+        task.run(context, |context| Box::pin(finalize_if_due(context)))
+            .await;
     })
+}
+
+async fn finalize_if_due(context: &Context) -> Result<(), Failure> {
+    let catalog = context.control.current();
+    let is_due = catalog.cluster.is_some()
+        && catalog.version() < ClusterVersion::CURRENT
+        && find_outdated_node(&catalog).is_none();
+    if is_due && context.groups.leads(GroupId::CONTROL) {
+        finalize(context, &Caller::internal("upgrade")).await?;
+    }
+    Ok(())
 }
 
 /// A node that does not support the newest version, with its release; `None` if there is none.

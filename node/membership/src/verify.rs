@@ -10,6 +10,7 @@ use std::time::Duration;
 use covey_cluster::verify::Progress;
 use covey_cluster::{Finding, Role, Verification};
 use covey_proto::node::v1 as node_v1;
+use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_proto::v1::verify_group_reply::Reply;
 use covey_runtime::artifacts::Check;
@@ -22,11 +23,14 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::durability::{Findings, Survey};
+use crate::failures::LastFailures;
 
 /// How often to check whether the comparison of a group is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for one comparison in the background.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+/// The delays before a failed comparison is repeated, unless the next regular one is earlier.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_secs(60), Duration::from_secs(24 * 3_600));
 /// Time limit for a node to accept the report that its replica differs.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// An odd constant that distributes the first comparisons of the groups over the interval (Fibonacci hashing).
@@ -94,29 +98,57 @@ pub fn run_periodic(context: Context) -> BoxFuture<'static, ()> {
         if period.is_zero() {
             return;
         }
-        let mut due: BTreeMap<GroupId, Instant> = BTreeMap::new();
-        let mut task = context.periodic("verify", POLL_INTERVAL.min(period));
-        loop {
-            task.tick().await;
-            let led = BTreeSet::from_iter(context.groups.host().led_groups());
-            due.retain(|group, _| led.contains(group));
-            for group in led {
-                let now = Instant::now();
-                let at = *due
-                    .entry(group)
-                    .or_insert_with(|| now + initial_delay(group, period));
-                if at > now {
-                    continue;
-                }
-                due.insert(group, now + period);
-                let deadline = now + BACKGROUND_TIMEOUT;
-                if let Err(failure) = compare(&context, group, deadline, |_| ()).await {
-                    task.fail();
-                    tracing::warn!(%group, reason = chain(&failure), "the replicas of a group could not be compared");
-                }
-            }
-        }
+        let task = context.periodic("verify", POLL_INTERVAL.min(period));
+        let verifier = Verifier {
+            context,
+            due: BTreeMap::new(),
+            failures: LastFailures::new(),
+        };
+        task.run(verifier, |verifier| Box::pin(verifier.pass())).await;
     })
+}
+
+struct Verifier {
+    context: Context,
+    due: BTreeMap<GroupId, Due>,
+    failures: LastFailures<GroupId>,
+}
+
+/// The next comparison of a led group.
+struct Due {
+    at: Instant,
+    /// The number of consecutive comparisons that failed.
+    retries: u32,
+}
+
+impl Verifier {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let period = self.context.config.verify_every;
+        let led = BTreeSet::from_iter(self.context.groups.host().led_groups());
+        self.due.retain(|group, _| led.contains(group));
+        self.failures.retain(|group| led.contains(group));
+        for group in led {
+            let now = Instant::now();
+            let due = self.due.entry(group).or_insert_with(|| Due {
+                at: now + initial_delay(group, period),
+                retries: 0,
+            });
+            if due.at > now {
+                continue;
+            }
+            let result = compare(&self.context, group, now + BACKGROUND_TIMEOUT, |_| ()).await;
+            if let Err(failure) = &result {
+                tracing::warn!(%group, reason = chain(failure), "the replicas of a group could not be compared");
+                due.at = (Instant::now() + RETRY.delay(due.retries)).min(now + period);
+                due.retries = due.retries.saturating_add(1);
+            } else {
+                due.at = now + period;
+                due.retries = 0;
+            }
+            self.failures.record(group, result.map(drop));
+        }
+        self.failures.result()
+    }
 }
 
 /// The time until a new leader compares the group for the first time.

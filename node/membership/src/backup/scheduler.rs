@@ -15,6 +15,7 @@ use covey_backup::{Backup, Occurrence};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_runtime::periodic::NextPass;
 use covey_state::topology::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
 use covey_state::{GroupId, Timestamp};
 use futures::future::BoxFuture;
@@ -26,6 +27,7 @@ use uuid::Uuid;
 use super::schedules::{all, check_owner, pending, propose, resolve};
 use super::source::{NodeSource, caller};
 use crate::admin::fresh_catalog;
+use crate::failures::LastFailures;
 
 /// How often due times and leadership are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,31 +38,45 @@ const PROBLEM_CHARS_MAX: usize = 500;
 
 /// Takes the backups that are due while this node is responsible for them.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("backups", CHECK_INTERVAL);
-        let mut looked_up_at = Instant::now();
-        loop {
-            task.tick().await;
-            if looked_up_at.elapsed() >= LOOKUP_INTERVAL {
-                replace_deleted(&context).await;
-                looked_up_at = Instant::now();
-            }
-            let Some((name, attempt)) = next_attempt(&context) else {
-                continue;
-            };
-            if let Err(failure) = run_attempt(&context, &name, attempt).await {
-                let reason = chain(&failure);
-                task.fail();
-                tracing::warn!(
-                    schedule = name,
-                    reason,
-                    "failed to record a scheduled backup; retrying"
-                );
-            }
-            // Lets the cached catalog catch up with the result.
-            task.postpone(CHECK_INTERVAL);
+    let task = context.periodic("backups", CHECK_INTERVAL);
+    let scheduler = Scheduler {
+        context,
+        looked_up_at: Instant::now(),
+        lookups: LastFailures::new(),
+    };
+    task.run_paced(scheduler, |scheduler, next| Box::pin(scheduler.pass(next)))
+}
+
+struct Scheduler {
+    context: Context,
+    looked_up_at: Instant,
+    /// The failed lookups of the latest round, by schedule.
+    lookups: LastFailures<String>,
+}
+
+impl Scheduler {
+    /// A backup that fails is not a failure of the pass: its schedule records and reports the problem.
+    async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
+        if self.looked_up_at.elapsed() >= LOOKUP_INTERVAL {
+            self.lookups = replace_deleted(&self.context).await;
+            self.looked_up_at = Instant::now();
         }
-    })
+        let Some((name, attempt)) = next_attempt(&self.context) else {
+            return self.lookups.result();
+        };
+        let recorded = run_attempt(&self.context, &name, attempt).await;
+        if let Err(failure) = &recorded {
+            let reason = chain(failure);
+            tracing::warn!(
+                schedule = name,
+                reason,
+                "failed to record a scheduled backup; retrying"
+            );
+        }
+        // Lets the cached catalog catch up with the result.
+        next.after(CHECK_INTERVAL);
+        recorded.and(self.lookups.result())
+    }
 }
 
 /// Whether this node takes the backups. It leads the first group of a namespace whose regions are within those of all others; if
@@ -78,11 +94,12 @@ fn is_responsible(context: &Context) -> bool {
 }
 
 /// Requests a backup from each idle schedule whose newest one was deleted.
-async fn replace_deleted(context: &Context) {
+async fn replace_deleted(context: &Context) -> LastFailures<String> {
+    let mut failures = LastFailures::new();
     let catalog = context.control.current();
     let now = context.clock.now();
     if catalog.is_fenced || !is_responsible(context) {
-        return;
+        return failures;
     }
     let idle: Vec<(BackupSchedule, String)> = all(&catalog)
         .filter(|state| check_owner(context, state).is_ok())
@@ -98,8 +115,10 @@ async fn replace_deleted(context: &Context) {
                 reason,
                 "failed to check the newest scheduled backup"
             );
+            failures.record(name, Err(failure));
         }
     }
+    failures
 }
 
 async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: String) -> Result<(), Failure> {

@@ -6,12 +6,14 @@ use std::time::Duration;
 use covey_runtime::artifacts::Check;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_runtime::periodic::NextPass;
 use covey_state::{GroupId, NodeId};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{Survey, placed_members};
+use crate::failures::LastFailures;
 
 /// How often leaderships are polled. A new leader surveys its group at the next poll.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,43 +26,83 @@ const SURVEYS_MAX: usize = 4;
 
 /// Surveys the groups that this node leads.
 pub fn run_replication_monitor(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("artifact repair", POLL_INTERVAL);
-        // When each led group is next due; `None` while its survey runs.
-        let mut due: BTreeMap<GroupId, Option<Instant>> = BTreeMap::new();
-        let mut running = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                Some((group, pause)) = running.next() => {
-                    due.insert(group, Some(Instant::now() + pause));
-                }
-                () = task.tick() => {
-                    let led = context.groups.data_groups().filter(|group| context.groups.leads(*group));
-                    let led: BTreeSet<GroupId> = led.collect();
-                    context.metrics.artifacts.retain(&led);
-                    due.retain(|group, at| at.is_none() || led.contains(group));
-                    for group in led {
-                        due.entry(group).or_insert(Some(Instant::now()));
-                    }
-                }
-            }
-            while running.len() < SURVEYS_MAX
-                && let Some((at, group)) = due.iter().filter_map(|(group, at)| Some(((*at)?, *group))).min()
-                && at <= Instant::now()
-            {
-                due.insert(group, None);
-                running.push(survey_and_log(&context, group));
-            }
-        }
-    })
+    let task = context.periodic("artifact repair", POLL_INTERVAL);
+    let monitor = Monitor {
+        context,
+        due: BTreeMap::new(),
+        running: FuturesUnordered::new(),
+        failures: LastFailures::new(),
+    };
+    task.run_paced(monitor, |monitor, next| Box::pin(monitor.pass(next)))
 }
 
-async fn survey_and_log(context: &Context, group: GroupId) -> (GroupId, Duration) {
-    let pause = survey(context, group).await.unwrap_or_else(|failure| {
-        tracing::warn!(%group, error = chain(&failure), "artifact replication is incomplete; retrying");
-        SURVEY_INTERVAL
-    });
-    (group, pause)
+/// A surveyed group, and the pause before its next survey.
+type Surveyed = (GroupId, Result<Duration, Failure>);
+
+struct Monitor {
+    context: Context,
+    /// When each led group is next due; `None` while its survey runs.
+    due: BTreeMap<GroupId, Option<Instant>>,
+    running: FuturesUnordered<BoxFuture<'static, Surveyed>>,
+    failures: LastFailures<GroupId>,
+}
+
+impl Monitor {
+    /// Runs the due surveys until one ends or the next poll is due. The others continue in the next pass, which begins at once.
+    async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
+        self.follow_leaderships();
+        self.start_due();
+        if let Ok(Some((group, result))) = timeout(POLL_INTERVAL, self.running.next()).await {
+            self.finish(group, result);
+            next.after(Duration::ZERO);
+        }
+        self.failures.result()
+    }
+
+    fn follow_leaderships(&mut self) {
+        let groups = &self.context.groups;
+        let led: BTreeSet<GroupId> = groups
+            .data_groups()
+            .filter(|group| groups.leads(*group))
+            .collect();
+        self.context.metrics.artifacts.retain(&led);
+        self.failures.retain(|group| led.contains(group));
+        self.due.retain(|group, at| at.is_none() || led.contains(group));
+        for group in led {
+            self.due.entry(group).or_insert(Some(Instant::now()));
+        }
+    }
+
+    fn start_due(&mut self) {
+        while self.running.len() < SURVEYS_MAX
+            && let Some((at, group)) = self.earliest()
+            && at <= Instant::now()
+        {
+            self.due.insert(group, None);
+            let context = self.context.clone();
+            self.running
+                .push(Box::pin(async move { (group, survey(&context, group).await) }));
+        }
+    }
+
+    fn earliest(&self) -> Option<(Instant, GroupId)> {
+        self.due
+            .iter()
+            .filter_map(|(group, at)| Some(((*at)?, *group)))
+            .min()
+    }
+
+    fn finish(&mut self, group: GroupId, result: Result<Duration, Failure>) {
+        let pause = match &result {
+            Ok(pause) => *pause,
+            Err(failure) => {
+                tracing::warn!(%group, error = chain(failure), "artifact replication is incomplete; retrying");
+                SURVEY_INTERVAL
+            }
+        };
+        self.due.insert(group, Some(Instant::now() + pause));
+        self.failures.record(group, result.map(drop));
+    }
 }
 
 /// Returns the pause before the next survey.

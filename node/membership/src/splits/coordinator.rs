@@ -15,7 +15,7 @@ use tokio::time::{Instant, interval};
 
 use crate::Membership;
 use crate::admin::REPORT_TIMEOUT;
-use crate::calls::to_obstacle;
+use crate::calls::{to_failure, to_obstacle};
 use crate::report::Reports;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ struct NodeSplitCalls(Context);
 impl Membership {
     /// Advances each pending split whose parent or child this node leads. The child's leader matters if the parent's has no
     /// replica of the child.
-    pub(crate) async fn advance_splits(&self) {
+    pub(crate) async fn advance_splits(&self) -> Result<(), Failure> {
         let context = &self.context;
         let catalog = self.context.control.current();
         let count = i64::try_from(catalog.slots.pending.len()).unwrap_or(i64::MAX);
@@ -47,12 +47,14 @@ impl Membership {
                         Ok(false) => {}
                         Err(error) => {
                             tracing::debug!(%parent, %child, reason = chain(&error), "a split is delayed");
+                            return Err(to_failure(error));
                         }
                     }
+                    Ok(())
                 });
             }
         }
-        join_all(splits).await;
+        join_all(splits).await.into_iter().collect()
     }
 }
 

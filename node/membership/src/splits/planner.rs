@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use covey_runtime::caller::Caller;
 use covey_runtime::control::ControlState;
-use covey_runtime::error::chain;
-use covey_state::GroupId;
+use covey_runtime::error::{Failure, chain};
 use covey_state::slot::SLOTS;
 use covey_state::topology::Weight;
 use covey_state::topology::split::{Shard, SplitCommand, SplitPolicy};
+use covey_state::{GroupId, Rejection};
 use tokio::time::Instant;
 
 use super::{PENDING_MAX, check_disk_space, propose};
@@ -55,22 +55,30 @@ struct Planner {
 impl Membership {
     /// Reserves splits whenever this node leads the control group.
     pub(crate) async fn run_split_planner(self) {
-        let mut task = self
+        let task = self
             .context
             .periodic("split planner", POLL_INTERVAL)
             .on_change(&self.context.control);
-        let mut planner = Planner::default();
-        loop {
-            task.tick().await;
-            // Only the leader of the control group has observations.
-            match self.context.liveness.snapshot() {
-                Some(observed) => self.reserve_splits(&mut planner, &observed.weights).await,
-                None => planner = Planner::default(),
-            }
-        }
+        task.run((self, Planner::default()), |(this, planner)| {
+            Box::pin(this.plan_splits(planner))
+        })
+        .await;
     }
 
-    async fn reserve_splits(&self, planner: &mut Planner, weights: &BTreeMap<GroupId, Weight>) {
+    async fn plan_splits(&self, planner: &mut Planner) -> Result<(), Failure> {
+        // Only the leader of the control group has observations.
+        let Some(observed) = self.context.liveness.snapshot() else {
+            *planner = Planner::default();
+            return Ok(());
+        };
+        self.reserve_splits(planner, &observed.weights).await
+    }
+
+    async fn reserve_splits(
+        &self,
+        planner: &mut Planner,
+        weights: &BTreeMap<GroupId, Weight>,
+    ) -> Result<(), Failure> {
         let context = &self.context;
         let caller = Caller::internal("split");
         let catalog = context.control.current();
@@ -80,13 +88,14 @@ impl Membership {
             .as_ref()
             .is_some_and(|cluster| cluster.next_group < u64::from(SLOTS));
         if capacity == 0 || catalog.is_fenced || !has_numbers {
-            return;
+            return Ok(());
         }
         let wanted = planner.wanted(&catalog, weights);
         if wanted.is_empty() {
-            return;
+            return Ok(());
         }
         let reports = Reports::gather(context, &caller, &catalog, REPORT_TIMEOUT).await;
+        let mut result = Ok(());
         for (Candidate { group, shard, .. }, reason) in wanted {
             let has_leftovers = reports
                 .replicas()
@@ -111,23 +120,30 @@ impl Membership {
                     tracing::info!(%group, child, ?reason, "splitting a group");
                     capacity -= 1;
                 }
-                Err(failure)
+                // Another request changed the group in the meantime; the next copy of the catalog shows it.
+                Err(Failure::Rejected(Rejection::Conflict { .. })) => {}
+                Err(failure) => {
                     if planner
                         .warned_at
-                        .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) =>
-                {
-                    planner.warned_at = Some(Instant::now());
-                    tracing::warn!(%group, reason = chain(&failure), "a split cannot start");
+                        .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+                    {
+                        planner.warned_at = Some(Instant::now());
+                        tracing::warn!(%group, reason = chain(&failure), "a split cannot start");
+                    }
+                    result = result.and(Err(failure));
                 }
-                Err(_) => {}
             }
         }
         // The next pass must count these reservations, or it could exceed a target.
-        if let Ok(fresh) = crate::admin::fresh_catalog(context, &caller).await {
-            let is_current =
-                |catalog: &ControlState| catalog.index >= fresh.index || catalog.slots == fresh.slots;
-            drop(context.control.wait_for(is_current, caller.deadline).await);
-        }
+        result.and(self.wait_for_reservations(&caller).await)
+    }
+
+    async fn wait_for_reservations(&self, caller: &Caller) -> Result<(), Failure> {
+        let fresh = crate::admin::fresh_catalog(&self.context, caller).await?;
+        let is_current =
+            |catalog: &ControlState| catalog.index >= fresh.index || catalog.slots == fresh.slots;
+        self.context.control.wait_for(is_current, caller.deadline).await?;
+        Ok(())
     }
 }
 
