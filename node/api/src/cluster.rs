@@ -4,6 +4,7 @@ use covey_auth::Visibility;
 use covey_http::admission::Guard;
 use covey_membership::{Membership, PeerDiscovery, activity, admin, groups, namespaces, replication, report};
 use covey_membership::{backup, reclaim, recovery, splits, upgrade, verify};
+use covey_ops::doctor::TaskCauses;
 use covey_ops::garbage::held;
 use covey_ops::owners::Succession;
 use covey_ops::{cost, doctor};
@@ -14,7 +15,7 @@ use covey_proto::v1::admin_server::{Admin, AdminServer};
 use covey_proto::v1::cluster_server::{Cluster, ClusterServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_state::access::{ObjectKind, WorkKind};
+use covey_state::access::{Action, Object, ObjectKind, WorkKind};
 use covey_state::topology::NodeSpec;
 use covey_state::topology::backup::BackupCommand;
 use covey_tls::TlsConnectInfo;
@@ -410,7 +411,10 @@ impl Cluster for ClusterApi {
         let caller = Caller::of(&request);
         let visibility = Guard::visibility(request.extensions())?;
         let settings = crate::settings::Audit::new(&self.context, &request)?.findings();
-        let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
+        // The permission of `GetEvidence`, which returns the same errors in a node's log.
+        let may_read_logs = visibility.allows(Action::Alter, &Object::all(ObjectKind::Cluster));
+        let causes = if may_read_logs { TaskCauses::Message } else { TaskCauses::Kind };
+        let cluster = doctor::examine_with(&self.context, &caller, doctor::ArtifactCounts::Fresh, causes);
         let deployments = covey_serving::findings(&self.context, &caller);
         let sources = covey_ingest::sources::findings(&self.context, &caller);
         let owners = covey_ops::owners::findings(&self.context, &caller, &visibility);

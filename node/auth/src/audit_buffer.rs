@@ -187,11 +187,23 @@ async fn flush_events(context: &Context, buffer: &AuditBuffer) -> Result<(), Fai
 }
 
 async fn write_records(context: &Context, group: GroupId, records: Vec<Observation>) -> Result<(), Failure> {
+    injected_fault()?;
     let caller = Caller::internal("access");
     context
         .groups
         .propose_unique(&caller, group, Command::Observe(records))
         .await?;
+    Ok(())
+}
+
+/// Fails while the file that the fail point names exists, with its content as the cause.
+fn injected_fault() -> Result<(), Failure> {
+    fail::fail_point!("audit::write", |path: Option<String>| {
+        match std::fs::read_to_string(path.unwrap_or_default()) {
+            Ok(cause) => Err(Failure::internal("writing audit records", cause)),
+            Err(_) => Ok(()),
+        }
+    });
     Ok(())
 }
 

@@ -45,6 +45,7 @@ struct Facts {
     version: ClusterVersion,
     replication_factor: u32,
     authentication: bool,
+    causes: TaskCauses,
     /// The cluster's nodes and their machine reports.
     nodes: Vec<(v1::Node, Option<Machine>)>,
     groups: Vec<Group>,
@@ -70,17 +71,36 @@ pub enum ArtifactCounts {
     Fresh,
 }
 
-/// All findings, most severe first.
+/// How much a finding reveals about the error of a background task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TaskCauses {
+    /// Only its kind, which names no object.
+    Kind,
+    /// Its message, which may name objects of any project. Only for callers that may read the nodes' logs.
+    Message,
+}
+
+/// All findings, most severe first, with only the kind of each task's error.
 pub fn examine<'a>(
     context: &'a Context,
     caller: &'a Caller,
     counts: ArtifactCounts,
 ) -> BoxFuture<'a, Result<Vec<v1::Finding>, Failure>> {
+    examine_with(context, caller, counts, TaskCauses::Kind)
+}
+
+/// Like [`examine`], for a caller that may be allowed to see more.
+pub fn examine_with<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    counts: ArtifactCounts,
+    causes: TaskCauses,
+) -> BoxFuture<'a, Result<Vec<v1::Finding>, Failure>> {
     Box::pin(async move {
         let catalog = fresh_catalog(context, caller).await?;
         let is_local_state = caller.has_fallen_back();
         let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
-        let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now());
+        let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now(), causes);
         // Without a quorum, a recount would wait for the lost nodes and could exceed the caller's deadline.
         if counts == ArtifactCounts::Fresh
             && !is_local_state
@@ -115,7 +135,7 @@ async fn recount(context: &Context, unreachable: &BTreeSet<NodeId>) -> Result<v1
 fn findings(facts: &Facts) -> Vec<v1::Finding> {
     let nodes = facts.nodes.iter();
     let mut found: Vec<v1::Finding> = nodes
-        .flat_map(|(node, machine)| machines::examine(facts.now, node, machine.as_ref()))
+        .flat_map(|(node, machine)| machines::examine(facts.now, node, machine.as_ref(), facts.causes))
         .chain(settings::examine(facts))
         .chain(groups::examine(facts))
         .chain(artifacts::examine(facts.artifacts))
@@ -126,7 +146,7 @@ fn findings(facts: &Facts) -> Vec<v1::Finding> {
 }
 
 impl Facts {
-    fn from_reports(catalog: &ControlState, reports: &Reports, now: Timestamp) -> Self {
+    fn from_reports(catalog: &ControlState, reports: &Reports, now: Timestamp, causes: TaskCauses) -> Self {
         let leaders = reports.leaders();
         let is_broken = |replica: &Replica| !(replica.damaged.is_empty() && replica.fault.is_empty());
         let groups = catalog.placements.iter().map(|(id, placement)| {
@@ -156,6 +176,7 @@ impl Facts {
                 .as_ref()
                 .map_or(0, |cluster| cluster.replication_factor),
             authentication: catalog.access.settings.authentication,
+            causes,
             nodes: present.map(examined).collect(),
             groups: groups.collect(),
             artifacts: reports.artifacts(),
@@ -172,6 +193,7 @@ impl Default for Facts {
             version: ClusterVersion::CURRENT,
             replication_factor: 0,
             authentication: false,
+            causes: TaskCauses::Kind,
             nodes: Vec::new(),
             groups: Vec::new(),
             artifacts: v1::ArtifactHealth::default(),

@@ -229,6 +229,81 @@ async fn missing_and_corrupt_copies_are_repaired() {
     assert_same(&chunk, Path::new(MODEL));
 }
 
+/// The findings of `covey doctor` about background tasks.
+fn task_findings(terminal: &Terminal) -> Option<Vec<Json>> {
+    let findings: Vec<Json> = serde_json::from_slice(&terminal.run("doctor").stdout).ok()?;
+    Some(findings.into_iter().filter(|it| it["topic"] == "tasks").collect())
+}
+
+/// Waits for a notice about a node's tasks that contains `text`, and returns its description.
+async fn wait_for_task_notice(terminal: &Terminal, node: &str, text: &str) -> String {
+    let subject = format!("node/{node}");
+    let is_expected = |it: &Json| it["subject"] == subject && it["what"].as_str().unwrap().contains(text);
+    let found = until(&format!("the doctor reports `{text}` for {node}"), || async {
+        task_findings(terminal)?.into_iter().find(is_expected)
+    })
+    .await;
+    assert_eq!(found["severity"], "notice");
+    let what = found["what"].as_str().unwrap();
+    assert!(what.starts_with("background tasks keep failing: "), "{what}");
+    what.to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_names_failing_tasks_with_their_node_and_cause_until_they_recover() {
+    let scratch = Terminal::without_endpoint();
+    let audit_fault = scratch.path("audit-fault");
+    let fail_points = format!("audit::write=return({audit_fault})");
+    let cluster = Nodes::start_in_order(3, 1, |_, node| node.set_fail_points(&fail_points)).await;
+    let leader = until("every node is a voter", || async {
+        let (voters, leader) = crate::moves::settled(cluster.node(0), 1).await;
+        (voters.len() == 3).then_some(leader)
+    })
+    .await;
+
+    // The leader cannot give n2 its copy of the model.
+    fs::remove_dir(staging(cluster.node(1))).unwrap();
+    let open = Terminal::new(cluster.node(0));
+    open.succeeds(&["model", "import", "delay", "--file", MODEL]);
+    let [admin, viewer] = ["admin", "viewer"].map(|role| {
+        let created = open.json(&format!("token create a-{role} --role {role}"));
+        Terminal::new(cluster.node(0)).with_variable("COVEY_TOKEN", created["token"].as_str().unwrap())
+    });
+    open.succeeds("auth enable");
+    // n1 cannot write the record of a denial.
+    fs::write(&audit_fault, "the device is gone").unwrap();
+    until("the viewer is denied", || async {
+        let messages = viewer.run("deploy remove shop").stderr;
+        String::from_utf8_lossy(&messages)
+            .contains("may not alter")
+            .then_some(())
+    })
+    .await;
+
+    wait_for_task_notice(
+        &admin,
+        "n1",
+        "; audit: writing audit records failed: the device is gone",
+    )
+    .await;
+    let repair = wait_for_task_notice(&admin, &leader, "; artifact repair: full replication of group").await;
+    assert!(repair.contains("No such file or directory"), "{repair}");
+    let audit = wait_for_task_notice(&viewer, "n1", "; audit: internal").await;
+    assert!(!audit.contains("the device"), "{audit}");
+    let repair = wait_for_task_notice(&viewer, &leader, "; artifact repair: unavailable").await;
+    assert!(!repair.contains("replication"), "{repair}");
+
+    fs::remove_file(&audit_fault).unwrap();
+    fs::create_dir(staging(cluster.node(1))).unwrap();
+    until("no task fails", || async {
+        task_findings(&admin).filter(Vec::is_empty)
+    })
+    .await;
+    assert_same(&model_chunk(cluster.node(1)), Path::new(MODEL));
+    let has_denial = |records: &Json| records[0]["outcome"] == "denied";
+    admin.eventually("audit list --by a-viewer", has_denial).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_artifact_is_reported_and_a_backup_saves_everything_else() {
     let cluster = Nodes::start(1, 1).await;

@@ -7,7 +7,7 @@ use covey_runtime::byte_count::ByteCount;
 use covey_state::Timestamp;
 use covey_state::time_span::DAY;
 
-use super::finding;
+use super::{TaskCauses, finding};
 
 /// The disk usage that triggers a warning, in percent.
 const DISK_WARNING_PERCENT: f64 = 85.0;
@@ -17,11 +17,18 @@ const CLOCK_WARNING_MS: i64 = 1_000;
 const OPEN_FILES_MIN: u64 = 16_384;
 /// How long before expiry a certificate triggers a warning, in microseconds.
 const EXPIRY_WARNING_MICROS: i64 = 30 * DAY;
-/// How long a background task must fail to trigger a warning. Shorter failures are normal during elections and restarts.
-const TASK_FAILURE_SECONDS: u64 = 300;
+/// How long a background task must fail to trigger a notice. An election causes shorter failures.
+const TASK_NOTICE_SECONDS: u64 = 5;
+/// How long it must fail to trigger a warning. Shorter failures are normal while nodes restart.
+const TASK_WARNING_SECONDS: u64 = 300;
 
 /// All findings for a node.
-pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) -> Vec<Finding> {
+pub(super) fn examine(
+    now: Timestamp,
+    node: &Node,
+    machine: Option<&Machine>,
+    causes: TaskCauses,
+) -> Vec<Finding> {
     if !node.reachable {
         let severity = if node.dead { Severity::Critical } else { Severity::Warning };
         let id = &node.id;
@@ -35,7 +42,8 @@ pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) ->
         let found = [
             open_files(node, machine),
             memory(node, machine),
-            tasks(node, machine),
+            tasks(node, machine, Severity::Warning, causes),
+            tasks(node, machine, Severity::Notice, causes),
         ];
         found.into_iter().flatten()
     });
@@ -127,19 +135,49 @@ fn memory(node: &Node, machine: &Machine) -> Option<Finding> {
     Some(finding(Severity::Warning, ("memory", &subject(node)), what, next))
 }
 
-fn tasks(node: &Node, machine: &Machine) -> Option<Finding> {
-    let describe = |task: &FailingTask| match task.last_success_seconds {
-        Some(seconds) => format!("{} (last success {} min ago)", task.name, seconds / 60),
-        None => format!("{} (no success since the node started)", task.name),
-    };
-    let failing = machine
-        .failing_tasks
-        .iter()
-        .filter(|it| it.failing_seconds >= TASK_FAILURE_SECONDS);
-    let failing: Vec<String> = failing.map(describe).collect();
-    let what = format!("background tasks keep failing: {}", failing.join(", "));
+/// The tasks whose failures have this severity, followed by their causes.
+fn tasks(node: &Node, machine: &Machine, severity: Severity, causes: TaskCauses) -> Option<Finding> {
+    let all = machine.failing_tasks.iter();
+    let failing: Vec<&FailingTask> = all.filter(|task| task_severity(task) == Some(severity)).collect();
+    if failing.is_empty() {
+        return None;
+    }
+    let names: Vec<String> = failing.iter().copied().map(describe_task).collect();
+    let mut parts = vec![format!("background tasks keep failing: {}", names.join(", "))];
+    for task in failing {
+        let cause = match causes {
+            TaskCauses::Kind => &task.cause_kind,
+            TaskCauses::Message => &task.cause,
+        };
+        // Nodes of release 0.4 report no cause.
+        if !cause.is_empty() {
+            parts.push(format!("{}: {cause}", task.name));
+        }
+    }
     let next = "see the warnings in its log, which `covey debug bundle` collects";
-    (!failing.is_empty()).then(|| finding(Severity::Warning, ("tasks", &subject(node)), what, next))
+    Some(finding(
+        severity,
+        ("tasks", &subject(node)),
+        parts.join("; "),
+        next,
+    ))
+}
+
+const fn task_severity(task: &FailingTask) -> Option<Severity> {
+    match task.failing_seconds {
+        0..TASK_NOTICE_SECONDS => None,
+        TASK_NOTICE_SECONDS..TASK_WARNING_SECONDS => Some(Severity::Notice),
+        TASK_WARNING_SECONDS.. => Some(Severity::Warning),
+    }
+}
+
+fn describe_task(task: &FailingTask) -> String {
+    let name = &task.name;
+    match task.last_success_seconds {
+        Some(seconds @ 0..60) => format!("{name} (last success {seconds} s ago)"),
+        Some(seconds) => format!("{name} (last success {} min ago)", seconds / 60),
+        None => format!("{name} (no success since the node started)"),
+    }
 }
 
 #[cfg(test)]
@@ -170,7 +208,7 @@ mod tests {
 
     /// The severity and the topic of each finding.
     fn summarize(node: &Node, machine: &Machine) -> Vec<(Severity, String)> {
-        let found = examine(NOW, node, Some(machine)).into_iter();
+        let found = examine(NOW, node, Some(machine), TaskCauses::Kind).into_iter();
         found.map(|finding| (finding.severity(), finding.topic)).collect()
     }
 
@@ -194,26 +232,51 @@ mod tests {
             name: name.to_owned(),
             failing_seconds,
             last_success_seconds,
+            ..FailingTask::default()
         };
         let failing_tasks = vec![
             task("retention", 600, Some(1_230)),
             task("alerts", 299, None),
             task("backfill", 300, None),
+            task("audit", 5, Some(7)),
+            task("reclaim", 4, None),
         ];
-        let found = examine(
-            NOW,
-            &node(),
-            Some(&Machine {
-                failing_tasks,
-                ..machine()
-            }),
-        );
+        let machine = Machine {
+            failing_tasks,
+            ..machine()
+        };
+        let found = examine(NOW, &node(), Some(&machine), TaskCauses::Message);
+        let severities: Vec<Severity> = found.iter().map(Finding::severity).collect();
+        assert_eq!(severities, [Severity::Warning, Severity::Notice]);
         let texts: Vec<&str> = found.iter().map(|it| it.what.as_str()).collect();
         assert_eq!(
             texts,
             [
-                "background tasks keep failing: retention (last success 20 min ago), backfill (no success since the node started)"
+                "background tasks keep failing: retention (last success 20 min ago), backfill (no success since the node started)",
+                "background tasks keep failing: alerts (no success since the node started), audit (last success 7 s ago)"
             ]
+        );
+    }
+
+    #[test]
+    fn task_error_is_reduced_to_its_kind_unless_the_caller_may_see_its_message() {
+        let task = FailingTask {
+            name: "retention".to_owned(),
+            failing_seconds: 600,
+            last_success_seconds: Some(660),
+            cause: "view `salaries` does not exist".to_owned(),
+            cause_kind: "not_found".to_owned(),
+        };
+        let machine = Machine {
+            failing_tasks: vec![task],
+            ..machine()
+        };
+        let what = |causes| examine(NOW, &node(), Some(&machine), causes).remove(0).what;
+        let prefix = "background tasks keep failing: retention (last success 11 min ago); retention: ";
+        assert_eq!(what(TaskCauses::Kind), format!("{prefix}not_found"));
+        assert_eq!(
+            what(TaskCauses::Message),
+            format!("{prefix}view `salaries` does not exist")
         );
     }
 
