@@ -2,42 +2,47 @@
 image:
   repository: ""
   tag: ""
+  # The Secrets with the registry's credentials, as in a pod's `imagePullSecrets`.
   pullSecrets: []
 
+# The number of nodes that store data.
 nodes: 3
 
 # The name of a new cluster, which the first node creates. Remove it once the cluster is running: otherwise, a first node that has
 # lost its volume creates another cluster.
 init: ""
-# Its number of data groups (shards), a power of two, and of replicas per group. They apply only with `init`.
+# The number of data groups (shards) of that cluster, a power of two. It applies only with `init`.
 groups: 8
+# The number of replicas per group. It applies only with `init`.
 replicationFactor: 3
 
 # The Secret with ca.crt, and with a certificate and a key for each pod, named like it: covey-0.crt, covey-0.key and so on.
 tlsSecret: ""
-# Runs without TLS instead.
+# Runs without TLS, instead of `tlsSecret`.
 insecure: false
 
-# The zone of a node is the label topology.kubernetes.io/zone of its pod, if Kubernetes copies it from the host.
+# The region of all nodes. The zone of a node is the label topology.kubernetes.io/zone of its pod, if Kubernetes copies it from the host.
 region: local
 
+# The volume of each node.
 storage:
   size: 100Gi
   # Empty: the default of the Kubernetes cluster.
   className: ""
 
-# A node uses three quarters of its memory limit.
+# The resources of each pod. A node uses three quarters of its memory limit.
 resources:
   requests: {cpu: "2", memory: 8Gi}
   limits: {memory: 8Gi}
 
 # Additional environment variables for `covey start`, as in a container's `env`.
 env: []
-# The same from Secrets and ConfigMaps, as in a container's `envFrom`.
+# The same from Secrets and ConfigMaps, as in a container's `envFrom`, for example object store credentials.
 envFrom: []
 
-# Additional volumes of every pod, and their mounts.
+# Additional volumes of every pod: source directories, key files or a shared backup volume.
 extraVolumes: []
+# The mounts of those volumes.
 extraVolumeMounts: []
 
 nodeSelector: {}
@@ -45,6 +50,7 @@ tolerations: []
 podAnnotations: {}
 podLabels: {}
 
+# Creates or selects the pods' service account, for example for a cloud identity.
 serviceAccount:
   create: false
   # Empty: the release's name if it is created, and otherwise the namespace's default.
@@ -56,7 +62,7 @@ service:
   type: ClusterIP
   annotations: {}
 
-# Requires the Prometheus Operator.
+# A ServiceMonitor with the job name `covey`. Requires the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 30s
