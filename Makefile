@@ -74,7 +74,8 @@ check-minimal: prerequisites ## check the server alone without its optional feat
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 
 .PHONY: check
-check: prerequisites python-lint ## check formatting, lints, types, docs, test tiers and licenses
+check: prerequisites python-lint docs ## check formatting, lints, types, docs, test tiers and licenses
+	@cd python && $(PYTHON)/environment/bin/python -m mypy --python-executable $(DOCS)/environment/bin/python ../tools/site
 	@cargo fmt --all --check
 	@$(SUITE) check
 	@cargo clippy $(FULL_BUILD) --all-targets -- -D warnings
@@ -90,8 +91,28 @@ fix: prerequisites ## format the code and apply Clippy's automatic fixes
 	@cargo fmt --all
 
 .PHONY: reference
-reference: build ## regenerate the CLI, configuration and metrics references, and the JSON Schema
-	@python3 python/tools/reference.py $(COVEY)
+reference: build ## regenerate all references: the CLI, configuration, metrics and JSON Schema, and those of `make reference-sources`
+	@python3 -B python/tools/reference.py $(COVEY)
+	@$(SOURCE_REFERENCE)
+
+SOURCE_REFERENCE := PYTHONPATH=python/tools python3 -B -m source_reference
+
+.PHONY: reference-sources
+reference-sources: ## regenerate the references that need no build: limits, error codes, RPCs, Helm values and YAML fields
+	@$(SOURCE_REFERENCE)
+
+DOCS = $(abspath $(TARGET_DIR))/docs
+DOCS_WANTED = tools/site/requirements.txt
+
+.PHONY: docs
+docs: ## build the manual as a searchable site in the target directory, without Rust; fails on a broken link or a stale reference
+	@cmp -s $(DOCS_WANTED) $(DOCS)/installed.txt || { \
+		python3 -m venv --clear $(DOCS)/environment && \
+		$(DOCS)/environment/bin/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(DOCS_WANTED) && \
+		cp $(DOCS_WANTED) $(DOCS)/installed.txt; }
+	@$(SOURCE_REFERENCE) --check
+	@NO_MKDOCS_2_WARNING=1 $(DOCS)/environment/bin/python -m mkdocs build --site-dir $(DOCS)/site
+	@echo "To read it at http://127.0.0.1:8000, run: python3 -m http.server --bind 127.0.0.1 --directory $(TARGET_DIR)/docs/site"
 
 .PHONY: bench
 bench: release ## run every benchmark in a release build; prints tables and writes bench-results/*.json
@@ -277,7 +298,7 @@ pytest: python-install
 python-lint: python-environment
 	@$(PIP) wheel --no-deps --wheel-dir $(PYTHON)/client ./python
 	@cd python && for tool in "ruff check" "ruff format --check"; do \
-		$(PYTHON)/environment/bin/python -m $$tool --quiet . ../tools/suite && \
+		$(PYTHON)/environment/bin/python -m $$tool --quiet . ../tools/site ../tools/suite && \
 		$(PYTHON)/environment/bin/python -m $$tool --quiet --config pyproject.toml ../examples/*/run.py || exit 1; done
 	@cd python && for script in "" ../examples/*/run.py; do $(PYTHON)/environment/bin/python -m mypy $$script || exit 1; done
 
