@@ -255,7 +255,7 @@ def test_a_stream_over_the_size_limit_is_searched_in_part(
 def test_the_guide_runs_as_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    page = "docs/guides/suggest-features.md"
+    page = "docs/guides/expressions.md#finding-features"
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     monkeypatch.chdir(tmp_path)
     scope: dict[str, Any] = {}

@@ -15,7 +15,7 @@ from support.scenarios.splits import IDS, START, pay, populate
 
 import covey
 
-PAGE = "docs/operations/shard-splits.md"
+PAGE = "docs/operations/scaling.md#shard-splits"
 
 
 def totals(client: covey.Client) -> set[float]:

@@ -20,7 +20,7 @@ SCHEMA = json.loads((REFERENCE / "yaml" / "schema.json").read_text())
 KINDS = {case["then"]["title"]: case["then"] for case in SCHEMA["allOf"]}
 PAGES = {"Share": "project", "RoleBinding": "role"}
 # The pages to which a kind's page refers for some of its fields.
-LINKED = {"Deployment": "deployments retrieval rollouts deployment-outputs", "Pipeline": "yaml/job"}
+LINKED = {"Deployment": "deployments retrieval rollouts decisions", "Pipeline": "yaml/job"}
 
 # Rewrites the path of a YAML field to that of the Python one.
 PYTHON_PATHS = [

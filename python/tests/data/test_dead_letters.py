@@ -52,7 +52,9 @@ def test_each_rejected_line_is_one_dead_letter_and_is_replayed_once(node: covey.
     assert "dead letters: 4" in findings(node, "view/card_payments")[0]
 
     node.apply(view("card_payments", limit=None))
-    listing, replay, discard, show = (it.split()[1:] for it in commands("docs/guides/dead-letters.md"))
+    listing, replay, discard, show = (
+        it.split()[1:] for it in commands("docs/guides/ingest-files.md#dead-letters")
+    )
     assert cli(node, *replay) == {"resolved": 2, "superseded": 0, "rejected": 2, "skipped": 0}
     assert node.replay_dead_letters("card_payments").resolved == 0
     assert amounts(node, "card_payments") == [1, 6, 200, 200]

@@ -8,12 +8,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from support.manual import ROOT, read
 
 import covey
 from covey.node import find_binary
 
-DOCS = Path(__file__).parents[3] / "docs"
-PAGES = [*sorted((DOCS / "reference" / "yaml").glob("*.md")), DOCS / "guides" / "vector-search.md"]
+KINDS = sorted((ROOT / "docs" / "reference" / "yaml").glob("*.md"))
+PAGES = [*(str(page.relative_to(ROOT)) for page in KINDS), "docs/guides/vectors.md#vector-search"]
 
 PAYMENTS: list[covey.Definition] = [
     covey.Namespace(name="payments", groups=4),
@@ -124,7 +125,7 @@ REFERENCED: list[covey.Definition] = [
 
 def documents() -> list[str]:
     """The objects of the manual that need neither rows nor files nor other models and views."""
-    text = "\n".join(page.read_text() for page in PAGES)
+    text = "\n".join(map(read, PAGES))
     blocks = re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
     objects = [part for block in blocks for part in block.split("---\n") if part.startswith("kind:")]
     kinds = tuple(f"kind: {type(each).__name__}\n" for each in PAYMENTS)

@@ -20,7 +20,7 @@ from support.part_files import read_parts
 
 import covey
 
-PAGE = "docs/guides/large-datasets.md"
+PAGE = "docs/guides/training-sets.md#large-training-sets-and-batch-results"
 DEFINITIONS = """
 {kind: Entity, name: card, join_keys: [{name: card_id, type: string}]}
 ---

@@ -70,7 +70,8 @@ def push_file(
 
 
 def test_the_guide_runs_as_written(node: covey.Client) -> None:
-    exec(block("docs/guides/partial-updates.md", "python", "client.apply"), {"covey": covey, "client": node})  # noqa: S102
+    example = block("docs/guides/backfill.md#partial-updates", "python", "client.apply")
+    exec(example, {"covey": covey, "client": node})  # noqa: S102
     assert cli(node, "sql", "select city, score from customers") == [{"city": None, "score": 0.9}]
 
 

@@ -15,8 +15,8 @@ from support.manual import Shell, block, commands
 
 import covey
 
-PAGE = "docs/guides/ingest-files.md"
-SQL_PAGE = "docs/guides/sql-queries.md"
+PAGE = "docs/guides/ingest-files.md#loading-files"
+SQL_PAGE = "docs/guides/read-features.md#sql-queries"
 FLIGHT_PAGE = "docs/integrations/arrow-flight.md"
 PAYMENTS = """card_id,paid_at,amount
 c1,2026-01-01T10:00:00Z,5

@@ -20,7 +20,7 @@ from support.manual import Shell, block, commands
 
 import covey
 
-GUIDE = "docs/guides/ingest-database.md"
+GUIDE = "docs/guides/databases.md#ingesting-from-a-database"
 BOTH_DATABASES = pytest.mark.parametrize("table", ["postgresql", "sqlite"], indirect=True)
 BOTH_MODES = pytest.mark.parametrize(
     "mode", [{"cursor": "version"}, {"mode": "follow"}], ids=["cursor", "follow"]

@@ -24,7 +24,7 @@ from support.manual import block, commands
 
 import covey
 
-PAGE, DOCUMENTED = "docs/guides/write-back.md", "postgresql://db:5432/shop"
+PAGE, DOCUMENTED = "docs/guides/databases.md#writing-to-a-database", "postgresql://db:5432/shop"
 SECRET = "hunter2 &@/%'"
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 # More than one batch.

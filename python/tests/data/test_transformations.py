@@ -133,7 +133,10 @@ def declare(client: covey.Client, *, pii: bool) -> pd.DataFrame:
 def apply_documented_service(client: covey.Client, shell: Shell) -> None:
     assert client.node
     shell.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
-    shell.write("fraud.yaml", block("docs/guides/transformations.md", "yaml", "kind: FeatureService"))
+    shell.write(
+        "fraud.yaml",
+        block("docs/guides/read-features.md#on-demand-transformations", "yaml", "kind: FeatureService"),
+    )
     shell.run("covey apply -f fraud.yaml")
     assert shell.json("covey apply -f fraud.yaml --dry-run")[0]["change"] == "unchanged"
     spine = covey.Spine(view="card_payments", since="2026-01-01", until="2026-02-01")

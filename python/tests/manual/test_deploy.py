@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
@@ -9,6 +10,7 @@ from typing import Any
 
 import pytest
 import yaml
+from support.launcher import start_in
 from support.manual import ROOT, Shell, commands
 
 import covey
@@ -183,7 +185,7 @@ def start_pod(shell: Shell, container: dict[str, Any], number: int) -> None:
 @needs_helm
 def test_chart_pods_form_a_tls_cluster_and_pass_their_probes(shell: Shell) -> None:
     shell.run(documented("cert create-ca"))
-    shell.run(documented("for pod in").replace("--host", "--host 127.0.0.1 --host", 1))
+    shell.run(documented("for pod in"))
     rendered = shell.run(documented("helm install").replace("helm install covey deploy/helm", CHART))
     nodes = next(each for each in yaml.safe_load_all(rendered) if each["kind"] == "StatefulSet")["spec"]
     (container,) = nodes["template"]["spec"]["containers"]
@@ -198,3 +200,31 @@ def test_chart_pods_form_a_tls_cluster_and_pass_their_probes(shell: Shell) -> No
             )
     status = shell.json("covey status --endpoint https://127.0.0.1:7400 --ca covey-certs/ca.crt")
     assert sorted(node["zone"] for node in status["nodes"]) == ["zone-0", "zone-1", "zone-2"]
+
+
+def test_the_kubernetes_guide_reaches_an_authenticated_prediction(shell: Shell) -> None:
+    """One node with a pod's certificate stands for the cluster, and loopback for the load balancer."""
+    (shell.directory / "examples").symlink_to(ROOT / "examples")
+    del shell.environment["COVEY_ENDPOINT"]
+    shell.environment["COVEY_CONTEXTS"] = str(shell.directory / "contexts.json")
+    shell.run(documented("cert create-ca"))
+    shell.run(documented("for pod in"))
+    tls = "--tls-ca covey-certs/ca.crt --tls-cert covey-certs/covey-0.crt --tls-key covey-certs/covey-0.key"
+    start_in(shell, 1, f"--init fraud {tls}")
+
+    page = "docs/operations/kubernetes.md"
+    steps = [each for each in commands(f"{page}#enable-authentication") if each.startswith("covey ")]
+    first_login, status, create_token, login, enable = steps
+    shell.run(f"echo | {first_login}")
+    shell.run(status)
+    shell.run(f"{create_token} | grep -o 'covey_.*' > root.token")
+    shell.run(f"{login} < root.token")
+    shell.run(enable)
+
+    *setup, predict = commands(f"{page}#get-a-prediction")
+    for command in setup:
+        shell.run(command)
+    predict += " --silent --noproxy '*' --connect-to covey.example.org:7400:127.0.0.1:7400"
+    assert json.loads(shell.run(predict))["predictions"][0] > 0.5
+    anonymous = re.sub(r'-H "Authorization: [^"]+"', "", predict)
+    assert json.loads(shell.run(anonymous))["code"] == "unauthenticated"

@@ -31,9 +31,9 @@ def test_the_quickstart_and_the_guides_run_as_written(shell: Shell) -> None:
         shell.run(command)
     assert shell.json(predict)[0]["prediction"] > 0.5
 
-    output = {name: run_page(shell, page) for name, page in GUIDES.items()}
-    for name in ("train", "drift-monitoring", "explanations"):
-        assert "card_payments__amount_mean_7d" in output[name], name
+    output = {page: run_page(shell, page) for page in GUIDES}
+    for name in ("train.md", "drift-monitoring.md", "serve.md#explanations"):
+        assert "card_payments__amount_mean_7d" in output[f"docs/guides/{name}"], name
     assert len(pd.read_parquet(shell.directory / "january.parquet")) == len(payments)
     scores = pd.read_parquet(shell.directory / "scores.parquet")
     assert scores["prediction"][payments["fraud"]].mean() > 0.5
@@ -57,7 +57,7 @@ def test_a_guide_for_a_secured_node_runs_as_written(shell: Shell, page: str) -> 
 
 
 def test_the_one_time_ingestion_example_runs_as_written(shell: Shell) -> None:
-    page = "docs/guides/ingest-files.md"
+    page = "docs/guides/ingest-files.md#loading-files"
     start_node(shell)
     for name, text in files(page).items():
         shell.write(name, text)

@@ -4,12 +4,30 @@ from __future__ import annotations
 
 import os
 import re
+import subprocess
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from support.manual import ROOT
+
+DOCS = ROOT / "docs"
+# The binaries and Python packages of releases 0.2 to 0.4 name these paths, so they must remain.
+RELEASED_PATHS = [
+    "api.md",
+    "definitions.md",
+    "feast.md",
+    "guides/rollouts.md",
+    "integrations/feast.md",
+    "integrations/mlflow.md",
+    "mlflow.md",
+    "python.md",
+    "reference/api.md",
+    "reference/yaml/README.md",
+    "reference/yaml/training.md",
+    "rollouts.md",
+]
 
 
 def markdown_files() -> Iterator[Path]:
@@ -62,6 +80,29 @@ def test_no_relative_link_is_broken() -> None:
     assert ROOT / "docs" / "README.md" in pages
     broken = [f"{page.relative_to(ROOT)}: {link}" for page in pages for link in broken_links(page)]
     assert not broken, "\n".join(broken)
+
+
+def test_the_pages_that_releases_name_exist() -> None:
+    assert [path for path in RELEASED_PATHS if not (DOCS / path).is_file()] == []
+
+
+def test_the_pages_that_the_product_names_exist() -> None:
+    """Messages, docstrings, comments and deployment files name pages by their path from the root."""
+    directories = ["cli", "client", "cluster", "data", "deploy", "ml", "node", "proto", "python/src"]
+    command = ["grep", "-rIohE", r"\bdocs/[a-z/-]+\.md", *directories, "security", "state", "storage"]
+    named = set(subprocess.check_output(command, cwd=ROOT, text=True).split())
+    assert "docs/guides/rollouts.md" in named
+    assert [path for path in named if not (ROOT / path).is_file()] == []
+
+
+def test_former_pages_redirect_to_existing_sections() -> None:
+    lines = (DOCS / "redirects.txt").read_text().splitlines()
+    for former, current in (line.split() for line in lines if not line.startswith("#")):
+        path, _, anchor = current.partition("#")
+        assert (DOCS / path).is_file(), current
+        assert not anchor or anchor in anchors(DOCS / path), current
+        # In the site, a redirect replaces the page at its path.
+        assert former in RELEASED_PATHS or not (DOCS / former).exists(), former
 
 
 def test_missing_files_and_anchors_are_detected(tmp_path: Path) -> None:

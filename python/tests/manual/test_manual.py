@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import shutil
+from collections import Counter
+from collections.abc import Iterable
 
 import numpy as np
 import pandas as pd
@@ -19,18 +21,25 @@ from support.topics.log import Partition, Record
 
 import covey
 
-ROLLOUTS, VECTORS = "docs/guides/rollouts.md", "docs/guides/vector-search.md"
-EXTERNAL_MODELS = "docs/guides/external-models.md"
-DELTA, ICEBERG = "docs/guides/delta-and-iceberg.md", "docs/guides/iceberg.md"
-KAFKA, EMBEDDINGS = "docs/guides/ingest-kafka.md", "docs/guides/text-embeddings.md"
+ROLLOUTS, VECTORS = "docs/guides/rollouts.md", "docs/guides/vectors.md#vector-search"
+EXTERNAL_MODELS = "docs/guides/import-models.md#external-models"
+DELTA, ICEBERG = (
+    "docs/guides/delta-and-iceberg.md#follow-mode",
+    "docs/guides/delta-and-iceberg.md#iceberg-tables",
+)
+KAFKA, EMBEDDINGS = "docs/guides/ingest-kafka.md", "docs/guides/vectors.md#text-embeddings"
 OPERATIONS = [
-    "docs/operations/backup-restore.md",
-    "docs/operations/bootstrap.md",
-    "docs/operations/disaster-recovery.md",
+    "docs/operations/backup.md",
+    "docs/operations/restore.md",
+    "docs/operations/deploy.md",
+    "docs/operations/quorum-loss.md",
     "docs/operations/high-availability.md",
     "docs/operations/monitoring.md",
-    "docs/operations/replica-verification.md",
-    "docs/operations/scaling.md",
+    "docs/operations/troubleshooting.md",
+    "docs/operations/scaling.md#add-a-node",
+    "docs/operations/scaling.md#remove-a-node",
+    "docs/operations/scaling.md#replication-factor",
+    "docs/operations/scaling.md#manual-placement",
     "docs/operations/upgrades.md",
 ]
 SKIPPED = {
@@ -81,11 +90,16 @@ class PendingCommands:
 
 
 def test_every_page_with_commands_has_its_test() -> None:
-    pages = {str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")}
-    with_commands = {page for page in pages - TESTED_PAGES if runnable_commands(page)}
     guides = {ROLLOUTS, VECTORS, EXTERNAL_MODELS, DELTA, ICEBERG, KAFKA, EMBEDDINGS}
-    guides.add("docs/guides/ingest-database.md")  # In `test_sql_source.py`.
-    assert with_commands == {TOUR, *OPERATIONS, *guides, WEB_UI}
+    guides.add("docs/guides/databases.md#ingesting-from-a-database")  # In `test_sql_source.py`.
+    tested_here = {TOUR, *OPERATIONS, *guides, WEB_UI}
+    assert [page for page in tested_here if not runnable_commands(page)] == []
+
+    def located(pages: Iterable[str]) -> Counter[tuple[str, str]]:
+        return Counter((page.partition("#")[0], each) for page in pages for each in runnable_commands(page))
+
+    pages = [str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")]
+    assert located(pages) == located(TESTED_PAGES | tested_here)
 
 
 def test_the_cluster_tutorial_and_triton_example(shell: Shell) -> None:
@@ -143,7 +157,7 @@ def test_the_table_guides_run_as_written(shell: Shell) -> None:
     shell.run(apply)
     shell.wait_for(query, documented_output(DELTA)[query])
 
-    shell.write("view.yaml", files("docs/guides/ingest-files.md")["view.yaml"])
+    shell.write("view.yaml", files("docs/guides/ingest-files.md#loading-files")["view.yaml"])
     shell.write("create.py", ICEBERG_TABLE)
     shell.run(f"covey apply -f view.yaml && {lake_python()} create.py")
     run_page(shell, ICEBERG)
@@ -156,7 +170,7 @@ def test_the_kafka_guide_runs_as_written(shell: Shell) -> None:
     with Broker() as broker:
         broker.topics["payments"] = Topic([partition])
         start_node(shell, f"--allow-source kafka://{broker.address}")
-        shell.write("view.yaml", files("docs/guides/ingest-files.md")["view.yaml"])
+        shell.write("view.yaml", files("docs/guides/ingest-files.md#loading-files")["view.yaml"])
         shell.write("topic.yaml", files(KAFKA)["topic.yaml"].replace("broker:9092", broker.address))
         apply, show = commands(KAFKA)
         shell.run(f"covey apply -f view.yaml && {apply}")

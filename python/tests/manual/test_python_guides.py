@@ -10,7 +10,8 @@ from typing import Any, get_args
 
 import pandas as pd
 import pytest
-from support.manual import ROOT, block, blocks
+from support.guide_pages import TESTED_PAGES
+from support.manual import ROOT, block, blocks, read
 
 import covey
 from covey.catalog import documents
@@ -18,34 +19,34 @@ from covey.catalog import documents
 GUIDES = ROOT / "docs" / "guides"
 # In order, each with something that it prints.
 AFTER_QUICKSTART = {
-    "training-sets": r"2357 rows x 7 columns\]\nTrue",
-    "lineage-and-deletion": "card_payments__amount_mean_7d",
-    "train": "auc",
-    "serve": "by fraud version 1",
-    "drift-monitoring": "fraud_drift",
-    "model-quality": "log_loss",
-    "explanations": "expected",
-    "batch-prediction": "^$",
-    "promote-models": r"\[3 rows",
-    "retraining-pipelines": "kept",
-    "autoscaling": "^$",
-    "ensembles": "prediction",
-    "decisions": "decline",
-    "online-reads": r"26\.08.*outcomes__card_id",
-    "backfill": r" 50 ",
-    "change-features": "card_payments__amount_count_1d",
-    "transformations": r"34\.5",
-    "rollouts": "'stable': 1",
+    "training-sets.md#building-from-a-spine": r"2357 rows x 7 columns\]\nTrue",
+    "change-features.md#lineage-and-deletion": "card_payments__amount_mean_7d",
+    "train.md": "auc",
+    "serve.md#deploying-a-model": "by fraud version 1",
+    "drift-monitoring.md": "fraud_drift",
+    "model-quality.md": "log_loss",
+    "serve.md#explanations": "expected",
+    "batch-prediction.md": "^$",
+    "promote-models.md": r"\[3 rows",
+    "retraining-pipelines.md": "kept",
+    "serve.md#autoscaling": "^$",
+    "serve.md#ensembles-and-fallbacks": "prediction",
+    "decisions.md#decisions-and-reason-codes": "decline",
+    "read-features.md#online-reads": r"26\.08.*outcomes__card_id",
+    "backfill.md#backfill-history": r" 50 ",
+    "change-features.md#adding-a-feature": "card_payments__amount_count_1d",
+    "read-features.md#on-demand-transformations": r"34\.5",
+    "rollouts.md": "'stable': 1",
 }
 STANDALONE = [
     {
-        "ingest-files": "accepted=2",
-        "dead-letters": "at least 0",
-        "sql-queries": r"12\.0",
-        "vector-features": r"0\.6",
-        "vector-search": r"\[3 rows",
+        "ingest-files.md#loading-files": "accepted=2",
+        "ingest-files.md#dead-letters": "at least 0",
+        "read-features.md#sql-queries": r"12\.0",
+        "vectors.md#vector-features": r"0\.6",
+        "vectors.md#vector-search": r"\[3 rows",
     },
-    {"streams": r"m1.*\[2 rows"},
+    {"streams.md": r"m1.*\[2 rows"},
 ]
 
 
@@ -67,13 +68,15 @@ def run(code: str) -> dict[str, Any]:
 
 def check(guides: dict[str, str], capsys: pytest.CaptureFixture[str]) -> None:
     for name, expected in guides.items():
-        run("\n".join(code for _, code in blocks(f"docs/guides/{name}.md", "python")))
+        run("\n".join(code for _, code in blocks(f"docs/guides/{name}", "python")))
         printed = capsys.readouterr().out
         assert re.search(expected, printed, re.DOTALL), f"{name}\n{printed}"
 
 
 def test_the_first_example_of_each_guide_is_in_python() -> None:
-    first = {page.stem: re.findall(r"```(\w+)", page.read_text())[0] for page in GUIDES.glob("*.md")}
+    pages = [f"docs/guides/{page.name}" for page in GUIDES.glob("*.md")]
+    sections = [page for page in TESTED_PAGES if page.startswith("docs/guides/")]
+    first = {page: re.findall(r"```(\w+)", read(page))[0] for page in (*pages, *sections)}
     assert [name for name, language in first.items() if language != "python"] == []
 
 
@@ -98,8 +101,12 @@ def test_the_standalone_guides_run(guides: dict[str, str], capsys: pytest.Captur
 
 def test_the_sources_equal_their_yaml(node: covey.Client) -> None:
     """`test_manual.py` has the brokers and tables that applying them needs."""
-    for name in ("delta-and-iceberg", "iceberg", "ingest-kafka"):
-        page = f"docs/guides/{name}.md"
+    for name in (
+        "delta-and-iceberg.md#follow-mode",
+        "delta-and-iceberg.md#iceberg-tables",
+        "ingest-kafka.md",
+    ):
+        page = f"docs/guides/{name}"
         code = block(page, "python", "covey.Source").partition("covey.connect()")[0]
         objects = [each for each in run(code).values() if isinstance(each, get_args(covey.Definition))]
         Path("source.yaml").write_text(block(page, "yaml", "kind: Source"))

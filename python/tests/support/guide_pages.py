@@ -5,59 +5,60 @@ from __future__ import annotations
 import re
 
 from support.launcher import start_in
-from support.manual import ROOT, Shell, blocks, commands
+from support.manual import ROOT, Shell, blocks, commands, read
 
 QUICKSTART = "docs/getting-started/quickstart.md"
-# These pages continue with the quickstart's node, in this order.
-GUIDES = {
-    name: f"docs/guides/{name}.md"
-    for name in (
-        "training-sets",
-        "lineage-and-deletion",
-        "train",
-        "import-models",
-        "serve",
-        "drift-monitoring",
-        "model-quality",
-        "explanations",
-        "batch-prediction",
-        "promote-models",
-        "retraining-pipelines",
-        "autoscaling",
-        "ensembles",
-        "decisions",
-        "online-reads",
-        "score-and-record",
-        "backfill",
-        "change-features",
-        "transformations",
-    )
-} | {name: f"docs/security/{name}.md" for name in ("audit-log", "data-erasure")}
-# These pages start from an empty node, with these flags.
+# These pages and sections continue with the quickstart's node, in this order.
+GUIDES = [
+    "docs/guides/training-sets.md#building-from-a-spine",
+    "docs/guides/change-features.md#lineage-and-deletion",
+    "docs/guides/train.md",
+    "docs/guides/import-models.md#fitted-models-and-model-files",
+    "docs/guides/serve.md#deploying-a-model",
+    "docs/guides/drift-monitoring.md",
+    "docs/guides/model-quality.md",
+    "docs/guides/serve.md#explanations",
+    "docs/guides/batch-prediction.md",
+    "docs/guides/promote-models.md",
+    "docs/guides/retraining-pipelines.md",
+    "docs/guides/serve.md#autoscaling",
+    "docs/guides/serve.md#ensembles-and-fallbacks",
+    "docs/guides/decisions.md#decisions-and-reason-codes",
+    "docs/guides/read-features.md#online-reads",
+    "docs/guides/decisions.md#scoring-and-recording-events",
+    "docs/guides/backfill.md#backfill-history",
+    "docs/guides/change-features.md#adding-a-feature",
+    "docs/guides/read-features.md#on-demand-transformations",
+    "docs/security/audit-log.md",
+    "docs/security/data-erasure.md",
+]
+# These start from an empty node, with these flags.
 STANDALONE = {
-    "docs/guides/expressions.md": "",
+    "docs/guides/expressions.md#from-events-to-an-endpoint": "",
     "docs/guides/forecasting.md": "",
-    "docs/guides/python-runtime.md": "--python-runtime $(command -v python)",
+    "docs/guides/import-models.md#python-runtime": "--python-runtime $(command -v python)",
     "docs/guides/recommendations.md": "",
     "docs/guides/streams.md": "",
-    "docs/guides/vector-features.md": "",
+    "docs/guides/vectors.md#vector-features": "",
 }
 # These also need authentication.
 SECURED = {"docs/guides/custom-jobs.md": "--allow-job-commands", "docs/security/pii.md": ""}
-# Pages whose commands run here or in `test_docs.py`, `test_feast.py`, `test_rows.py` and `test_splits.py`.
+# The commands of these run in `test_guides.py`, or in the tests of their subject.
 TESTED_PAGES = {
     QUICKSTART,
-    *GUIDES.values(),
+    *GUIDES,
     *STANDALONE,
     *SECURED,
     "docs/reference/api.md",
     "docs/integrations/feast.md",
-    "docs/guides/dead-letters.md",
-    "docs/guides/ingest-files.md",
-    "docs/guides/large-datasets.md",
-    "docs/guides/sql-queries.md",
-    "docs/guides/write-back.md",
-    "docs/operations/shard-splits.md",
+    "docs/guides/ingest-files.md#dead-letters",
+    "docs/guides/ingest-files.md#loading-files",
+    "docs/guides/training-sets.md#large-training-sets-and-batch-results",
+    "docs/guides/read-features.md#sql-queries",
+    "docs/guides/databases.md#writing-to-a-database",
+    "docs/operations/kubernetes.md#enable-authentication",
+    "docs/operations/kubernetes.md#get-a-prediction",
+    "docs/operations/scaling.md#shard-splits",
     "docs/security/owners.md",
     "docs/security/projects.md",
 }
@@ -72,7 +73,7 @@ def start_node(shell: Shell, flags: str = "") -> None:
 def files(page: str) -> dict[str, str]:
     """The blocks that the page says to save: those that follow a file name and a colon."""
     pattern = r"`([\w-]+\.\w+)`:\n\n```\w+\n(.*?)^```"
-    return dict(re.findall(pattern, (ROOT / page).read_text(), re.MULTILINE | re.DOTALL))
+    return dict(re.findall(pattern, read(page), re.MULTILINE | re.DOTALL))
 
 
 def documented_output(page: str, language: str = "console") -> dict[str, str]:

@@ -19,10 +19,20 @@ _TIMEOUT_SECONDS = 120
 _POLL_SECONDS = 0.1
 
 
+def read(page: str) -> str:
+    """The text of a page, or with `PAGE#ANCHOR` of one of its `##` sections."""
+    path, _, anchor = page.partition("#")
+    text = (ROOT / path).read_text()
+    if not anchor:
+        return text
+    _, *parts = re.split(r"^## (.*)\n", text, flags=re.MULTILINE)
+    anchors = [heading.lower().replace(" ", "-") for heading in parts[::2]]
+    return dict(zip(anchors, parts[1::2], strict=True))[anchor]
+
+
 def blocks(page: str, language: str) -> list[tuple[str, str]]:
     """The language and the text of each block in one of these languages."""
-    text = (ROOT / page).read_text()
-    return re.findall(rf"^```({language})\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    return re.findall(rf"^```({language})\n(.*?)^```", read(page), re.MULTILINE | re.DOTALL)
 
 
 def block(page: str, language: str, substring: str) -> str:
