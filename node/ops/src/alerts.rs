@@ -18,7 +18,7 @@ use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertRuleState, CopyKind};
 use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Timestamp};
@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use self::delivery::{Outcome, deliver};
+use self::delivery::{Outcome, deliver, undelivered};
 use self::evaluator::RuleEvaluator;
 use self::measure::Measurements;
 use self::message::Message;
@@ -140,25 +140,8 @@ fn rule_states(records: Vec<(Key, Record)>) -> Vec<AlertRuleState> {
 
 /// Evaluates the rules and notifies their receivers while this node leads the control group.
 pub fn run_alerting(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("alerts", EVALUATION_INTERVAL);
-        let mut alert_loop = AlertLoop::new(context);
-        loop {
-            tokio::select! {
-                            () = task.tick() => {
-                                if !alert_loop.context.groups.leads(GroupId::CONTROL) {
-                                    alert_loop = AlertLoop::new(alert_loop.context);
-                                } else if let Err(failure) = alert_loop.evaluate().await {
-                                    task.fail();
-            tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
-                                }
-                            }
-                            Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
-                                alert_loop.record_delivery(notification, outcome);
-                            }
-                        }
-        }
-    })
+    let task = context.periodic("alerts", EVALUATION_INTERVAL);
+    task.run(AlertLoop::new(context), |alerts| Box::pin(alerts.pass()))
 }
 
 /// The state between evaluations.
@@ -168,8 +151,8 @@ struct AlertLoop {
     evaluator: RuleEvaluator,
     notifier: Notifier,
     owner_rule: owners::BuiltInRule,
-    /// In-flight notifications.
-    deliveries: JoinSet<(Notification, Outcome)>,
+    /// In-flight notifications. Each returns the time at which it ended.
+    deliveries: JoinSet<(Notification, Outcome, Instant)>,
 }
 
 impl AlertLoop {
@@ -184,6 +167,15 @@ impl AlertLoop {
         }
     }
 
+    async fn pass(&mut self) -> Result<(), Failure> {
+        if !self.context.groups.leads(GroupId::CONTROL) {
+            *self = Self::new(self.context.clone());
+            return Ok(());
+        }
+        let collected = self.collect_deliveries();
+        self.evaluate().await.and(collected)
+    }
+
     /// Evaluates all rules once and sends due notifications.
     async fn evaluate(&mut self) -> Result<(), Failure> {
         let caller = Caller::internal("alerts");
@@ -196,21 +188,22 @@ impl AlertLoop {
             self.measures = Measurements::default();
             return Ok(());
         }
+        let mut result = Ok(());
         // A fenced cluster cannot record changes, but still repeats its firing alerts.
         if !self.context.control.current().is_fenced {
-            self.update(&rules).await;
+            result = self.update(&rules).await;
         }
         // Send new alerts now instead of at the next evaluation.
         let caller = Caller::internal("alerts");
         let current = read_rules(&self.context, &caller, Consistency::Linearizable).await?;
         self.notifier.prune(&current);
-        self.send(&current);
-        Ok(())
+        let sent = self.send(&current);
+        result.and(sent)
     }
 
     /// Raises, resolves and deletes alerts. A change that fails is decided again at the next evaluation.
-    async fn update(&mut self, rules: &[AlertRuleState]) {
-        let violations = self.measures.violations(&self.context, rules).await;
+    async fn update(&mut self, rules: &[AlertRuleState]) -> Result<(), Failure> {
+        let (violations, mut result) = self.measures.violations(&self.context, rules).await;
         let now = Instant::now();
         let checked = rules
             .iter()
@@ -236,27 +229,38 @@ impl AlertLoop {
                 tracing::warn!(rule, subject, what, "an alert is raised");
             }
             if let Err(failure) = change(&self.context, &caller, command).await {
-                tracing::warn!(
-                    reason = chain(&failure),
-                    "failed to record a change of an alert; retrying"
-                );
-                if failure.is_transient() {
-                    return;
+                let is_transient = failure.is_transient();
+                result = result.and(Err(failure));
+                if is_transient {
+                    break;
                 }
             }
         }
+        result
     }
 
-    fn record_delivery(&mut self, notification: Notification, outcome: Outcome) {
-        let now = Instant::now();
+    /// Records the outcomes of the deliveries that have ended.
+    fn collect_deliveries(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
+        while let Some(ended) = self.deliveries.try_join_next() {
+            match ended {
+                Ok((notification, outcome, at)) => self.record_delivery(notification, outcome, at),
+                Err(error) => result = result.and(Err(Failure::internal("delivering an alert", error))),
+            }
+        }
+        result
+    }
+
+    fn record_delivery(&mut self, notification: Notification, outcome: Outcome, at: Instant) {
         if let Outcome::Failed(Some(pause)) = outcome {
-            self.notifier.pause(&notification.receiver, now + pause);
+            self.notifier.pause(&notification.receiver, at + pause);
         }
         self.notifier
-            .record_result(notification, outcome == Outcome::Delivered, now);
+            .record_result(notification, outcome == Outcome::Delivered, at);
     }
 
-    fn send(&mut self, rules: &[AlertRuleState]) {
+    /// Starts the due deliveries. Fails while an earlier one still needs a retry.
+    fn send(&mut self, rules: &[AlertRuleState]) -> Result<(), Failure> {
         let times = (Instant::now(), self.context.clock.now());
         let receivers = self.context.config.receivers.clone();
         for rule_state in rules {
@@ -280,9 +284,13 @@ impl AlertLoop {
                 let message = Message::new(&self.context, rule_state, alert);
                 self.deliveries.spawn(async move {
                     let outcome = deliver(&context, &notification.receiver, &message).await;
-                    (notification, outcome)
+                    (notification, outcome, Instant::now())
                 });
             }
+        }
+        match self.notifier.failing_receiver(rules, times.1) {
+            Some(receiver) => Err(undelivered(&receiver)),
+            None => Ok(()),
         }
     }
 }

@@ -98,7 +98,7 @@ async fn stored_usage(context: &Context, caller: &Caller) -> Result<BTreeMap<Key
 
 /// This node's usage and storage.
 pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
-    let is_flushed = flush::flush(context).await;
+    let is_flushed = flush::flush(context).await.unwrap_or(false);
     let sizes = measure_storage(context).await;
     let weighing = match &sizes {
         None => v1::Weighing::Unspecified,

@@ -40,33 +40,23 @@ pub(crate) const PASSES_PER_GRACE: u32 = 24;
 /// Periodically removes unreferenced chunks. Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        tokio::join!(held::run(&ctx), collect_periodically(&ctx));
+        tokio::join!(held::run(ctx.clone()), collect_periodically(ctx));
     })
 }
 
-async fn collect_periodically(ctx: &Context) {
+fn collect_periodically(ctx: Context) -> BoxFuture<'static, ()> {
     let grace = ctx.config.artifact_grace;
     if grace.is_zero() {
-        return std::future::pending().await;
+        return Box::pin(std::future::pending());
     }
     // A pass reads all records with files, so passes are rare.
-    let mut task = ctx
+    let task = ctx
         .periodic("garbage collection", grace / PASSES_PER_GRACE)
         .delayed();
-    loop {
-        task.tick().await;
-        match remove_unreferenced(ctx, grace).await {
-            Ok(0) => {}
-            Ok(chunks) => tracing::info!(chunks, "deleted unreferenced artifact chunks"),
-            Err(failure) => {
-                task.fail();
-                tracing::warn!(%failure, "garbage collection skipped; it will be retried");
-            }
-        }
-    }
+    task.run(ctx, move |ctx| Box::pin(remove_unreferenced(ctx, grace)))
 }
 
-async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<usize, Failure> {
+async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<(), Failure> {
     let caller = Caller::internal("garbage").restart(tokio::time::Instant::now() + grace / 2);
     let mut unreferenced = ctx.artifacts.list_local().await?;
     let keep = |record: &Record| {
@@ -84,7 +74,11 @@ async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<usize, Fa
         Ok(())
     };
     for_each_record(ctx, &caller, &jobs_first(), keep).await?;
-    ctx.artifacts.collect_garbage(unreferenced, grace).await
+    let chunks = ctx.artifacts.collect_garbage(unreferenced, grace).await?;
+    if chunks > 0 {
+        tracing::info!(chunks, "deleted unreferenced artifact chunks");
+    }
+    Ok(())
 }
 
 /// Removes the chunks that a record marks as garbage and that nothing else needs.

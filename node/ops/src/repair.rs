@@ -31,31 +31,35 @@ const ERASURE_MICROS_MAX: i64 = HOUR;
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("recovered groups", POLL_INTERVAL);
-        loop {
-            task.tick().await;
-            let catalog = ctx.control.current();
-            let Some(cluster) = catalog
-                .cluster
-                .as_ref()
-                .filter(|_| ctx.groups.leads(GroupId::CONTROL))
-            else {
-                continue;
-            };
-            let repairs = &cluster.recoveries.repairs;
-            let responses = join_all(repairs.keys().map(|it| has_quorum(&ctx, *it, POLL_INTERVAL))).await;
-            for ((group, as_of), _) in repairs.iter().zip(responses).filter(|(_, responds)| *responds) {
-                match repair(&ctx, *group, *as_of).await {
-                    Ok(()) => tracing::info!(%group, "repaired a recovered group"),
-                    Err(failure) => {
-                        task.fail();
-                        tracing::warn!(%group, reason = chain(&failure), "failed to repair a recovered group; retrying")
-                    }
-                }
+    let task = ctx.periodic("recovered groups", POLL_INTERVAL);
+    task.run(ctx, |ctx| Box::pin(repair_all(ctx)))
+}
+
+async fn repair_all(ctx: &Context) -> Result<(), Failure> {
+    if !ctx.groups.leads(GroupId::CONTROL) {
+        return Ok(());
+    }
+    let catalog = ctx.control.current();
+    let Some(cluster) = &catalog.cluster else {
+        return Ok(());
+    };
+    let repairs = &cluster.recoveries.repairs;
+    let responses = join_all(repairs.keys().map(|it| has_quorum(ctx, *it, POLL_INTERVAL))).await;
+    let mut result = Ok(());
+    for ((group, as_of), responds) in repairs.iter().zip(responses) {
+        if !responds {
+            result = result.and(Err(Failure::unavailable(format!("recovered group {group}"))));
+            continue;
+        }
+        match repair(ctx, *group, *as_of).await {
+            Ok(()) => tracing::info!(%group, "repaired a recovered group"),
+            Err(failure) => {
+                tracing::warn!(%group, reason = chain(&failure), "failed to repair a recovered group; retrying");
+                result = result.and(Err(failure));
             }
         }
-    })
+    }
+    result
 }
 
 async fn repair(ctx: &Context, group: GroupId, as_of: Timestamp) -> Result<(), Failure> {

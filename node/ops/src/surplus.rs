@@ -11,22 +11,24 @@ use std::time::{Duration, SystemTime};
 
 use covey_cluster::Consistency;
 use covey_membership::durability::placed_members;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::artifacts::{BatchCheckpoint, Check};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_runtime::periodic::NextPass;
 use covey_state::governance::erasure::files;
 use covey_state::{ClusterFeature, Digest, GroupId, NodeId, Record};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::garbage::PASSES_PER_GRACE;
 
 /// The longest pause between passes.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The pause between attempts to vacate a restricted namespace.
-const EVICTION_RETRY: Duration = Duration::from_secs(1);
+const EVICTION_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 const CALLER: &str = "surplus artifacts";
 
 /// Local chunks with their last write times.
@@ -47,40 +49,61 @@ struct Trimmed {
     deleted: usize,
     /// The groups that may still have surplus chunks here, of those that the pass covers.
     remaining: BTreeSet<GroupId>,
+    /// Why a member could not verify its copies. Those chunks were kept.
+    failure: Option<Failure>,
 }
 
 /// Periodically deletes surplus chunks, and vacates the namespaces that exclude this node. Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let interval = match ctx.config.artifact_grace / PASSES_PER_GRACE {
-            interval if interval.is_zero() => INTERVAL_MAX,
-            interval => interval.min(INTERVAL_MAX),
-        };
-        let mut changes = ctx.control.changes();
-        let mut due = Instant::now() + interval;
-        loop {
-            let is_vacated = eviction::advance(&ctx).await.unwrap_or_else(|failure| {
-                tracing::debug!(%failure, "data of restricted namespaces not removed yet");
-                false
-            });
-            if !is_vacated {
-                // sleep: no event reports that a replica was deleted, or that other nodes have their copies.
-                tokio::time::sleep(EVICTION_RETRY).await;
-            } else if let Ok(Err(_)) = timeout_at(due, changes.changed()).await {
-                return std::future::pending().await;
-            }
-            if Instant::now() < due {
-                continue;
-            }
-            // The interval is also the time for which an unused copy stays cached.
-            match trim(&ctx, Pass::Idle(interval)).await {
-                Ok(Trimmed { deleted: 0, .. }) => {}
-                Ok(trimmed) => tracing::debug!(chunks = trimmed.deleted, "deleted surplus artifact chunks"),
-                Err(failure) => tracing::debug!(%failure, "surplus artifact chunks not deleted"),
-            }
-            due = Instant::now() + interval;
+    let interval = match ctx.config.artifact_grace / PASSES_PER_GRACE {
+        interval if interval.is_zero() => INTERVAL_MAX,
+        interval => interval.min(INTERVAL_MAX),
+    };
+    let task = ctx
+        .periodic("restricted namespaces", interval)
+        .on_change(&ctx.control);
+    let trimmer = Trimmer {
+        ctx,
+        interval,
+        due: Instant::now() + interval,
+    };
+    task.run_paced(trimmer, |trimmer, next| Box::pin(trimmer.pass(next)))
+}
+
+/// Eviction and the deletion of idle chunks mark the same candidates, so they take turns in one task.
+struct Trimmer {
+    ctx: Context,
+    /// Also the time for which an unused copy stays cached.
+    interval: Duration,
+    /// When idle chunks are deleted next.
+    due: Instant,
+}
+
+impl Trimmer {
+    /// Returns the result of the eviction. Idle chunks have their own schedule, and so their own task name.
+    async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
+        let vacated = eviction::advance(&self.ctx).await;
+        if self.due <= Instant::now() {
+            let trimmed = self.trim_idle().await;
+            self.ctx.tasks.record(CALLER, trimmed);
+            self.due = Instant::now() + self.interval;
         }
-    })
+        if matches!(vacated, Ok(true)) {
+            next.after(self.due.saturating_duration_since(Instant::now()));
+        } else {
+            // No event reports that a replica was deleted, or that other nodes have their copies.
+            next.after(EVICTION_RETRY.backoff().next_delay());
+        }
+        vacated.map(drop)
+    }
+
+    async fn trim_idle(&self) -> Result<(), Failure> {
+        let trimmed = trim(&self.ctx, Pass::Idle(self.interval)).await?;
+        if trimmed.deleted > 0 {
+            tracing::debug!(chunks = trimmed.deleted, "deleted surplus artifact chunks");
+        }
+        trimmed.failure.map_or(Ok(()), Err)
+    }
 }
 
 /// Whether this node is outside a group's regions.
@@ -134,10 +157,17 @@ async fn trim(ctx: &Context, pass: Pass) -> Result<Trimmed, Failure> {
             expected.entry(member).or_default().insert(*digest);
         }
     }
+    let mut failure = None;
     for (member, chunks) in expected {
         let listed: Vec<Digest> = chunks.iter().copied().collect();
         let missing = ctx.artifacts.missing_on(member, &listed, Check::Checksum).await;
-        let unconfirmed = missing.unwrap_or(chunks);
+        let unconfirmed = match missing {
+            Ok(missing) => missing,
+            Err(error) => {
+                failure = failure.or(Some(error));
+                chunks
+            }
+        };
         removable.retain(|digest| !unconfirmed.contains(digest));
     }
     let deleted = ctx
@@ -150,7 +180,11 @@ async fn trim(ctx: &Context, pass: Pass) -> Result<Trimmed, Failure> {
         .flat_map(|(digest, _)| &owners[digest])
         .copied()
         .collect();
-    Ok(Trimmed { deleted, remaining })
+    Ok(Trimmed {
+        deleted,
+        remaining,
+        failure,
+    })
 }
 
 /// The `local` chunks that a group's records reference.

@@ -206,6 +206,18 @@ impl Failure {
         }
     }
 
+    /// A failure of `what` with this one's text as its cause, for a background task that reports it until the next attempt.
+    pub fn restated(&self, what: impl Into<String>) -> Self {
+        if self.is_transient() {
+            Self::Unavailable {
+                what: what.into(),
+                source: Some(chain(self).into()),
+            }
+        } else {
+            Self::internal(what, chain(self))
+        }
+    }
+
     /// Converts a caught panic, keeping its message.
     pub fn panicked(what: impl Into<String>, panic: Box<dyn Any + Send>) -> Self {
         let text = match panic.downcast::<String>() {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_proto::node::v1::LockModelsRequest;
+use covey_proto::retry::RetryPolicy;
 use covey_state::{GroupId, NodeId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -22,7 +23,7 @@ const LEASE: Duration = Duration::from_secs(15);
 /// The time limit of a change. The rest of the lease lets an abandoned proposal finish.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(20));
 
 /// The locks that this node has granted.
 #[derive(Debug, Default)]
@@ -94,7 +95,8 @@ fn acquire<'a>(
     project: &'a str,
 ) -> BoxFuture<'a, Result<(NodeId, u64), Failure>> {
     Box::pin(async move {
-        while caller.remaining() > RETRY_INTERVAL {
+        let mut backoff = RETRY.backoff();
+        while caller.remaining() > RETRY.max {
             if let Some(leader) = context.groups.leader(GroupId::CONTROL) {
                 match send(context, leader, project, None).await {
                     Ok(Some(lease)) => return Ok((leader, lease)),
@@ -103,7 +105,7 @@ fn acquire<'a>(
                 }
             }
             // sleep: no event reports a release on another node.
-            sleep(RETRY_INTERVAL).await;
+            sleep(backoff.next_delay()).await;
         }
         Err(unavailable(project))
     })

@@ -4,12 +4,15 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::config::{Config, KeySource};
 use covey_runtime::context::Context;
-use covey_runtime::error::chain;
+use covey_runtime::error::Failure;
 use covey_runtime::identity::DataDir;
+use covey_runtime::periodic::NextPass;
 use covey_runtime::supervisor::RootSupervisor;
-use covey_storage::{Encryption, Error, Keyring, OperatorKey};
+use covey_storage::{Encryption, Error, KeyId, Keyring};
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
 /// The subdirectories that hold user data.
@@ -18,7 +21,7 @@ const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 /// How often to check for a newer data key.
 const REKEY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before re-encryption is retried. Each attempt may rewrite entire databases.
-const RETRY_AFTER: Duration = Duration::from_secs(3_600);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(3_600));
 
 /// Unlocks the data directory with the operator's keys. The first time a key is given, this encrypts the existing data.
 pub(super) async fn unlock(config: &Config, data: &DataDir) -> anyhow::Result<Encryption> {
@@ -55,7 +58,7 @@ pub(super) fn spawn_key_rotation(context: &Context, root: &RootSupervisor, encry
         let source = source.clone();
         let keyring = keyring.clone();
         root.run("keys", move || {
-            watch_key(context.clone(), source.clone(), period, keyring.clone())
+            watch_key(&context, source.clone(), period, keyring.clone())
         });
     }
     let context = context.clone();
@@ -63,84 +66,105 @@ pub(super) fn spawn_key_rotation(context: &Context, root: &RootSupervisor, encry
     root.run("older keys", move || reencrypt(context.clone(), keyring.clone()));
 }
 
-async fn watch_key(context: Context, source: KeySource, period: Duration, keyring: Keyring) {
+fn watch_key(
+    context: &Context,
+    source: KeySource,
+    period: Duration,
+    keyring: Keyring,
+) -> BoxFuture<'static, ()> {
     // The keys have just been read.
-    let mut task = context.periodic("keys", period).delayed();
-    loop {
-        task.tick().await;
-        match source.read().await {
-            Ok(keys) => rewrap(keyring.clone(), keys).await,
-            Err(error) => {
-                task.fail();
-                tracing::warn!(
-                    error = chain(&error),
-                    "cannot reload the key; this node will need it at its next start"
-                );
-            }
-        }
+    let task = context.periodic("keys", period).delayed();
+    task.run((source, keyring), |(source, keyring)| {
+        Box::pin(rewrap(source, keyring))
+    })
+}
+
+/// Reloads the operator's key, and wraps the data keys with it if it has changed.
+async fn rewrap(source: &KeySource, keyring: &Keyring) -> Result<(), Failure> {
+    let keys = source
+        .read()
+        .await
+        .map_err(|failure| Failure::internal("reloading the key for the next start", failure))?;
+    let Some(key) = keys.into_iter().next() else {
+        return Ok(());
+    };
+    let present = key.id();
+    let former = keyring.wrapped_by();
+    let keyring = keyring.clone();
+    let what = format!("wrapping the data keys with the key {present}");
+    let wrapped = covey_runtime::blocking::spawn(move || keyring.rotate(&key)).await;
+    let wrapped = wrapped.map_err(|error| Failure::internal(&what, error))?;
+    if wrapped.map_err(|error| Failure::internal(&what, error))? {
+        tracing::info!(%former, %present, "the data keys are wrapped by the new key; the previous one is no longer needed");
     }
+    Ok(())
+}
+
+fn reencrypt(context: Context, keyring: Keyring) -> BoxFuture<'static, ()> {
+    let task = context.periodic("older keys", REKEY_CHECK_INTERVAL);
+    let reencryption = Reencryption {
+        context,
+        keyring,
+        renewed: None,
+        counted: None,
+    };
+    task.run_paced(reencryption, |reencryption, next| {
+        Box::pin(reencryption.pass(next))
+    })
 }
 
 /// Rewrites every file that uses an older data key, once per new key, so that one file that stays unchanged does not cause
 /// endless rewrites of the others.
-async fn reencrypt(context: Context, keyring: Keyring) {
-    let mut task = context.periodic("older keys", REKEY_CHECK_INTERVAL);
-    let mut renewed = None;
-    loop {
-        task.tick().await;
-        let newest = keyring.newest();
-        if newest == renewed {
-            continue;
-        }
-        count_older_key_bytes(&context, &keyring).await;
-        context.artifacts.renew_keys().await;
-        match context.groups.host().reencrypt().await {
-            Ok(()) => renewed = newest,
-            Err(error) => {
-                task.fail();
-                tracing::warn!(
-                    error = chain(&error),
-                    "files still have an older data key; will retry"
-                );
-                task.postpone(RETRY_AFTER);
+struct Reencryption {
+    context: Context,
+    keyring: Keyring,
+    /// The data key with which the files were last rewritten.
+    renewed: Option<KeyId>,
+    /// The data key after whose rewrite the remaining bytes were last counted.
+    counted: Option<KeyId>,
+}
+
+impl Reencryption {
+    async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
+        let newest = self.keyring.newest();
+        let mut result = Ok(());
+        if newest != self.renewed {
+            let counted = self.count_older_key_bytes().await;
+            let chunks = self.context.artifacts.renew_keys().await;
+            let databases = self.context.groups.host().reencrypt().await;
+            let rewritten = chunks.and(databases.map_err(Failure::from));
+            if rewritten.is_ok() {
+                self.renewed = newest;
+            } else {
+                next.after(RETRY.backoff().next_delay());
             }
+            self.counted = None;
+            result = rewritten.and(counted);
         }
-        count_older_key_bytes(&context, &keyring).await;
+        if newest != self.counted {
+            let counted = self.count_older_key_bytes().await;
+            if counted.is_ok() {
+                self.counted = newest;
+            }
+            result = result.and(counted);
+        }
+        result
     }
-}
 
-/// Counts the bytes with older data keys. This opens every file.
-async fn count_older_key_bytes(context: &Context, keyring: &Keyring) {
-    let stores = STORES.map(|store| context.config.store_path(store));
-    let keyring = keyring.clone();
-    let measured = covey_runtime::blocking::spawn(move || {
-        let stores = stores.iter().filter(|store| store.exists());
-        stores
-            .map(|store| keyring.old_key_bytes(store))
-            .sum::<std::io::Result<u64>>()
-    });
-    match measured.await {
-        Ok(Ok(bytes)) => context.metrics.older_key_bytes.set(bytes.cast_signed()),
-        Ok(Err(error)) => tracing::warn!(%error, "bytes with older keys could not be counted"),
-        Err(error) => tracing::warn!(%error, "bytes with older keys could not be counted"),
-    }
-}
-
-async fn rewrap(keyring: Keyring, keys: Vec<OperatorKey>) {
-    let Some(key) = keys.into_iter().next() else {
-        return;
-    };
-    let present = key.id();
-    let former = keyring.wrapped_by();
-    let wrapped = covey_runtime::blocking::spawn(move || keyring.rotate(&key)).await;
-    match wrapped {
-        Ok(Ok(false)) => {}
-        Ok(Ok(true)) => {
-            tracing::info!(%former, %present, "the data keys are wrapped by the new key; the previous one is no longer needed");
-        }
-        Ok(Err(error)) => {
-            tracing::error!(error = chain(&error), %present, "the data keys could not be wrapped by the new key")
-        }
-        Err(error) => tracing::error!(%error, "the data keys could not be wrapped by the new key"),
+    /// Counts the bytes with older data keys. This opens every file.
+    async fn count_older_key_bytes(&self) -> Result<(), Failure> {
+        let stores = STORES.map(|store| self.context.config.store_path(store));
+        let keyring = self.keyring.clone();
+        let measured = covey_runtime::blocking::spawn(move || {
+            let stores = stores.iter().filter(|store| store.exists());
+            stores
+                .map(|store| keyring.old_key_bytes(store))
+                .sum::<std::io::Result<u64>>()
+        });
+        let what = "counting the bytes with older keys";
+        let measured = measured.await.map_err(|error| Failure::internal(what, error))?;
+        let bytes = measured.map_err(|error| Failure::internal(what, error))?;
+        self.context.metrics.older_key_bytes.set(bytes.cast_signed());
+        Ok(())
     }
 }

@@ -21,6 +21,7 @@ use anyhow::Context as _;
 use covey_cluster::membership::try_each_candidate;
 use covey_cluster::{Host, HostConfig, PlanMachine, Stores};
 use covey_membership::request_dismissal;
+use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_runtime::config::Config;
@@ -36,7 +37,7 @@ const REMOVED_MARKER: &str = "let-go";
 /// Where the host without groups keeps its empty stores.
 const SCRATCH_DIR: &str = "aside";
 /// How often a failed removal request is retried.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 /// How long a group may take to remove this node.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for fetching the list of groups from a node.
@@ -118,6 +119,7 @@ async fn start_empty_host(config: &Config, scratch: &Path, identity: &Identity) 
 /// The groups of the cluster, including the control group, according to the first node that responds.
 async fn wait_for_groups(config: &Config, identity: &Identity) -> Vec<u64> {
     let mut last_reason = None;
+    let mut backoff = RETRY.backoff();
     loop {
         for seed in &identity.seeds {
             match timeout(STATUS_TIMEOUT, fetch_groups(config, &seed.peer_addr)).await {
@@ -127,7 +129,7 @@ async fn wait_for_groups(config: &Config, identity: &Identity) -> Vec<u64> {
             }
         }
         // sleep: no event signals that a node is available.
-        sleep(RETRY_INTERVAL).await;
+        sleep(backoff.next_delay()).await;
     }
 }
 
@@ -149,6 +151,7 @@ async fn fetch_groups(config: &Config, address: &str) -> anyhow::Result<Vec<u64>
 /// Returns when a group has removed this node.
 async fn leave_group(peers: &Peers, identity: &Identity, group: GroupId) {
     let mut last_reason = None;
+    let mut backoff = RETRY.backoff();
     loop {
         let candidates: Vec<NodeId> = identity.seeds.iter().map(|seed| seed.node).collect();
         let removal = try_each_candidate(group, candidates, |leader| {
@@ -163,7 +166,7 @@ async fn leave_group(peers: &Peers, identity: &Identity, group: GroupId) {
         let Err(obstacle) = removal.await else { return };
         log_wait_reason(&mut last_reason, &format!("{group}: {}", chain(&obstacle)));
         // sleep: no event signals that the group can remove this node.
-        sleep(RETRY_INTERVAL).await;
+        sleep(backoff.next_delay()).await;
     }
 }
 

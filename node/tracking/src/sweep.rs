@@ -20,21 +20,24 @@ const RUN_BATCH_SIZE: usize = 100;
 
 /// Deletes such runs.
 pub fn run(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("runs of deleted experiments", SWEEP_INTERVAL);
-        loop {
-            task.tick().await;
-            let groups = context.groups.data_groups();
-            for group in groups.filter(|group| context.groups.leads(*group)) {
-                for kind in [RunKind::Run, RunKind::Model] {
-                    if let Err(error) = sweep_group(&context, group, kind).await {
-                        task.fail();
-                        tracing::warn!(%group, error = chain(&error), "cannot delete the runs of purged experiments yet");
-                    }
-                }
+    let task = context.periodic("runs of deleted experiments", SWEEP_INTERVAL);
+    task.run(context, |context| Box::pin(sweep(context)))
+}
+
+async fn sweep(context: &Context) -> Result<(), Failure> {
+    let mut result = Ok(());
+    for group in context.groups.data_groups() {
+        if !context.groups.leads(group) {
+            continue;
+        }
+        for kind in [RunKind::Run, RunKind::Model] {
+            if let Err(error) = sweep_group(context, group, kind).await {
+                tracing::warn!(%group, error = chain(&error), "cannot delete the runs of purged experiments yet");
+                result = result.and(Err(error));
             }
         }
-    })
+    }
+    result
 }
 
 async fn sweep_group(context: &Context, group: GroupId, kind: RunKind) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::Failure;
 use covey_runtime::group_client::{LedGroups, same_kind};
 use covey_runtime::lineage;
 use covey_state::access::project::qualify;
@@ -32,29 +32,49 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the runs up to date.
 pub fn sync_runs(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = context.periodic("runs of jobs", POLL_INTERVAL);
-        let mut led = LedGroups::new(context.groups.clone());
-        let mut cursors = BTreeMap::new();
-        loop {
-            task.tick().await;
-            // Older nodes do not support runs.
-            if context
-                .control
-                .current()
-                .version()
-                .lacks(ClusterFeature::Tracking)
-            {
-                continue;
-            }
-            for group in led.poll_changed() {
-                if let Err(error) = sync_group(&context, group, &mut cursors).await {
-                    task.fail();
-                    tracing::warn!(%group, error = chain(&error), "cannot record jobs as runs; retrying");
-                }
-            }
+    let task = context.periodic("runs of jobs", POLL_INTERVAL);
+    let sync = RunSync {
+        led: LedGroups::new(context.groups.clone()),
+        context,
+        cursors: BTreeMap::new(),
+        failures: BTreeMap::new(),
+    };
+    task.run(sync, |sync| Box::pin(sync.pass()))
+}
+
+/// The state between polls.
+struct RunSync {
+    context: Context,
+    led: LedGroups,
+    cursors: BTreeMap<GroupId, Timestamp>,
+    /// The groups whose last poll failed. A pass skips most unchanged groups.
+    failures: BTreeMap<GroupId, Failure>,
+}
+
+impl RunSync {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let context = &self.context;
+        // Older nodes do not support runs.
+        if context
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::Tracking)
+        {
+            return Ok(());
         }
-    })
+        for group in self.led.poll_changed() {
+            match sync_group(context, group, &mut self.cursors).await {
+                Ok(()) => self.failures.remove(&group),
+                Err(failure) => self.failures.insert(group, failure),
+            };
+        }
+        self.failures.retain(|group, _| context.groups.leads(*group));
+        match self.failures.first_key_value() {
+            Some((group, failure)) => Err(failure.restated(format!("tracking the jobs of {group}"))),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Records a group's open jobs and pipeline runs, and those that have ended since the last poll.
@@ -84,6 +104,7 @@ async fn sync_group(
         .await?;
     let catalog = context.control.current();
     let mut experiments = BTreeMap::new();
+    let mut result = Ok(());
     for (key, record) in keys.iter().zip(records) {
         let (Some(name), Some(tracked)) = (key.name(), record.as_ref().and_then(TrackedRun::from_record))
         else {
@@ -118,12 +139,12 @@ async fn sync_group(
         let logged = existing.map_or(0, |run| run.counts.points);
         match tracked.write(context, id, logged).await {
             // Continue with the other jobs.
-            Err(Failure::Rejected(reason)) => tracing::warn!(%group, %reason, "cannot record a job as a run"),
-            result => result?,
+            Err(failure @ Failure::Rejected(_)) => result = result.and(Err(failure)),
+            written => written?,
         }
     }
     cursors.insert(group, last);
-    Ok(())
+    result
 }
 
 /// Whether a job has metrics that are named after the values of a PII label. Runs are not masked, so they must not have these.

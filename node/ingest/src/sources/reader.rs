@@ -48,18 +48,42 @@ struct ReaderState {
 
 /// Reads this node's share of every source, for as long as it leads the corresponding groups.
 pub async fn run_readers(context: Context) {
-    let mut task = context.periodic("sources", POLL_INTERVAL);
-    let mut tasks = JoinSet::new();
-    let mut known = BTreeMap::new();
-    let mut readers: BTreeMap<String, (Assignment, AbortHandle)> = BTreeMap::new();
-    let memory = Arc::new(TopicMemory::new(context.memory.requests.clone()));
-    loop {
-        task.tick().await;
-        while tasks.try_join_next().is_some() {}
-        refresh_sources(&context, &mut known).await;
-        let mut wanted = assignments(&context, &known);
-        memory.set_sources(wanted.values().filter(|it| it.source.is_topic()).count());
-        readers.retain(|name, (assignment, reader)| {
+    let task = context.periodic("sources", POLL_INTERVAL);
+    let readers = Readers {
+        memory: Arc::new(TopicMemory::new(context.memory.requests.clone())),
+        context,
+        tasks: JoinSet::new(),
+        known: BTreeMap::new(),
+        running: BTreeMap::new(),
+    };
+    task.run(readers, |readers| Box::pin(readers.pass())).await;
+}
+
+/// This node's readers. Each reports its errors in the status of its source.
+struct Readers {
+    context: Context,
+    memory: Arc<TopicMemory>,
+    tasks: JoinSet<()>,
+    known: BTreeMap<GroupId, Vec<SourceRecord>>,
+    /// By source name.
+    running: BTreeMap<String, (Assignment, AbortHandle)>,
+}
+
+impl Readers {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Err(error) = ended
+                && error.is_panic()
+            {
+                result = result.and(Err(Failure::internal("reading a source", error)));
+            }
+        }
+        let refreshed = refresh_sources(&self.context, &mut self.known).await;
+        let mut wanted = assignments(&self.context, &self.known);
+        self.memory
+            .set_sources(wanted.values().filter(|it| it.source.is_topic()).count());
+        self.running.retain(|name, (assignment, reader)| {
             let is_current = wanted.get(name) == Some(&*assignment) && !reader.is_finished();
             if is_current {
                 drop(wanted.remove(name));
@@ -69,14 +93,18 @@ pub async fn run_readers(context: Context) {
             is_current
         });
         for (name, assignment) in wanted {
-            let reader = tasks.spawn(read(context.clone(), assignment.clone(), Arc::clone(&memory)));
-            readers.insert(name, (assignment, reader));
+            let reader = read(self.context.clone(), assignment.clone(), Arc::clone(&self.memory));
+            self.running.insert(name, (assignment, self.tasks.spawn(reader)));
         }
+        result.and(refreshed)
     }
 }
 
 /// Updates the sources of the groups in which this node may have a share. An unavailable group keeps its previous ones.
-async fn refresh_sources(context: &Context, known: &mut BTreeMap<GroupId, Vec<SourceRecord>>) {
+async fn refresh_sources(
+    context: &Context,
+    known: &mut BTreeMap<GroupId, Vec<SourceRecord>>,
+) -> Result<(), Failure> {
     let groups = &context.groups;
     let caller = Caller::internal(READER).with_deadline(Instant::now() + POLL_INTERVAL);
     let catalog = context.control.current();
@@ -99,11 +127,16 @@ async fn refresh_sources(context: &Context, known: &mut BTreeMap<GroupId, Vec<So
         scans.push(groups.scan_all(&caller, *group, from, same_kind, Consistency::Local));
     }
     let found = join_all(scans).await;
+    let mut result = Ok(());
     for (group, records) in relevant.into_iter().zip(found) {
-        if let Ok(records) = records {
-            known.insert(group, super::to_source_records(records));
+        match records {
+            Ok(records) => {
+                known.insert(group, super::to_source_records(records));
+            }
+            Err(failure) => result = result.and(Err(failure)),
         }
     }
+    result
 }
 
 /// This node's assignments, by source name. A paused source has none.

@@ -73,6 +73,11 @@ pub(super) async fn deliver(context: &Context, name: &str, message: &Message) ->
     Outcome::Failed(retry_after.and_then(|value| parse_retry_after(&value, now)))
 }
 
+/// The failure of a delivery. [`deliver`] has logged its reason.
+pub(super) fn undelivered(receiver: &str) -> Failure {
+    Failure::unavailable(format!("alert receiver `{receiver}`"))
+}
+
 /// Parses a number of seconds or an HTTP date.
 fn parse_retry_after(value: &str, now: Timestamp) -> Option<Duration> {
     let pause = match value.trim().parse() {
@@ -90,29 +95,21 @@ fn parse_retry_after(value: &str, now: Timestamp) -> Option<Duration> {
 /// Resends the firing alerts in this node's replica to Alertmanager whenever the control group has no quorum. Otherwise Alertmanager
 /// would resolve them, because no leader refreshes them. It deduplicates the copies from several nodes.
 pub fn run_alertmanager_refresh(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let receivers = &context.config.receivers;
-        let is_manager = |name: &&str| {
-            receivers
-                .get(name)
-                .is_some_and(|it| it.format == AlertFormat::Alertmanager)
-        };
-        let managers: Vec<&str> = receivers.names().filter(is_manager).collect();
-        let mut task = context.periodic("alertmanager refresh", QUORUM_CHECK_INTERVAL);
-        loop {
-            task.tick().await;
-            if !managers.is_empty()
-                && context.groups.hosts(GroupId::CONTROL)
-                && let Err(failure) = refresh(&context, &managers).await
-            {
-                task.fail();
-                tracing::warn!(reason = chain(&failure), "failed to read the firing alerts");
-            }
-        }
-    })
+    let task = context.periodic("alertmanager refresh", QUORUM_CHECK_INTERVAL);
+    task.run(context, |context| Box::pin(refresh(context)))
 }
 
-async fn refresh(context: &Context, managers: &[&str]) -> Result<(), Failure> {
+async fn refresh(context: &Context) -> Result<(), Failure> {
+    let receivers = &context.config.receivers;
+    let is_manager = |name: &&str| {
+        receivers
+            .get(name)
+            .is_some_and(|it| it.format == AlertFormat::Alertmanager)
+    };
+    let managers: Vec<&str> = receivers.names().filter(is_manager).collect();
+    if managers.is_empty() || !context.groups.hosts(GroupId::CONTROL) {
+        return Ok(());
+    }
     let mut rules = local_rules(context).await?;
     let now = context.clock.now();
     for rule_state in &mut rules {
@@ -127,7 +124,8 @@ async fn refresh(context: &Context, managers: &[&str]) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    for manager in managers {
+    let mut result = Ok(());
+    for manager in &managers {
         let mut messages = Vec::new();
         for rule_state in rules
             .iter()
@@ -142,11 +140,12 @@ async fn refresh(context: &Context, managers: &[&str]) -> Result<(), Failure> {
         }
         for message in &messages {
             if deliver(context, manager, message).await != Outcome::Delivered {
+                result = result.and(Err(undelivered(manager)));
                 break;
             }
         }
     }
-    Ok(())
+    result
 }
 
 /// The rules in this node's replica, however old it is.

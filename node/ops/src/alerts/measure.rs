@@ -8,7 +8,7 @@ use covey_proto::v1;
 use covey_proto::v1::Severity;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::Failure;
 use covey_state::ClusterFeature;
 use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use tokio::time::Instant;
@@ -43,19 +43,22 @@ struct SlowCheck {
 }
 
 impl Measurements {
-    /// The violations of each rule that can currently be evaluated.
+    /// The violations of each rule that can currently be evaluated, and the first failure of the others, which keep their state.
     pub(super) async fn violations(
         &mut self,
         context: &Context,
         rules: &[AlertRuleState],
-    ) -> BTreeMap<String, Vec<RuleViolation>> {
+    ) -> (BTreeMap<String, Vec<RuleViolation>>, Result<(), Failure>) {
         let caller = Caller::internal("alerts");
         let watches = |is: fn(AlertSignal) -> bool| rules.iter().any(|rule_state| is(rule_state.rule.watch));
-        let findings = if watches(AlertSignal::is_finding) {
-            ok_or_warn(doctor::examine(context, &caller, doctor::ArtifactCounts::Cached).await)
-        } else {
-            None
-        };
+        let mut result = Ok(());
+        let mut findings = None;
+        if watches(AlertSignal::is_finding) {
+            match doctor::examine(context, &caller, doctor::ArtifactCounts::Cached).await {
+                Ok(found) => findings = Some(found),
+                Err(failure) => result = Err(failure),
+            }
+        }
         if watches(|watch| matches!(watch, AlertSignal::Latency | AlertSignal::Errors)) {
             let nodes = activity::collect_all(context, &caller, "").await;
             self.load.record(&nodes, Instant::now());
@@ -68,27 +71,31 @@ impl Measurements {
         for rule_state in rules {
             let rule = &rule_state.rule;
             let found = match rule.watch {
-                AlertSignal::Latency => Some(self.with_unmeasured_alerts(
+                AlertSignal::Latency => Ok(self.with_unmeasured_alerts(
                     rule_state,
                     &self.load.latency(),
                     self.slow_deployments(rule),
                 )),
-                AlertSignal::Errors => Some(self.with_unmeasured_alerts(
-                    rule_state,
-                    &self.load.error_rates(),
-                    self.failing(rule),
-                )),
-                AlertSignal::Drift => ok_or_warn(signal_violations(context, rule_state).await),
-                watch if watch.is_finding() => findings
-                    .as_ref()
-                    .map(|findings| finding_violations(rule, findings)),
+                AlertSignal::Errors => {
+                    Ok(self.with_unmeasured_alerts(rule_state, &self.load.error_rates(), self.failing(rule)))
+                }
+                AlertSignal::Drift => signal_violations(context, rule_state).await,
+                watch if watch.is_finding() => match &findings {
+                    Some(findings) => Ok(finding_violations(rule, findings)),
+                    None => continue,
+                },
                 _ => self.slow_violations(context, rule_state).await,
             };
-            if let Some(found) = found {
-                violations.insert(rule.name.clone(), found);
+            match found {
+                Ok(found) => {
+                    violations.insert(rule.name.clone(), found);
+                }
+                Err(failure) => {
+                    result = result.and(Err(failure.restated(format!("alert rule `{}`", rule.name))))
+                }
             }
         }
-        violations
+        (violations, result)
     }
 
     /// The violations of a rule that is expensive to check, which may be a few seconds old.
@@ -96,19 +103,19 @@ impl Measurements {
         &mut self,
         context: &Context,
         rule_state: &AlertRuleState,
-    ) -> Option<Vec<RuleViolation>> {
+    ) -> Result<Vec<RuleViolation>, Failure> {
         let rule = &rule_state.rule;
         let started = Instant::now();
         if let Some(last) = self.slow.get(&rule.name)
             && last.rule == *rule
             && started < last.valid_until
         {
-            return Some(last.violations.clone());
+            return Ok(last.violations.clone());
         }
         let violations = if rule.watch == AlertSignal::Owner {
             super::owners::violations(context, &mut self.owners, rule_state).await
         } else {
-            ok_or_warn(signal_violations(context, rule_state).await)?
+            signal_violations(context, rule_state).await?
         };
         let pause = (started.elapsed() * PAUSE_FACTOR).clamp(SLOW_CHECK_INTERVAL, PAUSE_MAX);
         let check = SlowCheck {
@@ -117,7 +124,7 @@ impl Measurements {
             violations: violations.clone(),
         };
         self.slow.insert(rule.name.clone(), check);
-        Some(violations)
+        Ok(violations)
     }
 
     /// Adds the firing alerts that have no measurement yet. A new leader has not seen the last minute's requests, and must not
@@ -196,13 +203,6 @@ async fn signal_violations(
         details: if has_details { found.details } else { BTreeMap::new() },
     });
     Ok(violations.collect())
-}
-
-/// Logs a failure. A rule that cannot be evaluated keeps its state.
-fn ok_or_warn<T>(found: Result<T, Failure>) -> Option<T> {
-    found
-        .inspect_err(|failure| tracing::warn!(reason = chain(failure), "failed to evaluate an alert rule"))
-        .ok()
 }
 
 /// Merges a topic's findings above notice severity into one violation per subject.

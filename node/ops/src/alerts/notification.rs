@@ -146,6 +146,18 @@ impl Notifier {
         self.states.insert(notification, state);
     }
 
+    /// The receiver of a notification whose last attempt failed. Those of silenced rules are not retried, and do not count.
+    pub(super) fn failing_receiver(&self, rules: &[AlertRuleState], clock: Timestamp) -> Option<String> {
+        let has_failed = |notification: &Notification| match self.states.get(notification) {
+            Some(DeliveryState::Failed { .. }) => true,
+            Some(DeliveryState::InFlight { failed }) => *failed > 0,
+            Some(DeliveryState::Delivered(_)) | None => false,
+        };
+        let active = rules.iter().filter(|it| it.silent_until <= clock);
+        let failed = active.flat_map(notifications_for).find(has_failed)?;
+        Some(failed.receiver)
+    }
+
     /// The subjects of a rule's resolved alerts that need no further notification.
     pub(super) fn settled(
         &self,

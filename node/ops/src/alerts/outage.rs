@@ -12,7 +12,7 @@ use covey_cluster::Consistency;
 use covey_membership::report::Reports;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::Failure;
 use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use covey_state::topology::NodeState;
 use covey_state::{ClusterFeature, ClusterVersion, GroupId, NodeId, Timestamp};
@@ -32,58 +32,73 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Raises an alert for each `node` and `replicas` rule while the control group has no quorum, and resolves it afterwards.
 pub fn run_outage_alerts(context: Context) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut task = context.periodic("outage alerts", EVALUATION_INTERVAL);
-        let mut outages = Outage::load(&context.config.data_dir).await;
-        let mut alerts = AlertLoop::new(context);
-        loop {
-            tokio::select! {
-                            () = task.tick() => {
-                                if let Err(failure) = evaluate(&mut alerts, &mut outages).await {
-                                    task.fail();
-            tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
-                                }
-                            }
-                            Some(Ok((notification, outcome))) = alerts.deliveries.join_next() => {
-                                alerts.record_delivery(notification, outcome);
-                            }
-                        }
-        }
+        let task = context.periodic("outage alerts", EVALUATION_INTERVAL);
+        let outages = Outage::load(&context.config.data_dir).await;
+        let watch = OutageWatch {
+            alerts: AlertLoop::new(context),
+            stored: outages.clone(),
+            outages,
+        };
+        task.run(watch, |watch| Box::pin(watch.pass())).await;
     })
 }
 
-/// Updates the outages once and sends their due notifications.
-async fn evaluate(alerts: &mut AlertLoop, outages: &mut Vec<Outage>) -> Result<(), Failure> {
-    let context = alerts.context.clone();
-    let mut rules = local_rules(&context).await?;
-    rules.retain(|it| matches!(it.rule.watch, AlertSignal::Node | AlertSignal::Replicas));
-    let has_receivers = context.config.receivers.names().next().is_some();
-    if outages.is_empty() && (rules.is_empty() || !has_receivers) {
-        return Ok(());
+/// The state between checks.
+struct OutageWatch {
+    alerts: AlertLoop,
+    outages: Vec<Outage>,
+    /// The outages as of the last successful write of their file.
+    stored: Vec<Outage>,
+}
+
+impl OutageWatch {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let collected = self.alerts.collect_deliveries();
+        self.evaluate().await.and(collected)
     }
-    let before = outages.clone();
-    let checked_at = context.clock.now();
-    match has_quorum(&context).await {
-        Some(true) => {
-            for outage in outages.iter_mut() {
-                outage.ended.get_or_insert(context.clock.now());
+
+    /// Updates the outages once and sends their due notifications.
+    async fn evaluate(&mut self) -> Result<(), Failure> {
+        let Self {
+            alerts,
+            outages,
+            stored,
+        } = self;
+        let context = alerts.context.clone();
+        let mut rules = local_rules(&context).await?;
+        rules.retain(|it| matches!(it.rule.watch, AlertSignal::Node | AlertSignal::Replicas));
+        let has_receivers = context.config.receivers.names().next().is_some();
+        if outages.is_empty() && stored.is_empty() && (rules.is_empty() || !has_receivers) {
+            return Ok(());
+        }
+        let checked_at = context.clock.now();
+        match has_quorum(&context).await {
+            Some(true) => {
+                for outage in outages.iter_mut() {
+                    outage.ended.get_or_insert(context.clock.now());
+                }
             }
+            Some(false) => {
+                let survivors = Survivors::find(&context).await;
+                survivors.raise(Outage::ongoing(outages, checked_at), &rules, context.clock.now());
+            }
+            None => {}
         }
-        Some(false) => {
-            let survivors = Survivors::find(&context).await;
-            survivors.raise(Outage::ongoing(outages, checked_at), &rules, context.clock.now());
+        let is_known = |name: &str| context.config.receivers.get(name).is_some();
+        let is_settled = |it: &AlertRuleState| !alerts.notifier.settled(it, is_known, checked_at).is_empty();
+        outages.retain(|it| it.ended.is_none() || !it.alerts(&rules).iter().all(is_settled));
+        // The alerts are sent even if this fails, so that a full disk suppresses none.
+        let mut result = Ok(());
+        if *outages != *stored {
+            result = Outage::store(outages, &context.config.data_dir).await;
         }
-        None => {}
+        if result.is_ok() {
+            stored.clone_from(outages);
+        }
+        let raised: Vec<AlertRuleState> = outages.iter().flat_map(|it| it.alerts(&rules)).collect();
+        alerts.notifier.prune(&raised);
+        alerts.send(&raised).and(result)
     }
-    let is_known = |name: &str| context.config.receivers.get(name).is_some();
-    let is_settled = |it: &AlertRuleState| !alerts.notifier.settled(it, is_known, checked_at).is_empty();
-    outages.retain(|it| it.ended.is_none() || !it.alerts(&rules).iter().all(is_settled));
-    if *outages != before {
-        Outage::store(outages, &context.config.data_dir).await;
-    }
-    let raised: Vec<AlertRuleState> = outages.iter().flat_map(|it| it.alerts(&rules)).collect();
-    alerts.notifier.prune(&raised);
-    alerts.send(&raised);
-    Ok(())
 }
 
 /// Whether the control group has a quorum, with or without this node; `None` if the local replica cannot determine that.

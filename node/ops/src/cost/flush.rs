@@ -27,15 +27,10 @@ type Addressed = (GroupId, RequestId, UsageFlush);
 
 /// Flushes periodically until the node stops.
 pub fn run_flusher(context: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        // Each pass batches a minute of usage into one log entry per group.
-        let mut task = context.periodic("usage", FLUSH_INTERVAL).delayed();
-        loop {
-            task.tick().await;
-            if !flush(&context).await {
-                task.fail();
-            }
-        }
+    // Each pass batches a minute of usage into one log entry per group.
+    let task = context.periodic("usage", FLUSH_INTERVAL).delayed();
+    task.run(context, |context| {
+        Box::pin(async move { flush(context).await.map(drop) })
     })
 }
 
@@ -49,15 +44,18 @@ pub fn flush_before_stop(context: &Context) -> BoxFuture<'_, ()> {
 }
 
 /// Returns whether all usage so far is stored.
-pub(super) async fn flush(context: &Context) -> bool {
-    timeout(FLUSH_TIMEOUT, send_all(context)).await.unwrap_or(false)
+pub(super) async fn flush(context: &Context) -> Result<bool, Failure> {
+    let sent = timeout(FLUSH_TIMEOUT, send_all(context)).await;
+    sent.map_err(|_| Failure::DeadlineExceeded {
+        what: "flushing usage counters".to_owned(),
+    })?
 }
 
 /// May be cancelled at any point, because a flush stays in the queue until it has a response.
-async fn send_all(context: &Context) -> bool {
+async fn send_all(context: &Context) -> Result<bool, Failure> {
     let catalog = context.control.current();
     if catalog.version().lacks(ClusterFeature::Projects) || catalog.is_fenced {
-        return false;
+        return Ok(false);
     }
     let mut queue = context.metrics.usage.unconfirmed.lock().await;
     // Usage for a group with an unconfirmed flush stays in the accounts, which bounds the queue.
@@ -67,34 +65,45 @@ async fn send_all(context: &Context) -> bool {
     for addressed in queue.iter() {
         sending.push(send(context, addressed.clone()));
     }
-    let mut is_done = join_all(sending).await.into_iter();
-    queue.retain(|_| is_done.next() == Some(false));
-    behind.is_empty() && queue.is_empty()
+    let results = join_all(sending).await;
+    let mut result = Ok(());
+    for (addressed, sent) in std::mem::take(&mut *queue).into_iter().zip(results) {
+        let Err(failure) = sent else { continue };
+        // A rejected flush would be rejected again.
+        if !matches!(failure, Failure::Rejected(_)) {
+            queue.push(addressed);
+        }
+        result = result.and(Err(failure));
+    }
+    result?;
+    Ok(behind.is_empty())
 }
 
-/// Returns whether the flush needs no further attempt. An unavailable group fails before the whole flush times out.
-async fn send(context: &Context, (group, id, flush): Addressed) -> bool {
+/// An unavailable group fails before the whole flush times out.
+async fn send(context: &Context, (group, id, flush): Addressed) -> Result<(), Failure> {
     let deadline = tokio::time::Instant::now() + FLUSH_TIMEOUT / 2;
     let caller = Caller::internal("cost").with_deadline(deadline);
     let command = Command::Project(ProjectCommand::RecordUsage(flush));
     let Err(failure) = context.groups.propose(&caller, group, id, command).await else {
-        return true;
+        return Ok(());
     };
     tracing::debug!(%group, reason = chain(&failure), "failed to flush usage counters");
-    matches!(failure, Failure::Rejected(_))
+    Err(failure)
 }
 
 /// Takes the new usage from the accounts, except that for the `skipped` groups.
 fn take_usage(context: &Context, skipped: &BTreeSet<GroupId>) -> Vec<Addressed> {
     let usage = &context.metrics.usage;
     let mut by_group: BTreeMap<GroupId, Vec<(UsedObject, Counters)>> = BTreeMap::new();
-    for accounts in [&usage.reads, &usage.pushes] {
-        for (view, id, counters) in accounts.take(|_| !skipped.contains(&GroupId::CONTROL)) {
-            let object = UsedObject::View(view, ViewId::new(id as u32));
-            by_group
-                .entry(GroupId::CONTROL)
-                .or_default()
-                .push((object, counters));
+    if !skipped.contains(&GroupId::CONTROL) {
+        for accounts in [&usage.reads, &usage.pushes] {
+            for (view, id, counters) in accounts.take(|_| true) {
+                let object = UsedObject::View(view, ViewId::new(id as u32));
+                by_group
+                    .entry(GroupId::CONTROL)
+                    .or_default()
+                    .push((object, counters));
+            }
         }
     }
     let group_of = |model: &str| context.groups.group_of_name(model);

@@ -10,7 +10,7 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
+use covey_runtime::error::Failure;
 use covey_state::machine::clock::GroupClock;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader};
@@ -27,20 +27,13 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Purges this node's files periodically.
 pub fn run_purger(ctx: Context) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut task = ctx.periodic("erasure", PURGE_INTERVAL).delayed();
-        loop {
-            task.tick().await;
-            let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
-            if let Err(failure) = purge_local(&ctx, &caller, BTreeMap::new()).await {
-                task.fail();
-                tracing::warn!(
-                    error = chain(&failure),
-                    "files may still hold erased entities; retrying"
-                );
-            }
-        }
-    })
+    let task = ctx.periodic("erasure", PURGE_INTERVAL).delayed();
+    task.run(ctx, |ctx| Box::pin(pass(ctx)))
+}
+
+async fn pass(ctx: &Context) -> Result<(), Failure> {
+    let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
+    purge_local(ctx, &caller, BTreeMap::new()).await
 }
 
 /// Purges every node's files, and reports whether each finished.

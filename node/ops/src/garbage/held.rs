@@ -6,15 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
+use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_runtime::periodic::NextPass;
 use covey_state::governance::erasure::files;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterFeature, ClusterVersion, Digest, NodeId, Record};
 use futures::future::{BoxFuture, join_all};
-use tokio::time::{Instant, timeout, timeout_at};
+use futures::stream;
+use tokio::time::{Instant, timeout};
 
 use super::{ChunkTimes, for_each_record, jobs_first};
 
@@ -22,38 +25,34 @@ use super::{ChunkTimes, for_each_record, jobs_first};
 const PAGE_CHUNKS_MAX: usize = 10_000;
 /// The pause after a survey, and after one that failed.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(3_600);
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(5));
 
-/// Surveys this node's chunks at startup, when the cluster version changes, and periodically. Returns once none is held.
-pub(super) async fn run(ctx: &Context) {
-    let mut changes = ctx.control.changes();
-    while !ctx.artifacts.ledger().is_settled() {
-        let version = ctx.control.current().version();
-        let caller = Caller::internal("garbage").restart(Instant::now() + SURVEY_INTERVAL);
-        let pause = match survey(ctx, &caller).await {
-            Ok(held) => {
-                if !held.is_empty() {
-                    tracing::info!(
-                        chunks = held.len(),
-                        "keeping unreferenced artifact chunks of an earlier release; see `covey upgrade uploads`"
-                    );
-                }
-                SURVEY_INTERVAL
-            }
-            Err(failure) => {
-                tracing::debug!(%failure, "held artifact chunks not surveyed");
-                RETRY_INTERVAL
-            }
-        };
-        let due = Instant::now() + pause;
-        while ctx.control.current().version() == version {
-            match timeout_at(due, changes.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return,
-                Err(_) => break,
-            }
-        }
+/// Surveys this node's chunks at startup, when the cluster version changes, and periodically, until none is held.
+pub(super) fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    let start = (ctx.control.changes(), ctx.control.current().version());
+    let upgrades = stream::unfold(start, |(mut changes, seen)| async move {
+        let version = changes.wait_for(|it| it.version() != seen).await.ok()?.version();
+        Some(((), (changes, version)))
+    });
+    let task = ctx.periodic("held uploads", SURVEY_INTERVAL).on_wakeup(upgrades);
+    task.run_paced(ctx, |ctx, next| Box::pin(pass(ctx, next)))
+}
+
+async fn pass(ctx: &Context, next: &mut NextPass) -> Result<(), Failure> {
+    if ctx.artifacts.ledger().is_settled() {
+        return Ok(());
     }
+    let caller = Caller::internal("garbage").restart(Instant::now() + SURVEY_INTERVAL);
+    let surveyed = survey(ctx, &caller).await;
+    next.after(if surveyed.is_ok() { SURVEY_INTERVAL } else { RETRY.backoff().next_delay() });
+    let held = surveyed?;
+    if !held.is_empty() {
+        tracing::info!(
+            chunks = held.len(),
+            "keeping unreferenced artifact chunks of an earlier release; see `covey upgrade uploads`"
+        );
+    }
+    Ok(())
 }
 
 /// Finds and records this node's held chunks that no record references.

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::error::chain;
+use covey_runtime::error::{Failure, chain};
 use covey_runtime::metrics::{Sample, SignalGauge};
 use covey_state::GroupId;
 use covey_state::monitoring::alerting::AlertSignal;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Readings, Scope, flag, measure};
 
+/// The name of the task that measures.
+const TASK: &str = "cluster metrics";
 /// How often leadership and due signals are checked.
 const TICK: Duration = Duration::from_secs(1);
 /// The minimum time between two measurements of a signal.
@@ -36,10 +38,12 @@ pub fn run_exporter(context: Context) -> BoxFuture<'static, ()> {
             context.metrics.signals.clear();
             wait_until(|| is_exporter(&context)).await;
             tokio::select! {
-                () = refresh(&context) => {}
-                () = remove_orphans(&context) => {}
+                () = refresh(context.clone()) => {}
+                () = remove_orphans(context.clone()) => {}
                 () = wait_until(|| !is_exporter(&context)) => {}
             }
+            // A task that has nothing to do is not failing.
+            context.tasks.record(TASK, Ok(()));
         }
     })
 }
@@ -57,16 +61,16 @@ async fn wait_until(condition: impl Fn() -> bool) {
 }
 
 /// Removes the series of deleted objects, because the next measurement may be minutes away.
-async fn remove_orphans(context: &Context) {
-    let mut task = context.periodic("orphaned metrics", TICK);
-    loop {
-        task.tick().await;
+fn remove_orphans(context: Context) -> BoxFuture<'static, ()> {
+    let task = context.periodic("orphaned metrics", TICK);
+    task.run(context, |context| {
         let catalog = context.control.current();
         context
             .metrics
             .signals
             .retain(|sample| has_object(&catalog, sample));
-    }
+        Box::pin(ready(Ok(())))
+    })
 }
 
 /// Whether the object of a series exists. Sources are not in the catalog, so their series last until the next measurement.
@@ -100,7 +104,7 @@ fn has_object(catalog: &ControlState, sample: &Sample) -> bool {
     }
 }
 
-async fn refresh(context: &Context) {
+fn refresh(context: Context) -> BoxFuture<'static, ()> {
     let is_exported = |signal: &AlertSignal| {
         !signal.is_finding()
             && !matches!(
@@ -112,10 +116,34 @@ async fn refresh(context: &Context) {
             )
     };
     let signals = AlertSignal::ALL.into_iter().filter(is_exported);
-    let mut schedule: Vec<(AlertSignal, Instant)> = signals.map(|signal| (signal, Instant::now())).collect();
-    let mut task = context.periodic("cluster metrics", TICK);
-    loop {
-        task.tick().await;
+    let schedule = signals.map(|signal| Scheduled {
+        signal,
+        due: Instant::now(),
+        failure: None,
+    });
+    let task = context.periodic(TASK, TICK);
+    let exporter = Exporter {
+        context,
+        schedule: schedule.collect(),
+    };
+    task.run(exporter, |exporter| Box::pin(exporter.pass()))
+}
+
+struct Exporter {
+    context: Context,
+    schedule: Vec<Scheduled>,
+}
+
+/// A signal with the time of its next measurement, and the failure of its last one.
+struct Scheduled {
+    signal: AlertSignal,
+    due: Instant,
+    failure: Option<Failure>,
+}
+
+impl Exporter {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let context = &self.context;
         let mut fence = Readings::default();
         fence.sample(
             SignalGauge::Fenced,
@@ -123,31 +151,39 @@ async fn refresh(context: &Context) {
             flag(context.control.current().is_fenced),
         );
         context.metrics.signals.publish("fence", fence.samples);
-        for (signal, due) in &mut schedule {
-            if *due <= Instant::now() {
-                let pause = publish(context, *signal).await;
-                *due = Instant::now() + pause;
+        let mut result = Ok(());
+        for scheduled in &mut self.schedule {
+            if scheduled.due <= Instant::now() {
+                *scheduled = publish(context, scheduled.signal).await;
+            }
+            if let Some(failure) = &scheduled.failure {
+                let what = format!("signal `{}`", scheduled.signal.name());
+                result = result.and(Err(failure.restated(what)));
             }
         }
+        result
     }
 }
 
-/// Measures and publishes a signal, and returns the time until its next measurement. After a failure it has no series, so that old
-/// values are not taken for current ones.
-async fn publish(context: &Context, signal: AlertSignal) -> Duration {
+/// Measures and publishes a signal, and schedules its next measurement. After a failure it has no series, so that old values are
+/// not taken for current ones.
+async fn publish(context: &Context, signal: AlertSignal) -> Scheduled {
     let name = signal.name();
     let started = Instant::now();
     let measured = measure(context, signal, Scope(None)).await;
     let is_up = measured.is_ok();
     let cost = started.elapsed();
-    let mut readings = measured.unwrap_or_else(|failure| {
-        tracing::warn!(
-            signal = name,
-            reason = chain(&failure),
-            "failed to measure a signal"
-        );
-        Readings::default()
-    });
+    let (mut readings, failure) = match measured {
+        Ok(readings) => (readings, None),
+        Err(failure) => {
+            tracing::warn!(
+                signal = name,
+                reason = chain(&failure),
+                "failed to measure a signal"
+            );
+            (Readings::default(), Some(failure))
+        }
+    };
     if readings.samples.len() > SERIES_MAX {
         tracing::warn!(
             signal = name,
@@ -158,11 +194,16 @@ async fn publish(context: &Context, signal: AlertSignal) -> Duration {
     }
     readings.sample(SignalGauge::SignalUp, &[name], flag(is_up));
     context.metrics.signals.publish(name, readings.samples);
-    if is_up {
+    let pause = if is_up {
         (cost * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX)
     } else {
         // Most of the time of a failure is spent waiting.
         cost.max(REFRESH_INTERVAL)
+    };
+    Scheduled {
+        signal,
+        due: Instant::now() + pause,
+        failure,
     }
 }
 

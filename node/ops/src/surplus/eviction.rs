@@ -54,16 +54,16 @@ pub(super) async fn advance(ctx: &Context) -> Result<bool, Failure> {
         .host()
         .compact_erased(Instant::now() + REWRITE_TIMEOUT)
         .await?;
-    let remaining = trim(ctx, Pass::Excluded).await?.remaining;
+    let trimmed = trim(ctx, Pass::Excluded).await?;
     left.retain(|name| {
         !catalog.namespaces[name]
             .span
             .roots()
-            .any(|group| remaining.contains(&group))
+            .any(|group| trimmed.remaining.contains(&group))
     });
     let is_done = left.len() == excluding.len();
     ctx.vacated.set(left);
-    Ok(is_done)
+    trimmed.failure.map_or(Ok(is_done), Err)
 }
 
 /// Whether this node should still run a Raft replica or a model replica of a namespace.

@@ -39,10 +39,12 @@ impl Artifacts {
     pub async fn collect_garbage(&self, unreferenced: Chunks, grace: Duration) -> Result<usize, Failure> {
         let this = self.clone();
         blocking(move || {
-            this.unreferenced
-                .sweep(&this.store, &this.ledger, unreferenced, (Instant::now(), grace))
+            let period = (Instant::now(), grace);
+            Ok(this
+                .unreferenced
+                .sweep(&this.store, &this.ledger, unreferenced, period))
         })
-        .await
+        .await?
     }
 
     /// The record of held and collected chunks.
@@ -93,14 +95,14 @@ impl IdleChunks {
         ledger: &Ledger,
         mut chunks: Chunks,
         period: (Instant, Duration),
-    ) -> Result<usize, Error> {
+    ) -> Result<usize, Failure> {
         chunks.retain(|digest, _| !ledger.is_held(digest));
         let expired = self.mark(&chunks, period);
         let deleted = self.remove(store, &expired);
-        if let Err(error) = ledger.record_collected(&expired, |digest| store.contains(digest)) {
-            tracing::warn!(%error, "cannot record which artifact chunks were deleted");
-        }
-        deleted
+        let recorded = ledger.record_collected(&expired, |digest| store.contains(digest));
+        let deleted = deleted?;
+        recorded.map_err(|error| Failure::internal("recording deleted chunks", error))?;
+        Ok(deleted)
     }
 
     /// Replaces the candidates, and returns those whose grace period has ended.

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use covey_cluster::{Consistency, Host};
+use covey_proto::retry::RetryPolicy;
 use covey_state::GroupId;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -12,11 +13,12 @@ use super::ControlWatch;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed attempt.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(100));
 
 /// Requests the log position from the leader of group 0, with retries, and waits until the copy has reached it.
 pub fn confirm_caught_up(host: Host, control: ControlWatch) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let mut backoff = RETRY.backoff();
         loop {
             let deadline = Instant::now() + ATTEMPT_TIMEOUT;
             let read = host.read(GroupId::CONTROL, Consistency::Linearizable, deadline);
@@ -29,7 +31,7 @@ pub fn confirm_caught_up(host: Host, control: ControlWatch) -> BoxFuture<'static
                 return control.caught_up.store(true, Ordering::Release);
             }
             // sleep: no event reports a new replica or a new leader.
-            sleep(RETRY_DELAY).await;
+            sleep(backoff.next_delay()).await;
         }
     })
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_proto::retry::RetryPolicy;
 use covey_runtime::memory::Lease;
 use covey_sources::TopicName;
 use covey_sources::kafka::{Consumer, ConsumerConfig, TopicMetadata};
@@ -24,7 +25,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often unchanged offsets are published, so that they do not expire.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause after a failure to publish. librdkafka starts no partition while a commit waits for its coordinator.
-const PUBLISH_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+const PUBLISH_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(30));
 
 /// The consumer of one source. Dropping it stops its tasks.
 pub(super) struct Subscription {
@@ -163,7 +164,7 @@ async fn publish_offsets(consumer: Arc<dyn Consumer>, status: SharedStatus, grou
         });
         (published, published_at, pause) = match &outcome {
             Ok(()) => (offsets, Instant::now(), PUBLISH_INTERVAL),
-            Err(_) => (Vec::new(), published_at, PUBLISH_RETRY_INTERVAL),
+            Err(_) => (Vec::new(), published_at, PUBLISH_RETRY.delay(0)),
         };
         let previous = status.lock().published.replace(outcome.clone());
         if let (Err(error), None | Some(Ok(()))) = (outcome, previous) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 
+use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::monitoring::alerting::{AlertInstance, AlertRuleState};
 use tokio::fs;
@@ -73,8 +74,8 @@ impl Outage {
         Self::decode(&fs::read_to_string(data_dir.join(FILE)).await.unwrap_or_default())
     }
 
-    /// Writes the file, or removes it if there are no alerts. A failure is only logged, so that a full disk suppresses no alert.
-    pub(super) async fn store(outages: &[Self], data_dir: &Path) {
+    /// Writes the file, or removes it if there are no alerts.
+    pub(super) async fn store(outages: &[Self], data_dir: &Path) -> Result<(), Failure> {
         let path = data_dir.join(FILE);
         let text = Self::encode(outages);
         let result = if text.is_empty() {
@@ -82,10 +83,11 @@ impl Outage {
         } else {
             Self::write(&path, text).await
         };
-        if let Err(error) = result
-            && error.kind() != ErrorKind::NotFound
-        {
-            tracing::warn!(path = %path.display(), %error, "failed to store the alerts about a lost quorum");
+        match result {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(Failure::internal(format!("writing `{}`", path.display()), error))
+            }
+            _ => Ok(()),
         }
     }
 
