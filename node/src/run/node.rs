@@ -334,8 +334,9 @@ fn spawn_catalog_watch(
 ) {
     let host = context.groups.host().clone();
     let statedb = context.groups.statedb().clone();
+    let tasks = context.tasks.clone();
     root.run("catalog", move || {
-        run_updater(host.clone(), statedb.clone(), catalog_tx.clone())
+        run_updater(host.clone(), statedb.clone(), catalog_tx.clone(), tasks.clone())
     });
     let host = context.groups.host().clone();
     let catalog = context.control.clone();
@@ -347,7 +348,8 @@ fn spawn_catalog_watch(
 fn spawn_quorum_monitor(context: &Context, root: &RootSupervisor) -> QuorumMonitor {
     let monitor = QuorumMonitor::open(context.groups.clone(), &context.config.data_dir);
     let running = monitor.clone();
-    root.run("quorum", move || running.clone().run());
+    let tasks = context.tasks.clone();
+    root.run("quorum", move || running.clone().run(&tasks));
     monitor
 }
 

@@ -71,8 +71,11 @@ pub(super) async fn spawn(
     root.run("audit", move || run_audit_flusher(ctx.clone(), observed.clone()));
     for issuer in context.config.issuers.all() {
         let issuer = issuer.clone();
+        let ctx = context.clone();
         root.run("keys of the identity provider", move || {
-            issuer.clone().run_key_refresh()
+            issuer
+                .clone()
+                .run_key_refresh(ctx.config.issuers.clone(), &ctx.tasks)
         });
     }
     let jobs = JobRunner {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::ControlState;
 use super::changes::Copies;
 use crate::error::{Failure, chain};
+use crate::periodic::TaskHealth;
 
 /// How often to check for a replica of group 0, while this node has none.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -25,6 +26,7 @@ pub fn run_updater(
     host: Host,
     statedb: StateDb,
     snapshots: watch::Sender<Arc<ControlState>>,
+    tasks: TaskHealth,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut newest = 0;
@@ -42,7 +44,12 @@ pub fn run_updater(
                 // A replica that is rebuilt goes through old states again, which must not replace a newer copy.
                 if index >= newest {
                     let started = Instant::now();
-                    copies = update_once(&statedb, copies, index, &snapshots).await;
+                    let updated = update_once(&statedb, &mut copies, index, &snapshots).await;
+                    if let Err(failure) = &updated {
+                        let failure = chain(failure);
+                        tracing::error!(failure, "failed to read the catalog; keeping the previous copy");
+                    }
+                    tasks.record("catalog", updated);
                     newest = index;
                     if started.elapsed() > SLOW_READ_THRESHOLD {
                         // sleep: while a large catalog is declared, repeated copying must leave CPU time for other work.
@@ -57,29 +64,24 @@ pub fn run_updater(
     })
 }
 
-/// Publishes the current state. `index` was applied before, so the copy is at least that new. Returns `None` after a failure, so
+/// Publishes the current state. `index` was applied before, so the copy is at least that new. A failure clears `copies`, so
 /// that the next update reads everything.
 async fn update_once(
     statedb: &StateDb,
-    previous: Option<Copies>,
+    copies: &mut Option<Copies>,
     index: u64,
     snapshots: &watch::Sender<Arc<ControlState>>,
-) -> Option<Copies> {
+) -> Result<(), Failure> {
+    let previous = copies.take();
     let statedb = statedb.clone();
     let read = crate::blocking::spawn(move || {
         let (view, changed) = statedb.control_changes();
         Copies::advance(previous, &view, changed, index).map_err(Failure::from)
     });
-    match read.await {
-        Ok(Ok(copies)) => {
-            snapshots.send_replace(Arc::clone(&copies.current));
-            return Some(copies);
-        }
-        Ok(Err(failure)) => {
-            let failure = chain(&failure);
-            tracing::error!(failure, "failed to read the catalog; keeping the previous copy");
-        }
-        Err(error) => tracing::error!(%error, "failed to read the catalog; keeping the previous copy"),
-    }
-    None
+    let read = read
+        .await
+        .map_err(|error| Failure::internal("reading the catalog", error))??;
+    snapshots.send_replace(Arc::clone(&read.current));
+    *copies = Some(read);
+    Ok(())
 }

@@ -11,13 +11,14 @@ use covey_cluster::Consistency;
 use covey_state::GroupId;
 use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::GroupClient;
 use super::confirmations::{Age, Confirmations, StoredConfirmations};
 use super::quorum::{Degraded, STALE_AFTER};
-use crate::error::BoxError;
+use crate::error::{BoxError, Failure, chain};
 use crate::identity::replace;
+use crate::periodic::TaskHealth;
 
 /// The file in the data directory.
 const CHECKPOINT_FILE: &str = "quorum.json";
@@ -47,6 +48,37 @@ struct Checkpoint {
     disowned: Option<String>,
 }
 
+/// The state between checks.
+struct Checks {
+    monitor: QuorumMonitor,
+    /// The replicas that were stale at the last check.
+    suspects: BTreeSet<GroupId>,
+    /// The flags, time and failure of the last attempt to write the checkpoint.
+    saved: (bool, bool),
+    saved_at: Instant,
+    failure: Option<Failure>,
+}
+
+impl Checks {
+    async fn pass(&mut self) -> Result<(), Failure> {
+        let mut stale = self.monitor.find_stale_replicas().await;
+        // A replica must be stale in two checks, because a new one is unconfirmed until its first heartbeat.
+        let previous = std::mem::replace(&mut self.suspects, stale.keys().copied().collect());
+        stale.retain(|group, _| previous.contains(group));
+        self.monitor.publish(&stale);
+        let flags = self.monitor.flags();
+        if flags != self.saved || self.saved_at.elapsed() >= SAVE_INTERVAL {
+            self.saved = flags;
+            self.saved_at = Instant::now();
+            self.failure = self.monitor.write_checkpoint().await.err();
+        }
+        match &self.failure {
+            Some(failure) => Err(failure.restated("storing the quorum confirmations")),
+            None => Ok(()),
+        }
+    }
+}
+
 impl QuorumMonitor {
     /// Loads the checkpoint of the previous process. Call this before the node serves requests.
     pub fn open(groups: GroupClient, data_dir: &Path) -> Self {
@@ -70,42 +102,35 @@ impl QuorumMonitor {
     }
 
     /// Runs until it is cancelled.
-    pub fn run(self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let mut ticks = interval(CHECK_INTERVAL);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut suspects = BTreeSet::new();
-            let mut saved = self.flags();
-            let mut saved_at = Instant::now();
-            loop {
-                ticks.tick().await;
-                let mut stale = self.find_stale_replicas().await;
-                // A replica must be stale in two checks, because a new one is unconfirmed until its first heartbeat.
-                let previous = std::mem::replace(&mut suspects, stale.keys().copied().collect());
-                stale.retain(|group, _| previous.contains(group));
-                self.publish(&stale);
-                let flags = self.flags();
-                if flags != saved || saved_at.elapsed() >= SAVE_INTERVAL {
-                    saved = flags;
-                    saved_at = Instant::now();
-                    self.save().await;
-                }
-            }
-        })
+    pub fn run(self, tasks: &TaskHealth) -> BoxFuture<'static, ()> {
+        let checks = Checks {
+            saved: self.flags(),
+            monitor: self,
+            suspects: BTreeSet::new(),
+            saved_at: Instant::now(),
+            failure: None,
+        };
+        let task = tasks.periodic("quorum", CHECK_INTERVAL);
+        task.run(checks, |checks| Box::pin(checks.pass()))
     }
 
     /// Writes the checkpoint. If that fails, the previous one remains, which only overstates staleness.
     pub fn save(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let path = self.path.clone();
-            let checkpoint = self.checkpoint();
-            let write =
-                move || -> Result<(), BoxError> { Ok(replace(&path, &serde_json::to_vec(&checkpoint)?)?) };
-            let written = crate::blocking::spawn(write).await;
-            if let Err(error) = written.unwrap_or_else(|panic| Err(panic.into())) {
-                tracing::warn!(%error, path = %self.path.display(), "cannot store the quorum confirmations");
+            if let Err(failure) = self.write_checkpoint().await {
+                tracing::warn!(error = chain(&failure), "cannot store the quorum confirmations");
             }
         })
+    }
+
+    async fn write_checkpoint(&self) -> Result<(), Failure> {
+        let path = self.path.clone();
+        let checkpoint = self.checkpoint();
+        let write =
+            move || -> Result<(), BoxError> { Ok(replace(&path, &serde_json::to_vec(&checkpoint)?)?) };
+        let written = crate::blocking::spawn(write).await;
+        let written = written.unwrap_or_else(|panic| Err(panic.into()));
+        written.map_err(|error| Failure::internal(format!("writing `{}`", self.path.display()), error))
     }
 
     /// Records the confirmation of every initialized replica, and returns the staleness of the stale ones.

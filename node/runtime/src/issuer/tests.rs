@@ -342,7 +342,8 @@ fn invalid_or_conflicting_settings_are_rejected() {
 async fn a_token_with_a_new_key_waits_for_it_at_every_rotation() {
     let provider = Provider::new();
     let issuers = Issuers::open(vec![provider.settings()]).unwrap();
-    tokio::spawn(Arc::clone(&issuers.all()[0]).run_key_refresh());
+    let tasks = crate::periodic::TaskHealth::default();
+    tokio::spawn(Arc::clone(&issuers.all()[0]).run_key_refresh(issuers.clone(), &tasks));
     let mut previous = provider.token(&header(EDDSA_HEADER), &provider.claims());
     for _ in 0..3 {
         let rotated = Provider::new();

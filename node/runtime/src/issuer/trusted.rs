@@ -12,22 +12,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_oidc::{Client, Provider, Registration};
+use covey_proto::retry::RetryPolicy;
 use covey_state::Digest;
 use futures::future::BoxFuture;
+use futures::stream;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::keys::{Keys, LEEWAY, TokenError};
 use super::source::Source;
-use super::{Settings, UserClaims, claims};
+use super::{Issuers, Settings, UserClaims, claims};
 use crate::error::Failure;
+use crate::periodic::{NextPass, TaskHealth};
 
 /// How often a file is checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// How often keys are fetched, how often after a failure, and the minimum delay between fetches.
 const FETCH_INTERVAL: Duration = Duration::from_secs(600);
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(10));
 const FETCH_COOLDOWN: Duration = Duration::from_secs(1);
 /// How many requests may wait for keys, and for how long.
 const WAITING_MAX: usize = 2_048;
@@ -143,24 +146,19 @@ impl Issuer {
     }
 
     /// Refreshes the keys until the node stops. The previous keys stay in use while that fails.
-    pub fn run_key_refresh(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let (cooldown, interval) = match self.source {
-                Source::File(_) => (Duration::ZERO, RELOAD_INTERVAL),
-                Source::Web(_) | Source::Discovery(_) => (FETCH_COOLDOWN, FETCH_INTERVAL),
-            };
-            loop {
-                let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
-                let loaded = self.source.load().await;
-                let pause = if loaded.is_ok() { interval } else { interval.min(RETRY_INTERVAL) };
-                self.state().update(loaded, &self.settings.issuer);
-                self.ended.send_replace(number);
-                // sleep: rate-limits requests to the provider, regardless of incoming tokens.
-                sleep(cooldown).await;
-                // An error means that the interval elapsed.
-                let _ = timeout(pause, self.wanted.notified()).await;
-            }
-        })
+    pub fn run_key_refresh(self: Arc<Self>, all: Issuers, tasks: &TaskHealth) -> BoxFuture<'static, ()> {
+        let requests = stream::unfold(Arc::clone(&self), |issuer| async move {
+            issuer.wanted.notified().await;
+            Some(((), issuer))
+        });
+        let task = tasks.periodic("keys of the identity provider", FETCH_INTERVAL);
+        let refresh = KeyRefresh {
+            issuer: self,
+            all,
+            not_before: Instant::now(),
+        };
+        task.on_wakeup(requests)
+            .run_paced(refresh, |refresh, next| Box::pin(refresh.pass(next)))
     }
 
     /// Waits until a load that starts after this call has ended, or an earlier one makes `is_resolved` true.
@@ -171,7 +169,7 @@ impl Issuer {
         let mut ended = self.ended.subscribe();
         let needed = self.started.load(Ordering::SeqCst) + 1;
         self.wanted.notify_one();
-        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let last = *ended.borrow_and_update();
             if last >= needed || is_resolved() {
@@ -238,6 +236,40 @@ impl Issuer {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+}
+
+/// The task that loads one provider's keys.
+struct KeyRefresh {
+    issuer: Arc<Issuer>,
+    /// Their tasks share a name, so each returns the failures of all.
+    all: Issuers,
+    not_before: Instant,
+}
+
+impl KeyRefresh {
+    async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
+        let issuer = &self.issuer;
+        let (cooldown, interval) = match issuer.source {
+            Source::File(_) => (Duration::ZERO, RELOAD_INTERVAL),
+            Source::Web(_) | Source::Discovery(_) => (FETCH_COOLDOWN, FETCH_INTERVAL),
+        };
+        // sleep: rate-limits requests to the provider, regardless of incoming tokens.
+        sleep_until(self.not_before).await;
+        let number = issuer.started.fetch_add(1, Ordering::SeqCst) + 1;
+        let loaded = issuer.source.load().await;
+        let pause = if loaded.is_ok() { interval } else { interval.min(RETRY.delay(0)) };
+        issuer.state().update(loaded, &issuer.settings.issuer);
+        issuer.ended.send_replace(number);
+        self.not_before = Instant::now() + cooldown;
+        next.after(cooldown + pause);
+        for issuer in self.all.all() {
+            if let Some(reason) = issuer.state().failure.clone() {
+                let what = format!("loading the keys of `{}`", issuer.settings.issuer);
+                return Err(Failure::internal(what, reason));
+            }
+        }
+        Ok(())
     }
 }
 
