@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use futures::future::join_all;
@@ -44,7 +43,7 @@ pub(super) struct Queues {
     tallies: Tallies,
     queues: Mutex<BTreeMap<String, SharedQueue>>,
     /// The deployments whose last background flush failed.
-    failures: Mutex<BTreeMap<String, RecordedFailure>>,
+    failures: Mutex<BTreeMap<String, Failure>>,
 }
 
 /// The state of the actor. Its tasks end with it.
@@ -173,15 +172,16 @@ impl Queues {
                     error = chain(&failure),
                     "drift counters not flushed; retrying"
                 );
-                self.failures.lock().insert(deployment.to_owned(), failure.into());
+                self.failures.lock().insert(deployment.to_owned(), failure);
             }
         }
     }
 
     fn first_failure(&self) -> Result<(), Failure> {
-        let first = self.failures.lock().values().next().cloned();
-        match first {
-            Some(failure) => Err(failure.into()),
+        match self.failures.lock().first_key_value() {
+            Some((deployment, failure)) => {
+                Err(failure.restated(format!("flushing the counters of `{deployment}`")))
+            }
             None => Ok(()),
         }
     }

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -53,7 +52,7 @@ pub(super) struct ScorerState {
     /// The deployments that are not polled until their summary changes, or the window with this start is over.
     idle: BTreeMap<String, (RecordChange, Option<Timestamp>)>,
     /// The deployments whose last scoring failed.
-    failures: BTreeMap<String, RecordedFailure>,
+    failures: BTreeMap<String, Failure>,
     summaries: RecordWatch,
     references: References,
 }
@@ -174,8 +173,8 @@ impl ScorerState {
             }
         }
         result?;
-        match self.failures.values().next() {
-            Some(failure) => Err(failure.clone().into()),
+        match self.failures.first_key_value() {
+            Some((name, failure)) => Err(failure.restated(format!("scoring `{name}`"))),
             None => Ok(()),
         }
     }
@@ -211,13 +210,13 @@ impl ScorerState {
         let mut scored = match self.score(name, due).await {
             Ok(scored) => scored,
             Err(failure) => {
-                let failure = RecordedFailure::from(failure);
-                self.failures.insert(name.to_owned(), failure.clone());
-                return Err(failure.into());
+                let restated = failure.restated(format!("scoring `{name}`"));
+                self.failures.insert(name.to_owned(), failure);
+                return Err(restated);
             }
         };
         match scored.failure.take() {
-            Some(failure) => self.failures.insert(name.to_owned(), failure.into()),
+            Some(failure) => self.failures.insert(name.to_owned(), failure),
             None => self.failures.remove(name),
         };
         let length = window_micros_of(&self.context.control.current(), name);

@@ -15,7 +15,6 @@ use std::time::Duration;
 use covey_auth::Authorizer;
 use covey_cluster::Consistency;
 use covey_proto::retry::RetryPolicy;
-use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -62,7 +61,7 @@ struct Attempt {
 }
 
 /// Why a job could not be claimed, or a run could not advance. Its attempts share it, so it lasts until one of them succeeds.
-type LastFailure = watch::Sender<Option<RecordedFailure>>;
+type LastFailure = watch::Sender<Option<Failure>>;
 
 /// The state of the runner between passes.
 struct Dispatcher {
@@ -99,11 +98,10 @@ impl Dispatcher {
             }
         }
         for attempt in self.attempts.values() {
-            let failure = attempt.last_failure.borrow().clone();
-            if let Some(failure) = failure
+            if let Some(failure) = &*attempt.last_failure.borrow()
                 && self.runner.context.groups.leads(attempt.group)
             {
-                return result.and(Err(failure.into()));
+                return result.and(Err(failure.restated("running a job")));
             }
         }
         result
@@ -188,7 +186,7 @@ impl JobRunner {
 
     async fn attempt(self, group: GroupId, key: Key, record: Record, number: u32, last_failure: LastFailure) {
         let report = |result: Result<(), Failure>| {
-            last_failure.send_replace(result.err().map(RecordedFailure::from));
+            last_failure.send_replace(result.err());
         };
         if let Some(retries) = number.checked_sub(1) {
             // sleep: backs off after an interrupted attempt.

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use covey_auth::work;
 use covey_proto::retry::RetryPolicy;
-use covey_runtime::artifacts::RecordedFailure;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -32,7 +31,7 @@ const AUTHOR: &str = "retest";
 /// When a pipeline is checked again, unless its definition changes first.
 enum Next {
     At(Instant),
-    Retry(Instant, RecordedFailure),
+    Retry(Instant, Failure),
     /// When it has a new run.
     Run(RecordChange),
 }
@@ -83,7 +82,7 @@ impl Poller {
         }
         for (_, next) in self.waiting.values() {
             if let Next::Retry(_, failure) = next {
-                return Err(failure.clone().into());
+                return Err(failure.restated("checking for retests"));
             }
         }
         Ok(())
@@ -111,7 +110,7 @@ fn after_failure(pipeline: &str, failure: Failure) -> Next {
         error = chain(&failure),
         "cannot check for retests; retrying"
     );
-    Next::Retry(time, failure.into())
+    Next::Retry(time, failure)
 }
 
 /// Starts the retest of the newest candidate that has enough new labels.
