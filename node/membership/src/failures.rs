@@ -46,11 +46,7 @@ fn copy(failure: &Failure) -> Failure {
             source: source.as_ref().map(|source| chain(&**source).into()),
         },
         Failure::Internal { what, source } => Failure::internal(what.clone(), chain(&**source)),
-        _ if failure.is_transient() => Failure::Unavailable {
-            what: "a resource".to_owned(),
-            source: Some(chain(failure).into()),
-        },
-        _ => Failure::internal("the last attempt", chain(failure)),
+        _ => failure.restated("the work of this task"),
     }
 }
 

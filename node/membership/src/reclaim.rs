@@ -58,8 +58,11 @@ async fn reclaim_due(context: &Context) -> Result<(), Failure> {
 
 async fn reclaim_if_due(context: &Context, group: GroupId) -> Result<(), Failure> {
     let state = context.groups.statedb().group(group);
-    let Some(deleted) = state.deleted()? else {
-        return Ok(());
+    let deleted = match state.deleted() {
+        Ok(Some(deleted)) => deleted,
+        // A snapshot replaces all of the group's files.
+        Ok(None) | Err(covey_storage::Error::InstallUnfinished { .. }) => return Ok(()),
+        Err(error) => return Err(error.into()),
     };
     let (_, is_full) = context.disks.local();
     if !is_full && deleted.at.plus_micros(QUIET_MICROS) > context.clock.now() {
