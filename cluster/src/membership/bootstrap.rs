@@ -17,7 +17,11 @@ use crate::recovery::probation::Probation;
 
 impl<C: PeerCalls> Membership<C> {
     /// Creates the new groups assigned to this node.
-    pub async fn bootstrap_groups(&self) {
+    ///
+    /// # Errors
+    /// The first group's failure. The other groups are still attempted.
+    pub async fn bootstrap_groups(&self) -> Result<(), MembershipError> {
+        let mut result = Ok(());
         let local = BTreeSet::from([self.node()]);
         let is_assigned = |placement: &Placement| !placement.is_created() && placement.voters == local;
         // The control group was created with the cluster. A prepared replica of it waits until its leader admits it.
@@ -30,8 +34,10 @@ impl<C: PeerCalls> Membership<C> {
                 is_assigned(&placement) || (placement.is_created() && self.host.is_prepared(group));
             if is_pending && let Err(error) = self.create_group(group).await {
                 tracing::warn!(%group, reason = chain(&error), "the group could not be created yet");
+                result = result.and(Err(error));
             }
         }
+        result
     }
 
     async fn create_group(&self, group: GroupId) -> Result<(), MembershipError> {

@@ -16,7 +16,11 @@ use crate::error::chain;
 impl<C: PeerCalls> Membership<C> {
     /// Calls [`Self::rejoin`] for each split-off group that is placed on this node, has no replica here, and will not get one from
     /// a local ancestor.
-    pub async fn rejoin_children(&self, table: &SlotTable) {
+    ///
+    /// # Errors
+    /// The first group's failure. The other groups are still attempted.
+    pub async fn rejoin_children(&self, table: &SlotTable) -> Result<(), MembershipError> {
+        let mut result = Ok(());
         let mut awaited: BTreeSet<GroupId> = BTreeSet::new();
         // Parents come before their children.
         let cuts: Vec<_> = table.cuts.values().flatten().copied().collect();
@@ -37,8 +41,10 @@ impl<C: PeerCalls> Membership<C> {
                 && let Err(error) = self.rejoin(cut.child).await
             {
                 tracing::debug!(group = %cut.child, reason = chain(&error), "cannot rejoin this group yet");
+                result = result.and(Err(error));
             }
         }
+        result
     }
 
     /// Checks that a group may remove a member, which could then no longer start the group's children. A child is placed only

@@ -10,13 +10,19 @@ use crate::host::Wipe;
 impl<C: PeerCalls> Membership<C> {
     /// Erases local replicas of groups in which this node is neither a current nor a planned member. The control group's replica
     /// is kept, because a node cannot run without it.
-    pub async fn release(&self) {
+    ///
+    /// # Errors
+    /// The first group's failure. The other groups are still attempted.
+    pub async fn release(&self) -> Result<(), MembershipError> {
+        let mut result = Ok(());
         let groups = self.host.group_ids().into_iter();
         for group in groups.filter(|group| *group != GroupId::CONTROL) {
             if let Err(error) = self.release_one(group).await {
                 tracing::warn!(%group, reason = chain(&error), "failed to erase an unneeded replica");
+                result = result.and(Err(error));
             }
         }
+        result
     }
 
     async fn release_one(&self, group: GroupId) -> Result<(), MembershipError> {

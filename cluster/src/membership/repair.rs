@@ -23,7 +23,11 @@ const RETAIN: bool = false;
 
 impl<C: PeerCalls> Membership<C> {
     /// Rebuilds this node's corrupt replicas, if their groups can currently spare them.
-    pub async fn repair(&self) {
+    ///
+    /// # Errors
+    /// The first group's failure. The other groups are still attempted.
+    pub async fn repair(&self) -> Result<(), MembershipError> {
+        let mut result = Ok(());
         let statuses = self.host.corrupt_groups();
         let corrupt: BTreeMap<GroupId, &GroupStatus> =
             statuses.iter().map(|status| (status.group, status)).collect();
@@ -41,7 +45,9 @@ impl<C: PeerCalls> Membership<C> {
                 let damage = status.corruption.as_deref();
                 tracing::error!(%group, damage, reason, "a corrupt replica cannot be rebuilt yet");
             }
+            result = result.and(Err(error));
         }
+        result
     }
 
     async fn rebuild(&self, status: &GroupStatus) -> Result<(), MembershipError> {

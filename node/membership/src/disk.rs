@@ -31,7 +31,7 @@ struct DiskMonitor {
 impl DiskMonitor {
     fn pass(&mut self) -> Result<(), Failure> {
         let disks = &self.context.disks;
-        disks.refresh();
+        let measured = disks.try_refresh();
         let (volume, is_full) = disks.local();
         self.context.metrics.disk.update(volume, is_full);
         match (self.was_full, is_full) {
@@ -44,6 +44,6 @@ impl DiskMonitor {
             (false, false) | (true, true) => {}
         }
         self.was_full = is_full;
-        Ok(())
+        measured.map_err(|error| Failure::internal("measuring disk usage", error))
     }
 }

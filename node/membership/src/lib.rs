@@ -48,7 +48,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::periodic::Pass;
 use covey_runtime::supervisor::RootSupervisor;
 
-use self::calls::NodeCalls;
+use self::calls::{NodeCalls, to_failure};
 
 /// How often each pass runs when the catalog does not change. No event signals that a replica has caught up, that a leader is
 /// responding again, or that corruption was found.
@@ -143,8 +143,10 @@ impl Membership {
             return Ok(());
         }
         let catalog = self.context.control.current();
-        self.members.rejoin_children(&catalog.slots).await;
-        Ok(())
+        self.members
+            .rejoin_children(&catalog.slots)
+            .await
+            .map_err(to_failure)
     }
 
     async fn bootstrap_groups(&self) -> Result<(), Failure> {
@@ -152,18 +154,16 @@ impl Membership {
         if !self.context.control.is_caught_up() {
             return Ok(());
         }
-        self.members.bootstrap_groups().await;
-        Ok(())
+        self.members.bootstrap_groups().await.map_err(to_failure)
     }
 
     async fn repair_replicas(&self) -> Result<(), Failure> {
-        self.members.repair().await;
-        Ok(())
+        self.members.repair().await.map_err(to_failure)
     }
 
     async fn release_replicas(&self) -> Result<(), Failure> {
-        self.members.release().await;
-        self.check_own_removal().await
+        let released = self.members.release().await.map_err(to_failure);
+        released.and(self.check_own_removal().await)
     }
 
     /// This node, if it no longer belongs to the cluster.

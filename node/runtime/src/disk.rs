@@ -81,10 +81,15 @@ impl Disks {
 
     /// Measures the volume of this node.
     pub fn refresh(&self) {
-        match measure(&self.shared.data_dir) {
-            Ok(volume) => self.update(volume),
-            Err(error) => tracing::debug!(%error, "failed to measure disk usage"),
+        if let Err(error) = self.try_refresh() {
+            tracing::debug!(%error, "failed to measure disk usage");
         }
+    }
+
+    /// Like [`Self::refresh`], for a caller that reports the error.
+    pub fn try_refresh(&self) -> io::Result<()> {
+        self.update(measure(&self.shared.data_dir)?);
+        Ok(())
     }
 
     fn update(&self, volume: Volume) {

@@ -237,11 +237,12 @@ fn repeat<P>(
     members: covey_cluster::Membership<SimPeerCalls>,
     pass: impl Fn(covey_cluster::Membership<SimPeerCalls>) -> P + Send + 'static,
 ) where
-    P: Future<Output = ()> + Send,
+    P: Future + Send,
 {
     runtime.spawn(async move {
         loop {
-            pass(members.clone()).await;
+            // The next pass retries after a failure.
+            drop(pass(members.clone()).await);
             // sleep: this is simulated time, which passes quickly.
             sleep(PASS_INTERVAL).await;
         }
