@@ -16,6 +16,7 @@ from pathlib import Path
 import grpc
 import numpy as np
 import pyarrow as pa
+from measured_node import running
 
 import covey
 from covey.v1 import common_pb2 as common
@@ -103,16 +104,11 @@ def main() -> None:
     rows = parser.parse_args().rows
     with (
         tempfile.TemporaryDirectory() as directory,
-        covey.start(Path(directory) / "node", options=["--memory", "1GiB"]) as client,
+        running(None, Path(directory) / "node", "--memory=1GiB") as node,
     ):
-        if client.node is None:
-            raise RuntimeError("the client has no local node")
-        with grpc.insecure_channel(client.node.endpoint.removeprefix("http://")) as channel:
-            results = measure(client, channel, rows)
-        # The server is the child of the process that the client started.
-        statuses = (path.read_text() for path in Path("/proc").glob("[0-9]*/status"))
-        status = next(each for each in statuses if f"PPid:\t{client.node.process_id}\n" in each)
-        results["peak_mib"] = int(status.split("VmHWM:")[1].split()[0]) / 1_024
+        with grpc.insecure_channel(node.endpoint) as channel:
+            results = measure(node.client, channel, rows)
+        results["peak_mib"] = node.peak_mib()
     print(json.dumps({name: round(value, 2) for name, value in results.items()}))
 
 

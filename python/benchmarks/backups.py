@@ -11,19 +11,17 @@ import json
 import os
 import shutil
 import socket
-import subprocess
 import tempfile
 import threading
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 import numpy as np
 import pyarrow as pa
-from measured_node import free_port
+from measured_node import running
 
 import covey
 
@@ -73,13 +71,12 @@ class Benchmark:
     def __init__(self, binary: str, directory: Path, rows: int) -> None:
         self._binary, self._directory, self._rows = binary, directory, rows
         self._random = np.random.default_rng(1)
+        self._running = ExitStack()
         self._start()
 
     def _start(self) -> None:
-        self._client = covey.start(self._directory / "node", port=free_port(), timeout=600)
-        assert self._client.node  # noqa: S101 (for the type checker)
-        self._endpoint = f"http://{self._client.node.endpoint}"
-        self._relay = Relay(self._endpoint)
+        self._node = self._running.enter_context(running(self._binary, self._directory / "node"))
+        self._relay = Relay(f"http://{self._node.endpoint}")
 
     def _restart(self) -> None:
         self.close()
@@ -87,18 +84,7 @@ class Benchmark:
 
     def close(self) -> None:
         """Stops the node."""
-        self._client.close()
-
-    def cli(self, *arguments: str, endpoint: str | None = None) -> Any:
-        """Runs a subcommand, and returns its JSON output."""
-        command = [
-            self._binary,
-            *arguments,
-            "--output=json",
-            f"--endpoint={endpoint or self._endpoint}",
-        ]
-        output = subprocess.run(command, cwd=self._directory, capture_output=True, check=True).stdout  # noqa: S603
-        return json.loads(output) if output else None
+        self._running.close()
 
     def append(self, count: int, days: range) -> None:
         """Pushes rows of random entities, with event times on these days since the first."""
@@ -112,14 +98,14 @@ class Benchmark:
                 "merchant": self._random.integers(100_000, size=len(page)),
                 "country": self._random.choice(["DE", "FR", "US", "BR"], len(page)),
             }
-            self._client.push("payments", pa.table(columns))
+            self._node.client.push("payments", pa.table(columns))
 
     def back_up(self) -> int:
         """Creates a backup through the relay, and returns the transferred bytes."""
         # A backup is named after the second in which it begins.
         time.sleep(1)
         self._relay.sizes.clear()
-        self.cli("backup", "create", "backups", endpoint=self._relay.endpoint)
+        self._node.command("backup", "create", self._directory / "backups", endpoint=self._relay.endpoint)
         return sum(self._relay.sizes)
 
     def append_and_compact(self, count: int, day: int) -> float:
@@ -137,7 +123,7 @@ class Benchmark:
 
     def run(self) -> dict[str, float]:
         """Loads the rows and takes all measurements."""
-        self._client.apply(covey.Entity(name="card", join_keys={"card_id": "int64"}), VIEW)
+        self._node.client.apply(covey.Entity(name="card", join_keys={"card_id": "int64"}), VIEW)
         self.append(self._rows, range(DAYS))
         full = self.back_up()
 
@@ -146,11 +132,16 @@ class Benchmark:
             work()
             return round(full / MIB / (time.perf_counter() - started), 1)
 
+        def restore(backup: str, target: str) -> None:
+            self._node.command("restore", self._directory / backup, f"--data-dir={self._directory / target}")
+
         result = {
             "rows": self._rows,
             "full_bytes": full,
-            "backup_mib_per_second": rate(lambda: self.cli("backup", "create", "timed")),
-            "restore_mib_per_second": rate(lambda: self.cli("restore", "timed", "--data-dir=restored")),
+            "backup_mib_per_second": rate(
+                lambda: self._node.command("backup", "create", self._directory / "timed")
+            ),
+            "restore_mib_per_second": rate(lambda: restore("timed", "restored")),
             "copy_mib_per_second": rate(
                 lambda: synced_copy(self._directory / "timed", self._directory / "copy")
             ),
@@ -159,9 +150,7 @@ class Benchmark:
         result["incremental_percent"] = round(100 * self.back_up() / full, 2)
         result["compacted_percent"] = round(100 * self.append_and_compact(self._rows // 100, DAYS + 1))
         result["incremental_percent_after_compaction"] = round(100 * self.back_up() / full, 2)
-        result["incremental_restore_mib_per_second"] = rate(
-            lambda: self.cli("restore", "backups", "--data-dir=again")
-        )
+        result["incremental_restore_mib_per_second"] = rate(lambda: restore("backups", "again"))
         return result
 
 
@@ -180,7 +169,6 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rows", type=int, default=5_000_000)
     options = parser.parse_args()
-    os.environ["COVEY_BINARY"] = options.binary
     with (
         tempfile.TemporaryDirectory() as directory,
         closing(Benchmark(options.binary, Path(directory), options.rows)) as benchmark,

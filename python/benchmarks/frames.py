@@ -69,9 +69,12 @@ def seconds(work: Callable[[], object]) -> float:
 @contextmanager
 def covey_store(folder: Path) -> Iterator[tuple[Write, Read]]:
     """A node of Covey."""
+    from measured_node import running
+
     import covey
 
-    with covey.start(folder / "node", timeout="5m") as client:
+    with running(None, folder / "node") as node:
+        client = node.client
         client.apply(covey.Entity(name="key", join_keys={"key": "int64"}))
         for numbers in (NARROW, WIDE):
             columns = [covey.Column(f"n{index}", "float64") for index in range(numbers)]

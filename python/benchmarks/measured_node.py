@@ -1,38 +1,50 @@
-"""A single node on a free port, and the time that its commands take. Needs Linux."""
+"""The benchmarks' launcher: a node of the tests' launcher, with a client and measurements. Needs Linux."""
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
-import socket
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import covey
+from covey.transport.access import local_access
+
+# Makes the tests' `support` package importable in a benchmark that runs as a script.
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
+
+from support import launcher
+
+REQUEST_SECONDS = 3_600
 
 
-@dataclass(frozen=True)
-class Node:
-    """A running node."""
+class Node(launcher.Node):
+    """A node with a client. `running` starts one."""
 
-    binary: str
     client: covey.Client
-    endpoint: str
-    cpu_clock: int
 
     def cpu_seconds(self) -> float:
         """The CPU time that the node has used."""
-        return time.clock_gettime(self.cpu_clock)
+        # Linux derives the ID of a process's CPU clock from its PID.
+        return time.clock_gettime((~self.pid << 3) | 2)
 
-    def command(self, *arguments: object) -> Any:
+    def peak_mib(self) -> float:
+        """The node's peak RSS."""
+        status = Path(f"/proc/{self.pid}/status").read_text()
+        return int(status.split("VmHWM:")[1].split()[0]) / 1_024
+
+    def command(self, *arguments: object, endpoint: str | None = None) -> Any:
         """Runs a subcommand and returns its JSON output, if any. Exits if it fails."""
-        options = [f"--endpoint={self.endpoint}", "--output=json", "--timeout=1h"]
+        options = [
+            f"--endpoint={endpoint or self.endpoint}",
+            "--output=json",
+            f"--timeout={REQUEST_SECONDS}s",
+        ]
         words = [self.binary, *map(str, arguments), *options]
         done = subprocess.run(words, capture_output=True, text=True, check=False)  # noqa: S603
         if done.returncode:
@@ -40,26 +52,22 @@ class Node:
         return json.loads(done.stdout or "null")
 
 
-def free_port() -> int:
-    """A port that no other client connects to by default."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
 @contextmanager
-def running(binary: str, directory: Path, *options: str) -> Iterator[Node]:
-    """Runs a node with these options of `covey start`."""
-    os.environ["COVEY_BINARY"] = binary
-    # With `stays`, the process ID is the server's and not its watchdog's.
-    with covey.start(directory, port=free_port(), stays=True, options=options, timeout=600) as client:
-        assert client.node  # noqa: S101 (for the type checker)
-        try:
-            clock = ctypes.c_int()
-            if error := ctypes.CDLL(None).clock_getcpuclockid(client.node.process_id, ctypes.byref(clock)):
-                raise OSError(error, os.strerror(error))
-            yield Node(binary, client, client.node.endpoint, clock.value)
-        finally:
-            client.node.stop()
+def running(binary: str | None, directory: Path, *options: str) -> Iterator[Node]:
+    """Runs a node with these options of `covey start`. The default binary is that of `covey.start`."""
+    node = Node(directory, *options, binary=binary)
+    # The client runs the binary for some tasks, such as parsing SQL.
+    os.environ["COVEY_BINARY"] = node.binary
+    if not directory.exists():
+        launcher.run("init", f"--data-dir={directory}")
+    node.start()
+    try:
+        node.wait_until_ready()
+        # `covey.connect` would use the environment's settings for other clusters.
+        with covey.Client(local_access(node.endpoint, REQUEST_SECONDS)) as node.client:
+            yield node
+    finally:
+        node.stop()
 
 
 @contextmanager

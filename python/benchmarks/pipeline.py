@@ -15,6 +15,7 @@ import pickle
 import socket
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -28,6 +29,7 @@ import numpy as np
 import pandas as pd
 import xgboost
 from google.protobuf import descriptor_pool, message_factory
+from measured_node import running
 from sklearn.compose import make_column_transformer
 from sklearn.impute import SimpleImputer
 from sklearn.pipeline import make_pipeline
@@ -161,15 +163,12 @@ def run_covey(workload: Workload, runtime: Literal["native", "python"]) -> Itera
     """Runs one node with a default deployment."""
     with (
         tempfile.TemporaryDirectory() as directory,
-        covey.start(
-            Path(directory) / "node", port=free_port(), python_runtime=True, timeout=STARTUP_SECONDS
-        ) as client,
+        running(None, Path(directory) / "node", f"--python-runtime={sys.executable}") as node,
     ):
-        if client.node is None:
-            raise RuntimeError("the client has no local node")
+        client = node.client
         logged = client.log_model(workload.pipeline, name=MODEL, example=workload.training, runtime=runtime)
         client.apply(covey.Deployment(name=MODEL, model=MODEL, version=logged.version))
-        yield Server(client.node.endpoint.removeprefix("http://"), client.node.process_id)
+        yield Server(node.endpoint, node.pid)
 
 
 def cpu_seconds(root: int) -> float:

@@ -1,7 +1,7 @@
 """Measures a Kafka source's throughput and latency, the CPU time of polling a table, and peak memory.
 
 Usage: python sources.py COVEY [--brokers HOST:PORT] [--output FILE]. Needs confluent-kafka, deltalake and
-pyiceberg, and `python/tests` in PYTHONPATH. Prints one JSON object, with the results of `sql_source.py`.
+pyiceberg. Prints one JSON object, with the results of `sql_source.py`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import argparse
 import http.client
 import json
 import multiprocessing
-import os
 import random
 import tempfile
 import time
@@ -27,6 +26,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import sql_source
 from confluent_kafka import Consumer, Producer, TopicPartition
+from measured_node import Node, running
 from pyiceberg.catalog.sql import SqlCatalog
 from support import launcher
 
@@ -40,64 +40,49 @@ Results = dict[str, float]
 wait = partial(launcher.wait_for, is_done=bool, timeout=TIMEOUT_SECONDS, poll=0.1)
 
 
-class Node:
-    """The benchmark's CLI commands and measurements on one node."""
+def apply(node: Node, *definitions: dict[str, Any]) -> None:
+    """Applies definitions."""
+    path = node.directory.with_name("definitions.yaml")
+    path.write_text("\n---\n".join(map(json.dumps, definitions)))
+    node.command("apply", f"--file={path}")
 
-    def __init__(self, node: launcher.Node) -> None:
-        self.directory, self.address, self._pid = node.directory.parent, node.endpoint, node.pid
-        self.apply({"kind": "Entity", "name": "card", "join_keys": [{"name": "card_id", "type": "int64"}]})
 
-    def run(self, *arguments: str) -> Any:
-        """Runs a subcommand and returns its JSON output."""
-        return launcher.cli(self.address, *arguments)
+def add_view(node: Node, name: str) -> None:
+    """Declares a view of payments with one window."""
+    columns = [{"name": "amount", "type": "float64"}, {"name": "shop", "type": "string"}]
+    aggregates = [{"column": "amount", "function": "sum", "window": "1d"}]
+    view = {"kind": "FeatureView", "name": name, "entity": "card"}
+    apply(node, view | {"columns": columns, "aggregates": aggregates})
 
-    def apply(self, *definitions: dict[str, Any]) -> None:
-        """Applies definitions."""
-        path = self.directory / "definitions.yaml"
-        path.write_text("\n---\n".join(map(json.dumps, definitions)))
-        self.run("apply", f"--file={path}")
 
-    def add_view(self, name: str) -> None:
-        """Declares a view of payments with one window."""
-        columns = [{"name": "amount", "type": "float64"}, {"name": "shop", "type": "string"}]
-        aggregates = [{"column": "amount", "function": "sum", "window": "1d"}]
-        view = {"kind": "FeatureView", "name": name, "entity": "card"}
-        self.apply(view | {"columns": columns, "aggregates": aggregates})
+@contextmanager
+def sources(node: Node, view: str, address: str, count: int = 1) -> Iterator[None]:
+    """Declares sources, and removes them afterwards."""
+    names = [f"{view}_{number}" for number in range(count)]
+    source = {"kind": "Source", "view": view, "from": address, "every": "1s"}
+    apply(node, *(source | {"name": name} for name in names))
+    yield
+    for name in names:
+        node.command("source", "remove", name)
 
-    @contextmanager
-    def sources(self, view: str, address: str, count: int = 1) -> Iterator[None]:
-        """Declares sources, and removes them afterwards."""
-        names = [f"{view}_{number}" for number in range(count)]
-        self.apply(
-            *({"kind": "Source", "name": it, "view": view, "from": address, "every": "1s"} for it in names)
-        )
-        yield
-        for name in names:
-            self.run("source", "remove", name)
 
-    def wait_for_rows(self, rows: int) -> None:
-        """Waits until every source has stored this many rows."""
+def wait_for_rows(node: Node, rows: int) -> None:
+    """Waits until every source has stored this many rows."""
 
-        def is_done() -> bool:
-            sources = self.run("source", "list")
-            if any(each["trouble"] or each["refused"] or each["rows"] > rows for each in sources):
-                raise RuntimeError(f"a source has failed: {sources}")
-            return all(each["rows"] == rows for each in sources)
+    def is_done() -> bool:
+        listed = node.command("source", "list")
+        if any(each["trouble"] or each["refused"] or each["rows"] > rows for each in listed):
+            raise RuntimeError(f"a source has failed: {listed}")
+        return all(each["rows"] == rows for each in listed)
 
-        wait(is_done)
+    wait(is_done)
 
-    def cpu_ms_per_second(self) -> float:
-        """Measures the node's CPU time while this process is idle."""
-        # Linux derives the id of a process's CPU clock from its pid.
-        clock = (~self._pid << 3) | 2
-        before = time.clock_gettime(clock)
-        time.sleep(POLL_SECONDS)
-        return (time.clock_gettime(clock) - before) * 1e3 / POLL_SECONDS
 
-    def peak_mib(self) -> float:
-        """The node's peak RSS."""
-        status = Path(f"/proc/{self._pid}/status").read_text()
-        return int(status.split("VmHWM:")[1].split()[0]) / 1_024
+def cpu_ms_per_second(node: Node) -> float:
+    """Measures the node's CPU time while this process is idle."""
+    before = node.cpu_seconds()
+    time.sleep(POLL_SECONDS)
+    return (node.cpu_seconds() - before) * 1e3 / POLL_SECONDS
 
 
 def payments(count: int) -> list[dict[str, Any]]:
@@ -138,20 +123,22 @@ def fill(brokers: str, topic: str, messages: list[bytes]) -> None:
 
 def throughput(node: Node, brokers: str, rows: list[dict[str, Any]], messages: list[bytes]) -> Results:
     """Ingests the same rows from two files and from a topic, each into an empty view."""
-    pq.write_table(pa.Table.from_pylist(rows), node.directory / "rows.parquet")
-    (node.directory / "rows.jsonl").write_bytes(b"\n".join(messages))
+    pq.write_table(pa.Table.from_pylist(rows), node.directory.with_name("rows.parquet"))
+    node.directory.with_name("rows.jsonl").write_bytes(b"\n".join(messages))
     topic = f"covey-bench-{uuid.uuid4()}"
     fill(brokers, topic, messages)
     results: Results = {"rows": len(rows)}
     for extension in ("parquet", "jsonl"):
-        node.add_view(extension)
+        add_view(node, extension)
         started = time.perf_counter()
-        pushed = node.run("feature", "push", extension, f"--file={node.directory}/rows.{extension}")
+        pushed = node.command(
+            "feature", "push", extension, f"--file={node.directory.parent}/rows.{extension}"
+        )
         results[f"push_{extension}_rows_per_s"] = pushed["accepted"] / (time.perf_counter() - started)
-    node.add_view("backlog")
+    add_view(node, "backlog")
     started = time.perf_counter()
-    with node.sources("backlog", f"kafka://{brokers}/{topic}"):
-        node.wait_for_rows(len(rows))
+    with sources(node, "backlog", f"kafka://{brokers}/{topic}"):
+        wait_for_rows(node, len(rows))
         results["kafka_rows_per_s"] = rate = len(rows) / (time.perf_counter() - started)
     for extension in ("parquet", "jsonl"):
         results[f"kafka_over_push_{extension}"] = rate / results[f"push_{extension}_rows_per_s"]
@@ -179,10 +166,10 @@ def latency(node: Node, brokers: str, messages: list[bytes], rate: float) -> Res
     ticks, per_tick = round(LATENCY_SECONDS / TICK_SECONDS), round(rate * TICK_SECONDS)
     cards = [CARDS + partition for partition in range(partitions)]
     request = json.dumps({"features": ["live:amount"], "entities": {"card_id": cards}})
-    node.add_view("live")
+    add_view(node, "live")
     with (
-        node.sources("live", f"kafka://{brokers}/{topic}"),
-        closing(http.client.HTTPConnection(node.address)) as api,
+        sources(node, "live", f"kafka://{brokers}/{topic}"),
+        closing(http.client.HTTPConnection(node.endpoint)) as api,
     ):
         # Time for the source and the producer to connect.
         start, awaited = time.monotonic() + 4, list(range(partitions))
@@ -202,7 +189,7 @@ def latency(node: Node, brokers: str, messages: list[bytes], rate: float) -> Res
                     delays.append((now - start - awaited[partition] * TICK_SECONDS) * 1e3)
                     awaited[partition] += partitions
         producer.join()
-        node.wait_for_rows(ticks * (per_tick + 1))
+        wait_for_rows(node, ticks * (per_tick + 1))
     delays.sort()
     percentiles = {f"latency_p{each}_ms": delays[len(delays) * each // 100] for each in (50, 99)}
     return {"latency_rows_per_s": per_tick / TICK_SECONDS, **percentiles}
@@ -254,19 +241,19 @@ def write_iceberg(directory: Path, commits: int, *, has_hint: bool) -> None:
 
 def polls(node: Node) -> Results:
     """The CPU time that sources of an unchanged table add to an idle node, per source and second."""
-    node.add_view("table")
-    idle = node.cpu_ms_per_second()
+    add_view(node, "table")
+    idle = cpu_ms_per_second(node)
     results = {"idle_cpu_ms_per_s": idle}
     for kind, pollers in POLLERS.items():
         for commits in COMMITS:
-            directory = node.directory / f"{kind}_{commits}"
+            directory = node.directory.with_name(f"{kind}_{commits}")
             if kind == "delta":
                 write_delta(directory, commits)
             else:
                 write_iceberg(directory, commits, has_hint=kind == "iceberg_hint")
-            with node.sources("table", str(directory), pollers):
-                node.wait_for_rows(1)
-                results[f"poll_{kind}_{commits}_cpu_ms"] = (node.cpu_ms_per_second() - idle) / pollers
+            with sources(node, "table", str(directory), pollers):
+                wait_for_rows(node, 1)
+                results[f"poll_{kind}_{commits}_cpu_ms"] = (cpu_ms_per_second(node) - idle) / pollers
     return results
 
 
@@ -291,18 +278,18 @@ def main() -> None:
     parser.add_argument("--sql-rows", type=int, help="rows in PostgreSQL, or 0 [default: five times --rows]")
     parser.add_argument("--output", type=Path, help="also write the results to this file")
     arguments = parser.parse_args()
-    os.environ["COVEY_BINARY"] = arguments.covey
     with (
         tempfile.TemporaryDirectory() as directory,
         kafka(arguments.brokers) as brokers,
-        launcher.running(
+        running(
+            arguments.covey,
             Path(directory) / "node",
             f"--memory={MEMORY_MIB}MiB",
             f"--allow-source={directory}",
             f"--allow-source=kafka://{brokers}",
-        ) as server,
+        ) as node,
     ):
-        node = Node(server)
+        apply(node, {"kind": "Entity", "name": "card", "join_keys": [{"name": "card_id", "type": "int64"}]})
         # Polls come first, since ingestion leaves compactions running.
         results = polls(node)
         rows = payments(arguments.rows)
@@ -311,7 +298,7 @@ def main() -> None:
         results |= latency(node, brokers, messages, results["kafka_rows_per_s"] / 2)
         results |= {"peak_mib": node.peak_mib(), "memory_mib": MEMORY_MIB}
     if arguments.sql_rows != 0:
-        results |= sql_source.measure(arguments.sql_rows or 5 * arguments.rows)
+        results |= sql_source.measure(arguments.covey, arguments.sql_rows or 5 * arguments.rows)
     text = json.dumps({name: round(value, 3) for name, value in results.items()}, indent=2)
     print(text)
     if arguments.output:

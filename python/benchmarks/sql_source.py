@@ -1,7 +1,6 @@
 """Measures loading a PostgreSQL table, and polling it when nothing has changed.
 
-Usage: python sql_source.py COVEY [--rows N] [--output FILE]. Needs PostgreSQL, and `python/tests` in
-PYTHONPATH. Prints one JSON object.
+Usage: python sql_source.py COVEY [--rows N] [--output FILE]. Needs PostgreSQL. Prints one JSON object.
 """
 
 from __future__ import annotations
@@ -9,7 +8,6 @@ from __future__ import annotations
 import argparse
 import importlib
 import json
-import os
 import sys
 import tempfile
 import time
@@ -18,6 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pyarrow.parquet as pq
+from measured_node import Node, running
 from support import launcher
 from support.databases.drivers import library
 from support.databases.payments import node_options
@@ -30,18 +29,19 @@ Results = dict[str, float]
 
 
 @contextmanager
-def new_node(server: Postgres) -> Iterator[tuple[launcher.Node, covey.Client]]:
+def new_node(binary: str, server: Postgres) -> Iterator[Node]:
     """A node with an empty view, so that no measurement pays for another's compactions."""
     card = covey.Entity("card", {"card_id": "int64"})
     columns = {"id": "int64", "amount": "float64", "shop": "string"}
     windows = [covey.Aggregate("amount", "sum", "1d")]
     with (
         tempfile.TemporaryDirectory() as name,
-        launcher.running(Path(name, "node"), "--memory=1GiB", *node_options(Path(name), server)) as node,
-        node.connect() as client,
+        running(binary, Path(name, "node"), "--memory=1GiB", *node_options(Path(name), server)) as node,
     ):
-        client.apply(card, covey.FeatureView("payments", card, columns, event_key="id", aggregates=windows))
-        yield node, client
+        node.client.apply(
+            card, covey.FeatureView("payments", card, columns, event_key="id", aggregates=windows)
+        )
+        yield node
 
 
 def create(server: Postgres, table: str, rows: int) -> None:
@@ -55,7 +55,7 @@ def create(server: Postgres, table: str, rows: int) -> None:
     )
 
 
-def read_and_push(server: Postgres, rows: int) -> Results:
+def read_and_push(binary: str, server: Postgres, rows: int) -> Results:
     """Reads the large table with the driver, and pushes it from Parquet. Writing the file is not timed."""
     sys.path.append(str(library("postgresql").parents[1]))
     driver = importlib.import_module("adbc_driver_postgresql.dbapi")
@@ -64,32 +64,30 @@ def read_and_push(server: Postgres, rows: int) -> Results:
         cursor.execute("SELECT * FROM large")
         table = cursor.fetch_arrow_table()
         read = time.perf_counter() - started
-    with new_node(server) as (node, _):
+    with new_node(binary, server) as node:
         path = node.directory.with_name("rows.parquet")
         pq.write_table(table, path)
         started = time.perf_counter()
-        if launcher.cli(node.endpoint, "feature", "push", "payments", f"--file={path}")["accepted"] != rows:
+        if node.command("feature", "push", "payments", f"--file={path}")["accepted"] != rows:
             raise RuntimeError("the push has not stored all rows")
         return {"sql_read_s": read, "sql_push_s": time.perf_counter() - started}
 
 
-def idle_polls(server: Postgres, node: launcher.Node) -> tuple[float, float]:
+def idle_polls(server: Postgres, node: Node) -> tuple[float, float]:
     """The node's CPU time in ms, and the blocks that PostgreSQL accesses for its tables, per second."""
     blocks = (
         "SELECT sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit) FROM pg_statio_user_tables"
     )
-    # Linux derives the id of a process's CPU clock from its pid.
-    clock = (~node.pid << 3) | 2
     samples = []
     for _ in range(2):
         # The first wait lets the overlap and the compactions end.
         time.sleep(POLL_SECONDS)
-        samples.append((time.clock_gettime(clock) * 1e3, int(server.execute(blocks))))
+        samples.append((node.cpu_seconds() * 1e3, int(server.execute(blocks))))
     before, after = samples
     return (after[0] - before[0]) / POLL_SECONDS, (after[1] - before[1]) / POLL_SECONDS
 
 
-def load(server: Postgres, table: str, rows: int) -> Results:
+def load(binary: str, server: Postgres, table: str, rows: int) -> Results:
     """Loads a table with a source that polls every second."""
     source = covey.Source(
         "payments",
@@ -101,11 +99,11 @@ def load(server: Postgres, table: str, rows: int) -> Results:
         every="1s",
         overlap="1s",
     )
-    with new_node(server) as (node, client):
+    with new_node(binary, server) as node:
         started = time.perf_counter()
-        client.apply(source)
+        node.client.apply(source)
         (status,) = launcher.wait_for(
-            lambda: launcher.cli(node.endpoint, "source", "list"),
+            lambda: node.command("source", "list"),
             lambda it: it[0]["rows"] or it[0]["trouble"],
             timeout=1_800,
             poll=0.25,
@@ -114,18 +112,20 @@ def load(server: Postgres, table: str, rows: int) -> Results:
         if status["rows"] != rows:
             raise RuntimeError(f"the source has failed: {status}")
         cpu_ms, blocks = idle_polls(server, node)
-        peak_kib = int(Path(f"/proc/{node.pid}/status").read_text().split("VmHWM:")[1].split()[0])
+        peak_mib = node.peak_mib()
     polls = {f"sql_poll_{table}_cpu_ms": cpu_ms, f"sql_poll_{table}_blocks": blocks}
-    return polls | {"sql_rows": rows, "sql_load_s": seconds, "sql_peak_mib": peak_kib / 1_024}
+    return polls | {"sql_rows": rows, "sql_load_s": seconds, "sql_peak_mib": peak_mib}
 
 
-def measure(rows: int) -> Results:
+def measure(binary: str, rows: int) -> Results:
     """Runs all measurements. Those of the load are for the large table."""
     with postgres() as server:
         create(server, "small", SMALL_ROWS)
         create(server, "large", rows)
         results = (
-            read_and_push(server, rows) | load(server, "small", SMALL_ROWS) | load(server, "large", rows)
+            read_and_push(binary, server, rows)
+            | load(binary, server, "small", SMALL_ROWS)
+            | load(binary, server, "large", rows)
         )
     return results | {
         "sql_load_ratio": results["sql_load_s"] / (results["sql_read_s"] + results["sql_push_s"]),
@@ -140,8 +140,8 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=ROWS)
     parser.add_argument("--output", type=Path, help="also write the results to this file")
     arguments = parser.parse_args()
-    os.environ["COVEY_BINARY"] = arguments.covey
-    text = json.dumps({name: round(value, 3) for name, value in measure(arguments.rows).items()}, indent=2)
+    results = measure(arguments.covey, arguments.rows)
+    text = json.dumps({name: round(value, 3) for name, value in results.items()}, indent=2)
     print(text)
     if arguments.output:
         arguments.output.write_text(f"{text}\n")

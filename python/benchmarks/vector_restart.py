@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
-from measured_node import free_port
+from measured_node import running
 
 import covey
 
@@ -57,12 +57,13 @@ def pause(started: float) -> None:
     time.sleep(POLL_SECONDS)
 
 
-def restart(directory: Path, vectors: Floats) -> dict[str, float]:
+def restart(binary: str, directory: Path, vectors: Floats) -> dict[str, float]:
     """Starts the node, measures it, and stops it once its index is stored."""
     queries = generate(QUERIES, len(vectors), seed=2)
     started = time.perf_counter()
-    with covey.start(directory, port=free_port(), timeout=TIMEOUT_SECONDS) as client:
+    with running(binary, directory) as node:
         result = {"node_ready_s": time.perf_counter() - started}
+        client = node.client
         # Polling with searches would scan the rows, and delay the index.
         while client.index_status("items")["state"].to_pylist() == ["building"]:
             pause(started)
@@ -80,24 +81,24 @@ def restart(directory: Path, vectors: Floats) -> dict[str, float]:
         return result | {"recall": hits / (QUERIES * COUNT), "file_bytes": files[0].stat().st_size}
 
 
-def measure(directory: Path, rows: int) -> dict[str, Any]:
+def measure(binary: str, directory: Path, rows: int) -> dict[str, Any]:
     """Restarts without a file, with a current one, and with an outdated one."""
     vectors, derived = generate(rows, rows, seed=1), directory / "state" / "derived"
-    with covey.start(directory, port=free_port(), timeout=TIMEOUT_SECONDS) as client:
-        declare(client)
-        push(client, vectors)
-        declare(client, covey.VectorIndex("embedding"))
+    with running(binary, directory) as node:
+        declare(node.client)
+        push(node.client, vectors)
+        declare(node.client, covey.VectorIndex("embedding"))
     shutil.rmtree(derived, ignore_errors=True)
-    rebuilt = restart(directory, vectors)
-    runs = [restart(directory, vectors) for _ in range(RESTARTS)]
+    rebuilt = restart(binary, directory, vectors)
+    runs = [restart(binary, directory, vectors) for _ in range(RESTARTS)]
     stored = {key: statistics.median(run[key] for run in runs) for key in rebuilt}
     (file,) = derived.glob("vectors-*")
     outdated, changed = file.read_bytes(), int(rows * CHANGED_SHARE)
     vectors[:changed] = generate(changed, rows, seed=3)
-    with covey.start(directory, port=free_port(), timeout=TIMEOUT_SECONDS) as client:
-        push(client, vectors[:changed])
+    with running(binary, directory) as node:
+        push(node.client, vectors[:changed])
     file.write_bytes(outdated)
-    return {"rebuilt": rebuilt, "stored": stored, "outdated": restart(directory, vectors)}
+    return {"rebuilt": rebuilt, "stored": stored, "outdated": restart(binary, directory, vectors)}
 
 
 def main() -> None:
@@ -106,9 +107,8 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rows", type=int, default=200_000)
     options = parser.parse_args()
-    os.environ["COVEY_BINARY"] = options.binary
     with tempfile.TemporaryDirectory() as directory:
-        print(json.dumps(measure(Path(directory) / "node", options.rows)))
+        print(json.dumps(measure(options.binary, Path(directory) / "node", options.rows)))
 
 
 if __name__ == "__main__":

@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-
-import covey
+from measured_node import running
 
 from . import alerts, labeled, scenarios
 from .rates import Rate
@@ -49,11 +48,11 @@ def run_peers(peers: Path, directory: Path, fold: Fold, windows: pd.DataFrame) -
 def measure(traffic: pd.DataFrame, split: Split, driver: Path, peers: Path, cache: Path) -> dict[str, Any]:
     """All results of one dataset."""
     parts = []
-    with tempfile.TemporaryDirectory() as node, covey.start(Path(node) / "node", timeout=600) as client:
+    with tempfile.TemporaryDirectory() as directory, running(None, Path(directory) / "node") as node:
         for number, fold in enumerate(scenarios.folds(traffic, split)):
             name, windows = f"fold_{number}", alerts.windows(fold, FAULTS + SMALL_FAULTS)
             ours = {
-                "covey": alerts.replay(client, name, fold, windows),
+                "covey": alerts.replay(node.client, name, fold, windows),
                 "auc": labeled.estimates(driver, fold),
             }
             parts.append(ours | run_peers(peers, cache / name, fold, windows))

@@ -19,8 +19,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
-
-import covey
+from measured_node import Node, running
 
 from . import baselines, scoring
 from .tasks import TASKS, Task
@@ -29,49 +28,32 @@ TIME_RATIO_MAX = 0.1
 SHUFFLES, USEFUL_SHUFFLES_MAX, SHUFFLED_EVENTS = 20, 2, 5_000
 
 
-def node_cpu_seconds(client: covey.Client) -> float:
-    """The CPU time of the server, which is the child of the process that the client started."""
-    if client.node is None:
-        raise RuntimeError("the client has no local node")
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = path.read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        if int(fields[1]) == client.node.process_id:
-            return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-    raise RuntimeError("the node has stopped")
-
-
 @contextmanager
-def timed(client: covey.Client) -> Iterator[dict[str, float]]:
+def timed(node: Node) -> Iterator[dict[str, float]]:
     """Yields a dictionary that receives the block's wall and CPU times."""
     cost: dict[str, float] = {}
-    node, own, wall = node_cpu_seconds(client), time.process_time(), time.perf_counter()
+    server, own, wall = node.cpu_seconds(), time.process_time(), time.perf_counter()
     yield cost
     cost |= {"wall_s": time.perf_counter() - wall, "client_cpu_s": time.process_time() - own}
-    cost["node_cpu_s"] = node_cpu_seconds(client) - node
+    cost["node_cpu_s"] = node.cpu_seconds() - server
     cost["cpu_s"] = cost["client_cpu_s"] + cost["node_cpu_s"]
 
 
 @contextmanager
-def empty_node() -> Iterator[covey.Client]:
-    """A client of a temporary node."""
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        covey.start(Path(directory) / "node", timeout=600) as client,
-    ):
-        yield client
+def empty_node() -> Iterator[Node]:
+    """A temporary node."""
+    with tempfile.TemporaryDirectory() as directory, running(None, Path(directory) / "node") as node:
+        yield node
 
 
 def suggested(task: Task, events: pd.DataFrame) -> tuple[pd.DataFrame, dict[str, Any]]:
     """Searches the first period, and has the node compute the features of both."""
-    with empty_node() as client:
-        with timed(client) as loading:
-            stream = client.events("events", events, id="id", time="ts", known=task.known)
-        with timed(client) as search:
+    with empty_node() as node:
+        with timed(node) as loading:
+            stream = node.client.events("events", events, id="id", time="ts", known=task.known)
+        with timed(node) as search:
             found = stream.suggest(label="label", keys=task.keys, until=task.periods[1])
-        with timed(client) as building:
+        with timed(node) as building:
             features = stream.training_set(found, label="label").to_pandas().set_index("id")
     return features[[it.name for it in found]], {
         **search,
@@ -116,7 +98,7 @@ def compare(name: str, directory: Path) -> dict[str, Any]:
 def shuffled(directory: Path) -> dict[str, Any]:
     """Counts the features that searches report for shuffled labels. The tasks take turns."""
     counts = {}
-    with empty_node() as client:
+    with empty_node() as node:
         for first, (name, task) in enumerate(TASKS.items()):
             events = (
                 pd.read_parquet(directory / f"{name}-events.parquet")
@@ -128,7 +110,7 @@ def shuffled(directory: Path) -> dict[str, Any]:
                 for seed in range(first, SHUFFLES, len(TASKS))
             }
             known = task.known | dict.fromkeys(labels, task.known["label"])
-            stream = client.events(name, events.assign(**labels), id="id", time="ts", known=known)
+            stream = node.client.events(name, events.assign(**labels), id="id", time="ts", known=known)
             counts[name] = [
                 len(stream.suggest(label=it, keys=task.keys, exclude=sorted({"label", *labels} - {it})))
                 for it in labels
