@@ -1,4 +1,4 @@
-"""The benchmarks whose results are recorded, and how each one runs."""
+"""The benchmarks, and how each one runs."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,16 +23,19 @@ class Benchmark:
     """A command that writes a JSON file to `{output}`, or else prints JSON.
 
     `minutes` is an estimate for two 2.0 GHz cores. `smoke` has the options of a smoke test, if there is one.
+    `forwards` names the runner's options that the command receives if they are given.
     """
 
     minutes: float
     command: str
     smoke: str | None = None
+    forwards: tuple[str, ...] = ()
 
 
 BENCH, MODULE = "{binary} bench --output-dir {output}", "{python} -m"
-WITH_TESTS = f"env PYTHONPATH={{tests}} {MODULE}"
+WITH_LAKE = f"env PYTHONPATH={{lake}} {MODULE}"
 WITH_BINARY = f"env COVEY_BINARY={{binary}} {MODULE}"
+ONE_THREAD = f"env OMP_NUM_THREADS=1 {WITH_BINARY}"
 FEW_EVENTS, FEW_FLIGHTS, SMALL = "--events 100000", "--rows 10000 --rounds 1 --calls 50", "--scale 0.01"
 # In order of priority.
 BENCHMARKS = {
@@ -46,10 +50,10 @@ BENCHMARKS = {
     "monitored": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --baseline {{baseline}}", FEW_FLIGHTS),
     "serving": Benchmark(3.5, f"{BENCH} serving", ""),
     "history": Benchmark(2, f"{BENCH} history --phase peer,ingest,join,training,disk,hot-key", FEW_EVENTS),
-    "sql-source": Benchmark(4, f"{WITH_TESTS} sql_source {{binary}}", "--rows 10000"),
+    "sql-source": Benchmark(4, f"{MODULE} sql_source {{binary}}", "--rows 10000"),
     "features": Benchmark(5, f"{BENCH} features", ""),
     "forecast": Benchmark(2, f"{BENCH} use-cases --phase forecast", SMALL),
-    "sources": Benchmark(3, f"{WITH_TESTS} sources {{binary}} --sql-rows 0", "--rows 2000"),
+    "sources": Benchmark(3, f"{WITH_LAKE} sources {{binary}} --sql-rows 0", "--rows 2000"),
     "retraining": Benchmark(20, f"{MODULE} retraining {{binary}}", "--split smoke"),
     "history-large": Benchmark(10, f"{BENCH} history --phase ingest,join,training --events 30000000"),
     "ann": Benchmark(18, f"{BENCH} use-cases --phase ann --spread 0.5", SMALL),
@@ -77,34 +81,75 @@ BENCHMARKS = {
     "memory": Benchmark(11, f"{BENCH} memory"),
     "trees": Benchmark(40, f"{BENCH} trees"),
 }
+# These have no generated table, so they run only by name and are never recorded. They have no estimate.
+UNRECORDED = {
+    "bench-all": Benchmark(0, f"{BENCH} --all"),
+    "use-cases": Benchmark(0, f"{BENCH} use-cases", SMALL),
+    "history-all": Benchmark(0, f"{BENCH} history", FEW_EVENTS, ("baseline",)),
+    "sources-all": Benchmark(
+        0, f"{WITH_LAKE} sources {{binary}} --output {{output}}/sources.json", "--rows 2000", ("brokers",)
+    ),
+    "frames-feast": Benchmark(
+        0,
+        "{peers}/feast/bin/python -m frames feast --rows 50000 --vectors 10000",
+        "--rows 1000 --vectors 1000",
+    ),
+    "suggest": Benchmark(
+        0,
+        f"{ONE_THREAD} suggest {{peers}}/featuretools/bin/python --build release"
+        " --output {output}/suggest.json",
+    ),
+    "monitoring-real": Benchmark(
+        0,
+        f"{ONE_THREAD} monitoring --driver {{binary.parent}}/examples/monitoring --peers {{peers}}"
+        " --output {output}/monitoring-real.json",
+        forwards=("split",),
+    ),
+}
 
 
 def run(command: str, binary: Path, baseline: Path | None, build: Build) -> Result:
-    """Runs a benchmark's command."""
-    compares = "{baseline}" in command
-    if compares and not baseline:
-        raise FiguresError("it needs --baseline, the binary of an earlier release")
+    """Runs a benchmark's command for the record."""
     started = time.monotonic()
+    values = numbers(json.loads(report(command, {"binary": binary, "baseline": baseline})))
+    version = _output(str(baseline), "--version") if "{baseline}" in command else None
+    return Result(build, round(time.monotonic() - started), version, values)
+
+
+def report(command: str, options: Mapping[str, object]) -> str:
+    """Runs a benchmark's command, and returns its JSON. `options` has the values of its placeholders."""
     with tempfile.TemporaryDirectory() as output:
-        paths = {"binary": binary, "baseline": baseline, "output": output, "python": sys.executable}
-        if "{tests}" in command:
-            paths["tests"] = _tests_path()
-        printed = _output(*(word.format(peers=PEERS, **paths) for word in command.split()))
-        report = next(Path(output).glob("*.json")).read_text() if "{output}" in command else printed
-    version = _output(str(baseline), "--version") if compares else None
-    return Result(build, round(time.monotonic() - started), version, numbers(json.loads(report)))
+        printed = _output(*_words(command, options, Path(output)))
+        return next(Path(output).glob("*.json")).read_text() if "{output}" in command else printed
 
 
-def _tests_path() -> str:
-    """This process's import path, followed by the tests' modules and their Delta and Iceberg clients."""
-    path = os.pathsep.join([*sys.path, str(ROOT / "python/tests")])
+def stream(command: str, options: Mapping[str, object], output: Path) -> None:
+    """Runs a benchmark's command, which prints to the terminal and writes its own files."""
+    _output(*_words(command, options, output), stdout=None)
+
+
+def _words(command: str, options: Mapping[str, object], output: Path) -> list[str]:
+    if "{baseline}" in command and not options["baseline"]:
+        raise FiguresError("it needs --baseline, the binary of an earlier release")
+    values = {**options, "output": output, "python": sys.executable, "peers": PEERS}
+    if "{lake}" in command:
+        values["lake"] = _lake_path()
+    return [word.format_map(values) for word in command.split()]
+
+
+def _lake_path() -> str:
+    """This process's import path, followed by the Delta and Iceberg clients of the tests."""
     script = "from support import lake_tables; print(lake_tables.python())"
-    lake = _output("env", f"PYTHONPATH={path}", sys.executable, "-c", script)
-    return path + os.pathsep + _output(lake, "-c", "import site; print(site.getsitepackages()[0])")
+    lake = _output("env", f"PYTHONPATH={ROOT / 'python/tests'}", sys.executable, "-c", script)
+    return os.pathsep.join([*sys.path, _output(lake, "-c", "import site; print(site.getsitepackages()[0])")])
 
 
-def _output(*words: str) -> str:
-    done = subprocess.run(words, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603
+def _output(*words: str, stdout: int | None = subprocess.PIPE) -> str:
+    try:
+        done = subprocess.run(words, stdout=stdout, text=True, check=False)  # noqa: S603
+    except OSError as error:
+        raise FiguresError(f"cannot run {words[0]}: {error.strerror}") from error
+    printed = (done.stdout or "").strip()
     if done.returncode:
-        raise FiguresError(f"`{' '.join(words)}` exited with {done.returncode}\n{done.stdout}")
-    return done.stdout.strip()
+        raise FiguresError(f"`{' '.join(words)}` exited with {done.returncode}\n{printed}".strip())
+    return printed
