@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import re
 from typing import Any
 
 import griffe
@@ -22,7 +23,9 @@ def _wrapped(attribute: griffe.Attribute) -> griffe.Object | None:
 
 
 def _method(name: str, target: griffe.Object) -> griffe.Function:
-    if isinstance(target, griffe.Class):
+    docstring = copy.copy(target.docstring)
+    if isinstance(target, griffe.Class) and docstring:
+        docstring.value = re.sub(r"^ +client: .*\n", "", docstring.value, flags=re.MULTILINE)
         # The constructor's first parameters are `self` and the client.
         parameters = list(target.parameters)[2:]
         returns: str | griffe.Expr | None = griffe.ExprName(target.name, target.module)
@@ -35,7 +38,7 @@ def _method(name: str, target: griffe.Object) -> griffe.Function:
         name,
         parameters=griffe.Parameters(*map(copy.copy, parameters)),
         returns=returns,
-        docstring=copy.copy(target.docstring),
+        docstring=docstring,
     )
 
 

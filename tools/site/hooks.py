@@ -68,6 +68,19 @@ def _with_site_links(page: Path, text: str) -> str:
     return _LINK.sub(link, text)
 
 
+def _from_github(text: str) -> str:
+    """Rewrites what Python-Markdown would read differently."""
+
+    def row(match: re.Match[str]) -> str:
+        # `[env: NAME] [default: 1]` is not a reference link, and a `|` in code needs no escape.
+        cells = re.sub(r"(?<=\] )\[(?=[a-z ]+: )", r"\\[", match[0])
+        return re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), cells)
+
+    # A fence cannot have rustdoc's attributes.
+    text = re.sub(r"^(```\w+),.*", r"\1", text, flags=re.MULTILINE)
+    return re.sub(r"^\|.*", row, text, flags=re.MULTILINE)
+
+
 def _page(path: Path) -> tuple[str, list[Path]]:
     """The Markdown for a path outside docs/, and the paths that it links to."""
     title = f"{_NOT_SEARCHED}# {path.relative_to(ROOT).as_posix()}\n\n"
@@ -110,7 +123,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    """Points the links that leave docs/ at those files."""
+    """Points the links that leave docs/ at those files, and adapts GitHub's Markdown."""
+    markdown = _from_github(markdown)
     if page.file.generated_by:
         return markdown
     return _with_site_links(DOCS / page.file.src_uri, markdown)

@@ -21,7 +21,7 @@ _RUST_DEFAULT = re.compile(r"^impl Default for .*?^}", re.MULTILINE | re.DOTALL)
 _RUST_FIELD = re.compile(r"^ +([a-z_]+): (.+),$", re.MULTILINE)
 _PYTHON_CONSTANT = re.compile(r"^([A-Z_\d]+) = (.+)", re.MULTILINE)
 # The factor that each call applies to its argument. Durations are in microseconds.
-_CALLS = {"from_secs": 1_000_000, "from_millis": 1_000, "from_micros": 1, "ByteCount": 1}
+_CALLS = {"from_secs": 1_000_000, "from_millis": 1_000, "from_micros": 1, "constant": 1, "ByteCount": 1}
 _OPERATORS: dict[type, Callable[[Any, Any], float]] = {
     ast.Add: operator.add,
     ast.Sub: operator.sub,
@@ -63,7 +63,9 @@ def _find(reference: str) -> _Definition:
     matches = [it for it in _definitions().get(name, []) if it.module.endswith(module)]
     if len(matches) != 1:
         modules = ", ".join(it.module.removeprefix("::") for it in _definitions().get(name, []))
-        raise ValueError(f"`{reference}` must name one constant; {name} is in: {modules or 'no file'}")
+        raise ValueError(
+            f"`{reference}` in limits.md must name one constant; found in: {modules or 'no file'}"
+        )
     return matches[0]
 
 
