@@ -34,7 +34,7 @@ markdown_extensions:
   # The same anchors as on GitHub.
   - toc:
       permalink: true
-      toc_depth: 3
+      toc_depth: 4
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
 
 plugins:
@@ -47,8 +47,10 @@ plugins:
           options:
             allow_inspection: false
             extensions: [tools/site/client_methods.py]
-            filters: ["!^_"]
+            filters: ["!^_", "!^wire$"]
             heading_level: 3
+            inherited_members: true
+            line_length: 88
             members_order: alphabetical
             merge_init_into_class: true
             separate_signature: true
