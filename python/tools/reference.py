@@ -107,8 +107,8 @@ def pages(binary: str) -> dict[Path, str]:
             *_commands(binary, [], []),
         ],
         "Configuration": [
-            "Options of `covey start`. See [Configuring a node](../operations/configuration.md) for "
-            "precedence, the file format and valid ranges.",
+            "Options of `covey start`. See [Configuring a node](../operations/deploy.md#node-configuration) "
+            "for precedence, the file format and valid ranges.",
             table(["Option", "Description"], settings),
         ],
         "Metrics": [
