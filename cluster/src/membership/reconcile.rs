@@ -1,13 +1,15 @@
 //! The leader's reconciliation of a group with its placement.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_state::{GroupId, NodeId};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::limiter::RoundRobinLimiter;
 use super::{Membership, MembershipAction, MembershipError, PeerCalls};
-use crate::error::chain;
+use crate::error::{Error, chain};
 use crate::read::Consistency;
 use crate::recovery::probation::Probation;
 use crate::status::{GroupStatus, Role};
@@ -18,8 +20,14 @@ const RETAIN: bool = true;
 
 impl<C: PeerCalls> Membership<C> {
     /// Starts the next steps for each locally led group whose members differ from its placement, while slots are free. The steps
-    /// continue in the background.
-    pub fn reconcile(&self) {
+    /// continue in the background, and store each group's latest failure in `failures`, which the caller keeps between passes.
+    ///
+    /// # Errors
+    /// [`MembershipError::Rejected`] while the latest steps of a group have failed. Waiting for a peer is not a failure.
+    pub fn reconcile(
+        &self,
+        failures: &watch::Sender<BTreeMap<GroupId, String>>,
+    ) -> Result<(), MembershipError> {
         let led = self.host.led_groups().into_iter();
         let groups: Vec<GroupStatus> = led.filter_map(|group| self.host.group(group)).collect();
         let pending = groups.iter().map(|status| (status, self.steps(status)));
@@ -28,12 +36,31 @@ impl<C: PeerCalls> Membership<C> {
         // hold up changes that move data.
         let (hand_overs, changes): (Vec<_>, Vec<_>) =
             pending.partition(|(_, steps)| matches!(steps.as_slice(), [Step::HandOver(_)]));
-        self.start(&self.shared.changes, changes);
-        self.start(&self.shared.hand_overs, hand_overs);
+        failures.send_modify(|failures| {
+            failures.retain(|group, _| {
+                changes
+                    .iter()
+                    .chain(&hand_overs)
+                    .any(|(status, _)| status.group == *group)
+            });
+        });
+        self.start(&self.shared.changes, changes, failures);
+        self.start(&self.shared.hand_overs, hand_overs, failures);
+        match failures.borrow().first_key_value() {
+            Some((group, cause)) => Err(MembershipError::Rejected(format!(
+                "cannot change the members of group {group}: {cause}"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Starts each group's steps while slots are free. Groups must be in ascending order.
-    fn start(&self, limiter: &RoundRobinLimiter, pending: Vec<(&GroupStatus, Vec<Step>)>) {
+    fn start(
+        &self,
+        limiter: &RoundRobinLimiter,
+        pending: Vec<(&GroupStatus, Vec<Step>)>,
+        failures: &watch::Sender<BTreeMap<GroupId, String>>,
+    ) {
         for (status, steps) in limiter.rotate(pending, |(status, _)| status.group) {
             let group = status.group;
             let term = status.term;
@@ -44,10 +71,21 @@ impl<C: PeerCalls> Membership<C> {
                 return;
             };
             let this = self.clone();
+            let failures = failures.clone();
             tokio::spawn(async move {
+                let mut result = Ok(());
                 for step in steps {
-                    this.run_step(group, term, step).await;
+                    let stepped = this.run_step(group, term, step).await;
+                    result = result.and(stepped);
                 }
+                failures.send_modify(|failures| match result {
+                    Ok(()) => {
+                        failures.remove(&group);
+                    }
+                    Err(error) => {
+                        failures.insert(group, chain(&error));
+                    }
+                });
                 drop((change, slot));
             });
         }
@@ -63,14 +101,18 @@ impl<C: PeerCalls> Membership<C> {
         }
     }
 
-    async fn run_step(&self, group: GroupId, term: u64, step: Step) {
+    async fn run_step(&self, group: GroupId, term: u64, step: Step) -> Result<(), MembershipError> {
         match self.try_step(group, term, &step).await {
             Ok(()) => tracing::info!(%group, ?step, "group membership changed"),
             // The next pass tries again; it may have to wait for a node to come back.
             Err(error) => {
                 tracing::debug!(%group, ?step, reason = chain(&error), "membership change deferred");
+                if !is_waiting(&error) {
+                    return Err(error);
+                }
             }
         }
+        Ok(())
     }
 
     /// Executes a step planned as the leader of `term`, unless that leadership has been lost.
@@ -192,4 +234,19 @@ impl<C: PeerCalls> Membership<C> {
     pub(super) fn report_timeout(&self) -> Duration {
         self.host.inner.config.member_report_timeout
     }
+}
+
+/// Whether a step only has to wait for a peer, a quorum or a leader. The host reports a learner that is catching up and a lost
+/// leadership as [`Error::Rejected`].
+fn is_waiting(error: &MembershipError) -> bool {
+    matches!(
+        error,
+        MembershipError::Unavailable(_)
+            | MembershipError::Host(
+                Error::Rejected { .. }
+                    | Error::Deadline { .. }
+                    | Error::Overloaded { .. }
+                    | Error::NotHosted { .. }
+            )
+    )
 }

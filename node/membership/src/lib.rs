@@ -30,6 +30,7 @@ pub mod upgrade;
 pub mod verify;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,6 +39,7 @@ use std::time::Duration;
 use covey_cluster::membership::MemberStatus;
 use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, NodeId};
+use tokio::sync::watch::Sender;
 
 pub use calls::request_dismissal;
 pub use discovery::PeerDiscovery;
@@ -64,6 +66,8 @@ pub struct Membership {
     context: Context,
     members: covey_cluster::Membership<NodeCalls>,
     expelled: Arc<AtomicBool>,
+    /// Why the latest membership change of each led group failed.
+    step_failures: Sender<BTreeMap<GroupId, String>>,
 }
 
 impl Membership {
@@ -74,6 +78,7 @@ impl Membership {
             members: covey_cluster::Membership::new(context.groups.host().clone(), calls),
             context,
             expelled: Arc::default(),
+            step_failures: Sender::new(BTreeMap::new()),
         }
     }
 
@@ -108,8 +113,8 @@ impl Membership {
             Box::pin(this.rejoin_children())
         });
         self.spawn_periodic(root, "members", CHANGE_INTERVAL, |this| {
-            this.members.reconcile();
-            Box::pin(ready(Ok(())))
+            let result = this.members.reconcile(&this.step_failures);
+            Box::pin(ready(result.map_err(to_failure)))
         });
         self.spawn_periodic(root, "founding", BOOTSTRAP_INTERVAL, |this| {
             Box::pin(this.bootstrap_groups())

@@ -179,7 +179,10 @@ impl Membership {
             );
             let members = covey_cluster::Membership::new(host.clone(), peer_calls);
             self.decisions.lock().members.insert(node.id, members.clone());
-            repeat(runtime, members.clone(), async |members| members.reconcile());
+            let failures = tokio::sync::watch::Sender::new(BTreeMap::new());
+            repeat(runtime, members.clone(), move |members| {
+                std::future::ready(members.reconcile(&failures))
+            });
             repeat(runtime, members.clone(), async |members| {
                 members.bootstrap_groups().await
             });
