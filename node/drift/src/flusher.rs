@@ -76,7 +76,7 @@ impl Actor for Flusher {
         while let Some(finished) = state.tasks.try_join_next() {
             if let Err(error) = finished {
                 let failure = Failure::internal("a flush of drift counters", error);
-                state.queues.context.tasks.record(TASK, Err(failure));
+                state.queues.context.tasks.record_panic(TASK, failure);
             }
         }
         match message {

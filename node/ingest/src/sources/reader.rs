@@ -24,6 +24,8 @@ use super::{IngestError, READER, database, files, root_cause, topic, witness};
 
 /// How often a node checks which sources to read, and the retry delay after a transient cluster error.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The name under which results are recorded.
+const TASK: &str = "sources";
 /// The longest and the shortest poll of a topic, whose polls follow each other without a pause.
 const TOPIC_POLL_MAX: Duration = Duration::from_secs(10);
 const TOPIC_POLL_MIN: Duration = Duration::from_millis(100);
@@ -48,7 +50,7 @@ struct ReaderState {
 
 /// Reads this node's share of every source, for as long as it leads the corresponding groups.
 pub async fn run_readers(context: Context) {
-    let task = context.periodic("sources", POLL_INTERVAL);
+    let task = context.periodic(TASK, POLL_INTERVAL);
     let readers = Readers {
         memory: Arc::new(TopicMemory::new(context.memory.requests.clone())),
         context,
@@ -71,12 +73,12 @@ struct Readers {
 
 impl Readers {
     async fn pass(&mut self) -> Result<(), Failure> {
-        let mut result = Ok(());
         while let Some(ended) = self.tasks.try_join_next() {
             if let Err(error) = ended
                 && error.is_panic()
             {
-                result = result.and(Err(Failure::internal("reading a source", error)));
+                let failure = Failure::internal("reading a source", error);
+                self.context.tasks.record_panic(TASK, failure);
             }
         }
         let refreshed = refresh_sources(&self.context, &mut self.known).await;
@@ -96,7 +98,7 @@ impl Readers {
             let reader = read(self.context.clone(), assignment.clone(), Arc::clone(&self.memory));
             self.running.insert(name, (assignment, self.tasks.spawn(reader)));
         }
-        result.and(refreshed)
+        refreshed
     }
 }
 

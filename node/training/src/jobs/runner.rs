@@ -37,6 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(5));
 /// An attempt that began this long ago no longer counts for the backoff.
 const RETRY_RESET_AFTER: Duration = Duration::from_secs(60);
+/// The name under which results are recorded.
+const TASK: &str = "jobs";
 
 /// Works on a claimed job until it ends or the claim is revoked.
 pub(crate) type Executor = fn(Claim) -> BoxFuture<'static, ()>;
@@ -78,12 +80,16 @@ struct Dispatcher {
 impl Dispatcher {
     async fn pass(&mut self) -> Result<(), Failure> {
         fail::fail_point!("training::look");
-        let mut result = Ok(());
+        let context = &self.runner.context;
         while let Some(ended) = self.running.try_join_next() {
-            result = result.and(ended.map_err(|error| Failure::internal("a job executor", error)));
+            if let Err(error) = ended {
+                let failure = Failure::internal("a job executor", error);
+                context.tasks.record_panic(TASK, failure);
+            }
         }
         self.attempts
-            .retain(|_, it| !it.task.is_finished() || it.began.elapsed() < RETRY_RESET_AFTER);
+            .retain(|_, it| !it.task.is_finished() || context.groups.leads(it.group));
+        let mut result = Ok(());
         for group in self.due_groups() {
             if self.runner.context.jobs.is_stopped() {
                 return result;
@@ -120,11 +126,17 @@ impl Dispatcher {
         due
     }
 
-    /// Starts an attempt for the open work that has no running one.
+    /// Starts an attempt for the open work that has no running one, and forgets the finished attempts of closed work.
     fn start_attempts(&mut self, group: GroupId, open: Vec<(Key, Record)>) {
+        let open_keys: BTreeSet<&Key> = open.iter().map(|(key, _)| key).collect();
+        self.attempts
+            .retain(|key, it| it.group != group || !it.task.is_finished() || open_keys.contains(key));
         for (key, record) in open {
             let (number, last_failure) = match self.attempts.get(&key) {
                 Some(earlier) if !earlier.task.is_finished() => continue,
+                Some(earlier) if earlier.began.elapsed() >= RETRY_RESET_AFTER => {
+                    (0, earlier.last_failure.clone())
+                }
                 Some(earlier) => (earlier.number + 1, earlier.last_failure.clone()),
                 None => (0, LastFailure::new(None)),
             };
@@ -156,10 +168,7 @@ impl JobRunner {
                 Some(((), (context, is_woken)))
             },
         );
-        let task = self
-            .context
-            .periodic("jobs", POLL_INTERVAL)
-            .on_wakeup(submissions);
+        let task = self.context.periodic(TASK, POLL_INTERVAL).on_wakeup(submissions);
         let dispatcher = Dispatcher {
             groups: LedGroups::new(self.context.groups.clone()),
             runner: self,
