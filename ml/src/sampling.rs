@@ -108,8 +108,8 @@ impl WeightedRanking {
         let mut found = 0.0;
         let mut sum = 0.0;
         for (all, positive) in &self.ties {
-            above = above + all;
-            found = found + positive;
+            above += all;
+            found += positive;
             sum += positive * found / above;
         }
         sum / self.total.1

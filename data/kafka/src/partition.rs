@@ -138,7 +138,7 @@ impl kafka::Partition for Partition {
                 break;
             }
             self.next = message.offset + 1;
-            bytes = bytes + message.size();
+            bytes += message.size();
             messages.push(message);
         }
         if let Some(end) = self.end {

@@ -174,8 +174,8 @@ impl Tallies {
                     && partition.held_out.get(row) != Some(&true)
                 {
                     let (rows, labels) = &mut slots[index * FOLDS + fold(row)];
-                    *rows = *rows + 1;
-                    *labels = *labels + label;
+                    *rows += 1;
+                    *labels += label;
                 }
             }
             let occupied = (0..).zip(slots).filter(|(_, (rows, _))| *rows > 0);

@@ -128,8 +128,8 @@ impl PredictionBuffer {
             if rows.is_empty() {
                 first.get_mut().pop();
             }
-            rows_left = rows_left - count;
-            bytes_left = bytes_left - bytes;
+            rows_left -= count;
+            bytes_left -= bytes;
             (self.rows, self.bytes) = (self.rows - count, self.bytes - bytes);
         }
         taken
@@ -145,8 +145,8 @@ fn fitting_prefix(rows: &ServedRows, count_max: usize, bytes_max: usize) -> (usi
         if bytes + row > bytes_max {
             break;
         }
-        count = count + 1;
-        bytes = bytes + row;
+        count += 1;
+        bytes += row;
     }
     (count, bytes)
 }

@@ -133,7 +133,7 @@ impl StoredRows {
                     .to_owned(),
             }));
         }
-        sum.rows = sum.rows + rows;
+        sum.rows += rows;
         sum.is_estimate = true;
         Ok(())
     }

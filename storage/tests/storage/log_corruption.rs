@@ -102,7 +102,7 @@ fn bit_flip_mid_log_is_reported_by_read_and_check() {
     while let Some((after, bytes)) = db.group(NEIGHBOUR).check(next, 1).unwrap() {
         assert_eq!((after, bytes), (next + 1, LARGE));
         next = after;
-        parts = parts + 1;
+        parts += 1;
     }
     assert_eq!(parts, 5);
 }

@@ -117,7 +117,7 @@ impl Run {
                 self.memory.charge(arrays::bytes(taken.columns()))?;
                 pending.push(taken);
                 rest = rest.slice(count, rest.num_rows() - count);
-                pending_rows = pending_rows + count;
+                pending_rows += count;
                 if pending_rows < size as usize {
                     break;
                 }
@@ -134,8 +134,8 @@ impl Run {
                 self.memory.release(charged);
                 destination.push(bytes).await?;
                 pending_rows = 0;
-                written = written + 1;
-                rows = rows + size;
+                written += 1;
+                rows += size;
                 progress(rows);
             }
             self.memory.release(COPIES * slice.bytes());

@@ -45,7 +45,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
         )
         .into());
     }
-    view.schema_version = view.schema_version + 1;
+    view.schema_version += 1;
     view.phase = Phase::Installing;
     storage.cleared_in = Some(view.schema_version);
     storage.cleared_columns.extend(&dropped.columns);

@@ -53,7 +53,7 @@ impl EventChanges {
     /// Adds a warning about the row at this position.
     pub(super) fn warn(&mut self, warning: RowWarning, ordinal: u32) {
         let (count, first) = self.warnings.entry(warning).or_insert((0, ordinal));
-        *count = *count + 1;
+        *count += 1;
         *first = ordinal.min(*first);
     }
 }

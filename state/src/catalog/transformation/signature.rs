@@ -54,7 +54,7 @@ pub(super) fn resolve(function: Function, actual: &[Type]) -> Option<Signature> 
         (F::Not, _) => fixed(&[Bool], Bool),
         (F::IsNull, 1) => without_coercion(actual, Bool),
         (F::Case, 3..) if count % 2 == 1 => cases(actual, 0, Some(Bool)),
-        (F::Switch, 4..) if count % 2 == 0 => {
+        (F::Switch, 4..) if count.is_multiple_of(2) => {
             let compared = actual[..1].iter().chain(actual[1..count - 1].iter().step_by(2));
             cases(actual, 1, self::common(compared)?)
         }

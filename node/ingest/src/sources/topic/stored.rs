@@ -82,7 +82,7 @@ impl<'a> VersionReader<'a> {
                 let size = |value: &Value| VALUE_BYTES as usize + value.content_bytes();
                 let row_bytes = row.values.iter().map(size).sum::<usize>();
                 self.reserve(row_bytes)?;
-                bytes = bytes + row_bytes;
+                bytes += row_bytes;
                 row_bytes_max = row_bytes_max.max(row_bytes);
                 self.rows
                     .insert((self.entity(lookup), row.version()), self.named(row));

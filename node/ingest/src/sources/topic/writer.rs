@@ -198,7 +198,7 @@ impl PartitionWriter {
                     self.behind_since = if has_more { messages[end - 1].at } else { None };
                     self.advance(poll, until);
                     first = end;
-                    length = length + length.div_ceil(8);
+                    length += length.div_ceil(8);
                 }
             }
         }
