@@ -322,7 +322,10 @@ impl ScorerState {
                             error = chain(&failure),
                             "drift window cannot be scored"
                         );
-                        scored.failure.get_or_insert(failure);
+                        // A user may delete a version while its window is open.
+                        if !matches!(failure, Failure::NotFound { .. }) {
+                            scored.failure.get_or_insert(failure);
+                        }
                     }
                 }
             }

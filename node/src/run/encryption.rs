@@ -105,6 +105,7 @@ fn reencrypt(context: Context, keyring: Keyring) -> BoxFuture<'static, ()> {
     let reencryption = Reencryption {
         context,
         keyring,
+        renewed_chunks: None,
         renewed: None,
         counted: None,
     };
@@ -118,24 +119,40 @@ fn reencrypt(context: Context, keyring: Keyring) -> BoxFuture<'static, ()> {
 struct Reencryption {
     context: Context,
     keyring: Keyring,
-    /// The data key with which the files were last rewritten.
+    /// The data key with which the artifact chunks were last rewritten.
+    renewed_chunks: Option<KeyId>,
+    /// The data key with which the databases were last rewritten.
     renewed: Option<KeyId>,
     /// The data key after whose rewrite the remaining bytes were last counted.
     counted: Option<KeyId>,
 }
 
 impl Reencryption {
+    async fn rewrite_chunks(&mut self, newest: Option<KeyId>) -> Result<(), Failure> {
+        if newest != self.renewed_chunks {
+            self.context.artifacts.renew_keys().await?;
+            self.renewed_chunks = newest;
+        }
+        Ok(())
+    }
+
+    async fn rewrite_databases(&mut self, newest: Option<KeyId>) -> Result<(), Failure> {
+        if newest != self.renewed {
+            self.context.groups.host().reencrypt().await?;
+            self.renewed = newest;
+        }
+        Ok(())
+    }
+
     async fn pass(&mut self, next: &mut NextPass) -> Result<(), Failure> {
         let newest = self.keyring.newest();
         let mut result = Ok(());
-        if newest != self.renewed {
+        if newest != self.renewed_chunks || newest != self.renewed {
             let counted = self.count_older_key_bytes().await;
-            let chunks = self.context.artifacts.renew_keys().await;
-            let databases = self.context.groups.host().reencrypt().await;
-            let rewritten = chunks.and(databases.map_err(Failure::from));
-            if rewritten.is_ok() {
-                self.renewed = newest;
-            } else {
+            let chunks = self.rewrite_chunks(newest).await;
+            let databases = self.rewrite_databases(newest).await;
+            let rewritten = chunks.and(databases);
+            if rewritten.is_err() {
                 next.after(RETRY.backoff().next_delay());
             }
             self.counted = None;

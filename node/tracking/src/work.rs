@@ -104,7 +104,6 @@ async fn sync_group(
         .await?;
     let catalog = context.control.current();
     let mut experiments = BTreeMap::new();
-    let mut result = Ok(());
     for (key, record) in keys.iter().zip(records) {
         let (Some(name), Some(tracked)) = (key.name(), record.as_ref().and_then(TrackedRun::from_record))
         else {
@@ -138,13 +137,13 @@ async fn sync_group(
         experiments.insert(experiment, id);
         let logged = existing.map_or(0, |run| run.counts.points);
         match tracked.write(context, id, logged).await {
-            // Continue with the other jobs.
-            Err(failure @ Failure::Rejected(_)) => result = result.and(Err(failure)),
+            // The rejection concerns this run alone, and no retry changes it.
+            Err(Failure::Rejected(reason)) => tracing::warn!(%group, %reason, "cannot record a job as a run"),
             written => written?,
         }
     }
     cursors.insert(group, last);
-    result
+    Ok(())
 }
 
 /// Whether a job has metrics that are named after the values of a PII label. Runs are not masked, so they must not have these.

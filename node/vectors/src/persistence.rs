@@ -114,7 +114,12 @@ impl Persistence {
             }
             self.due = Some(Instant::now() + RETRY.delay(0));
             self.is_retrying = true;
-            index.failures.lock().save = Some(Arc::new(failure));
+            // The index serves without a stored graph, so waiting for memory, disk space or a split is normal.
+            let is_waiting = matches!(
+                failure,
+                Failure::Unavailable { .. } | Failure::Busy { .. } | Failure::TooLarge { .. }
+            );
+            index.failures.lock().save = if is_waiting { None } else { Some(Arc::new(failure)) };
         } else {
             index.failures.lock().save = None;
             *self = Self {

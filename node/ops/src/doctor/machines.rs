@@ -163,11 +163,14 @@ fn tasks(node: &Node, machine: &Machine, severity: Severity, causes: TaskCauses)
     ))
 }
 
-const fn task_severity(task: &FailingTask) -> Option<Severity> {
-    match task.failing_seconds {
-        0..TASK_NOTICE_SECONDS => None,
-        TASK_NOTICE_SECONDS..TASK_WARNING_SECONDS => Some(Severity::Notice),
-        TASK_WARNING_SECONDS.. => Some(Severity::Warning),
+/// A single failure of a task that runs rarely stays a notice until its retry fails too.
+fn task_severity(task: &FailingTask) -> Option<Severity> {
+    if task.repeated_seconds.unwrap_or(task.failing_seconds) >= TASK_WARNING_SECONDS {
+        Some(Severity::Warning)
+    } else if task.failing_seconds >= TASK_NOTICE_SECONDS {
+        Some(Severity::Notice)
+    } else {
+        None
     }
 }
 
@@ -259,6 +262,17 @@ mod tests {
     }
 
     #[test]
+    fn single_failure_of_a_daily_task_is_only_a_notice() {
+        let scrub = |repeated_seconds| FailingTask {
+            failing_seconds: 90_000,
+            repeated_seconds: Some(repeated_seconds),
+            ..FailingTask::default()
+        };
+        assert_eq!(task_severity(&scrub(0)), Some(Severity::Notice));
+        assert_eq!(task_severity(&scrub(86_400)), Some(Severity::Warning));
+    }
+
+    #[test]
     fn task_error_is_reduced_to_its_kind_unless_the_caller_may_see_its_message() {
         let task = FailingTask {
             name: "retention".to_owned(),
@@ -266,6 +280,7 @@ mod tests {
             last_success_seconds: Some(660),
             cause: "view `salaries` does not exist".to_owned(),
             cause_kind: "not_found".to_owned(),
+            repeated_seconds: Some(600),
         };
         let machine = Machine {
             failing_tasks: vec![task],

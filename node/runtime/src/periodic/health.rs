@@ -12,6 +12,8 @@ use crate::error::{Failure, chain};
 
 /// The time between two warnings about a task that keeps failing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a task counts as failing after a part of it has panicked. A restarted part may take a while to panic again.
+const PANIC_MEMORY: Duration = Duration::from_secs(120);
 /// The length at which a reported cause is cut. The log has all of it.
 const CAUSE_CHARS_MAX: usize = 500;
 
@@ -23,11 +25,13 @@ pub struct TaskHealth(Arc<Mutex<BTreeMap<&'static str, Task>>>);
 struct Task {
     last_success: Option<Instant>,
     last_warning: Option<Instant>,
+    last_panic: Option<Instant>,
     failing: Option<Failing>,
 }
 
 struct Failing {
     since: Instant,
+    latest: Instant,
     cause: String,
     kind: &'static str,
 }
@@ -39,8 +43,10 @@ impl TaskHealth {
         let mut tasks = self.0.lock();
         let task = tasks.entry(name).or_default();
         let Err(failure) = result else {
-            task.last_success = Some(now);
-            task.failing = None;
+            if task.last_panic.is_none_or(|at| now - at >= PANIC_MEMORY) {
+                task.last_success = Some(now);
+                task.failing = None;
+            }
             return;
         };
         let cause = chain(&failure);
@@ -50,6 +56,7 @@ impl TaskHealth {
         let has_warned = task.last_warning.is_some_and(|at| now - at < WARNING_INTERVAL);
         task.failing = Some(Failing {
             since,
+            latest: now,
             cause: cause.chars().take(CAUSE_CHARS_MAX).collect(),
             kind: failure.code().1,
         });
@@ -61,6 +68,12 @@ impl TaskHealth {
         }
     }
 
+    /// Records the panic of a part that the task restarts, such as one source's reader. The next passes do not clear it.
+    pub fn record_panic(&self, name: &'static str, failure: Failure) {
+        self.0.lock().entry(name).or_default().last_panic = Some(Instant::now());
+        self.record(name, Err(failure));
+    }
+
     /// The tasks whose last pass failed, for this node's report.
     pub fn failing(&self) -> Vec<FailingTask> {
         let mut report = Vec::new();
@@ -70,11 +83,41 @@ impl TaskHealth {
                     name: (*name).to_owned(),
                     failing_seconds: failing.since.elapsed().as_secs(),
                     last_success_seconds: task.last_success.map(|at| at.elapsed().as_secs()),
+                    repeated_seconds: Some((failing.latest - failing.since).as_secs()),
                     cause: failing.cause.clone(),
                     cause_kind: failing.kind.to_owned(),
                 });
             }
         }
         report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_failed_retry_counts_as_repeated() {
+        let health = TaskHealth::default();
+        health.record("scrub", Err(Failure::unavailable("a peer")));
+        advance(Duration::from_secs(900)).await;
+        assert_eq!(health.failing()[0].failing_seconds, 900);
+        assert_eq!(health.failing()[0].repeated_seconds, Some(0));
+        health.record("scrub", Err(Failure::unavailable("a peer")));
+        assert_eq!(health.failing()[0].repeated_seconds, Some(900));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn panic_of_a_part_outlasts_the_next_passes() {
+        let health = TaskHealth::default();
+        health.record_panic("sources", Failure::internal("reading a source", "it panicked"));
+        health.record("sources", Ok(()));
+        assert_eq!(health.failing().len(), 1);
+        advance(PANIC_MEMORY).await;
+        health.record("sources", Ok(()));
+        assert_eq!(health.failing(), []);
     }
 }
