@@ -14,7 +14,8 @@ from .tiers import NODE, PYTHON, TESTS, Area, Quick, area_files, is_within
 def problems(root: Path, quick: Quick, areas: Mapping[str, Area]) -> Iterator[str]:
     """Describes each test that no target runs, and each configured name that matches no test."""
     python = [file for area in areas for file in area_files(root, area)]
-    suites = _rust_suites(root) | {PYTHON + file.stem: [] for file in python}
+    suites = _rust_suites(root)
+    suites.update({PYTHON + file.stem: [] for file in python})
     assigned = Counter(suite for area in areas.values() for suite in area.suites)
     for suite in sorted(suites.keys() | assigned.keys()):
         if suite not in suites:
