@@ -10,6 +10,7 @@ import pytest
 from sklearn.metrics import log_loss
 
 import covey
+from support.launcher import enable_auth
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 WEEK = 7 * 48
@@ -104,3 +105,33 @@ def test_a_recreated_endpoint_retrains_on_the_same_traffic_again(orders):
         endpoint.drift()
         assert orders.client.wait_for_pipeline("returns_auto", number)["stage"] == "promoted"
         endpoint.delete()
+
+
+def test_a_role_that_may_not_remove_the_pipeline_changes_nothing(tmp_path):
+    kinds = ["entity", "view", "service", "dataset", "artifact", "model", "job", "deployment", "experiment"]
+    own = covey.Grant(actions=["read", "write", "alter", "predict"], kinds=kinds)
+    sight = covey.Grant(actions=["describe"], kinds=["pipeline"])
+    with covey.start(tmp_path / "node", timeout=60) as started:
+        started.apply(covey.Role("blind", grants=[own]), covey.Role("sighted", grants=[own, sight]))
+        tokens = enable_auth(started, blind="blind", sighted="sighted")
+        clients = {
+            name: covey.connect(started.node.endpoint, token=token, timeout=60)
+            for name, token in tokens.items()
+        }
+        models = {
+            name: train(client.events("orders", history()[: 2 * WEEK], id="id", time="ts"))
+            for name, client in clients.items()
+        }
+        root = clients["root"]
+        models["root"].deploy("returns", retrain=True)
+        for name in ("blind", "sighted"):
+            with pytest.raises(covey.PermissionDeniedError, match="returns_auto"):
+                models[name].deploy("returns", retrain=False)
+            with pytest.raises(covey.PermissionDeniedError, match="nothing has changed"):
+                clients[name].endpoint("returns").delete()
+            assert root.get("monitor", "returns")["pipeline"] == "returns_auto"
+
+        models["root"].deploy("returns", retrain=False)
+        models["sighted"].deploy("returns", retrain=False)
+        clients["sighted"].endpoint("returns").delete()
+        assert [len(root.list(kind)) for kind in ("deployment", "monitor", "pipeline")] == [0, 0, 0]

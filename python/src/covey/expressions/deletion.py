@@ -20,10 +20,12 @@ def delete_endpoint(client: Client, name: str) -> None:
     services = Catalog(client).services.values()
     own = [it.name for it in services if annotated(it).get("endpoint") == name]
     forecasts = [it for it in own if it == f"{name}_forecasts"]
-    _delete(client, "monitor", [it["name"] for it in client.list("monitor") if it["deployment"] == name])
-    _delete(client, "pipeline", [f"{name}_retrain", *forecasts])
+    pipelines = [f"{name}_retrain", *forecasts]
     if automatic := loop.stored(client, name):
-        _delete(client, "pipeline", [automatic.name])
+        pipelines.append(automatic.name)
+    pipelines = [it for it in pipelines if loop.check_removable(client, it)]
+    _delete(client, "monitor", [it["name"] for it in client.list("monitor") if it["deployment"] == name])
+    _delete(client, "pipeline", pipelines)
     _delete(client, "deployment", [name])
     _delete(client, "dataset", forecasts)
     _delete(client, "service", own)

@@ -56,6 +56,8 @@ def deploy(
     stored = _stored(client, name)
     if stored and stored.spec.model != model.model:
         raise name_in_use("deployment", name)
+    if stored and retrain is not None and not retrain:
+        loop.check_removable(client, loop.pipeline_name(name))
     compiler = Compiler(Catalog(client), target)
     retrieval, outputs = decisions.compile_retrieval(compiler, target), decisions.compile_outputs(compiler)
     rules = compiler.finish(f"{name}_rules", annotation(source=target.events.name, endpoint=name))

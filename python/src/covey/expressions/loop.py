@@ -13,9 +13,9 @@ from ..errors import InvalidError, PermissionDeniedError, UnsupportedError, warn
 from ..registry.versions import find_version
 from ..transport import api, effects
 from ..values.durations import Duration
+from ..wire import access_pb2, registry_pb2, serving_pb2
 from ..wire import definitions_pb2 as wire
 from ..wire import monitoring_pb2 as monitoring
-from ..wire import registry_pb2, serving_pb2
 from . import recipes
 from .declaring import apply, name_in_use, run
 
@@ -84,6 +84,20 @@ def stored(client: Client, endpoint: str) -> monitoring.Pipeline | None:
             if pipeline.name == pipeline_name(endpoint) and pipeline.deployment == endpoint:
                 return pipeline
     return None
+
+
+def check_removable(client: Client, name: str) -> bool:
+    """Whether the caller may remove a pipeline. Raises if it may not, unless it can see that there is none.
+
+    A change that takes several requests calls this first, so that a denial does not leave it half applied.
+    """
+    permission = _can_i(client, "alter", name)
+    if permission.allowed:
+        return True
+    if _can_i(client, "describe", name).allowed and all(it.name != name for it in _list(client).pipelines):
+        return False
+    reason = f"cannot remove pipeline `{name}`, if it exists: {permission.reason}"
+    raise PermissionDeniedError(reason, "nothing has changed; use a role with `alter` on this pipeline")
 
 
 def declare(model: FittedModel, spec: serving_pb2.DeploymentSpec, settings: Retrain) -> monitoring.Pipeline:
@@ -156,6 +170,11 @@ def _set_recipe(client: Client, pipeline: monitoring.Pipeline, version: registry
     pipeline.parameters.update(numeric_parameters(parameters))
     pipeline.text_parameters.clear()
     pipeline.text_parameters.update(string_parameters(parameters))
+
+
+def _can_i(client: Client, action: str, pipeline: str) -> access_pb2.CanIReply:
+    request = access_pb2.CanIRequest(action=action, object=f"pipeline/{pipeline}")
+    return run(client, effects.call(api.CAN_I, request))
 
 
 def _list(client: Client) -> monitoring.ListPipelinesReply:

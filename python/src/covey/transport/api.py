@@ -15,6 +15,7 @@ from ..wire import training_pb2 as training
 from .effects import method
 
 WHO_AM_I = method("Access/WhoAmI", access.Identity, is_cluster_wide=True)
+CAN_I = method("Access/CanI", access.CanIReply)
 LIST_OWNERS = method("Access/ListOwners", access.ListOwnersReply)
 TRANSFER_OWNER = method("Access/TransferOwner", access.TransferOwnerReply)
 APPLY_ROLE = method("Access/ApplyRole", access.Role, is_cluster_wide=True)
