@@ -7,8 +7,8 @@
 //!
 //! Only the tests marked `needs releases` run a released binary, which `make released-binaries` builds.
 //!
-//! The Python package of each release is tested by `python/tests/test_releases.py`, and the recorded queries that need
-//! Python or an ADBC driver by `python/tests/test_released_data.py`.
+//! The Python package of each release is tested by `python/tests/compat/test_releases.py`, and the recorded queries that need
+//! Python or an ADBC driver by `python/tests/compat/test_released_data.py`.
 
 mod archives;
 mod command_line;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use covey_values::{DataType, Value};
 
+use crate::parsing::cell;
 use crate::*;
 
 /// Reads a file with the declared columns `shop` (string), `visits` (integer) and `at` (timestamp).

@@ -1,4 +1,4 @@
-//! Parses and evaluates expressions. `python/tests/test_transformations.py` compares many more with DuckDB.
+//! Parses and evaluates expressions. `python/tests/data/test_transformations.py` compares many more with DuckDB.
 
 use covey_state::catalog::transformation::Formula;
 use covey_state::value::vector::Vector;

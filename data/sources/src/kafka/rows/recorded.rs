@@ -1,5 +1,5 @@
 //! Replays events that Debezium 3.6 wrote for PostgreSQL 15, and compares the result with the rows that PostgreSQL had afterward.
-//! `python/tests/capture/record.py` writes the recording.
+//! `python/tests/support/capture/record.py` writes the recording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
