@@ -1,4 +1,4 @@
-//! Restarts a lost group with this node as its only member (ADR 0076).
+//! Restarts a lost group with this node as its only member (`docs/internals/design/recovery.md`).
 //!
 //! Invariant: the vote, the state and the log are written in this order. After a crash, the replica either still has its former
 //! members, or is the only one.

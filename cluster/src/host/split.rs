@@ -1,4 +1,4 @@
-//! The host's split tasks (ADR 0063). One starts the children of cuts, and the other copies and purges data, so that a long copy
+//! The host's split tasks (`docs/internals/design/placement.md`). One starts the children of cuts, and the other copies and purges data, so that a long copy
 //! delays no child.
 //!
 //! Invariant: a child runs only after its state, its log and the parent's settled index are durable, in this order.

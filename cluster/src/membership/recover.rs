@@ -1,4 +1,4 @@
-//! Recovers a group that has lost its quorum, by making this node its only member (ADR 0076). Its leader then moves it to its
+//! Recovers a group that has lost its quorum, by making this node its only member (`docs/internals/design/recovery.md`). Its leader then moves it to its
 //! placement as usual.
 //!
 //! Invariant: two nodes never both recover a group. Each marks the group before it asks the others, so at least one of them sees

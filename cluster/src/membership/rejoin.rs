@@ -1,4 +1,4 @@
-//! Restores the replica of a member that missed the split which created its group (ADR 0063).
+//! Restores the replica of a member that missed the split which created its group (`docs/internals/design/placement.md`).
 //!
 //! Invariants: the node cannot know whether it has voted in the group before, so it returns only through a new admission; that
 //! needs a majority of the child, so a parent keeps its members until the child has one.

@@ -1,4 +1,4 @@
-//! Takes a reserved split through its steps (ADR 0063).
+//! Takes a reserved split through its steps (`docs/internals/design/placement.md`).
 //!
 //! Invariant: the next step follows from the parent's own record, so any node can resume a split after any crash.
 

@@ -1,4 +1,4 @@
-//! Fencing of the nodes that a recovery has declared lost (ADR 0076).
+//! Fencing of the nodes that a recovery has declared lost (`docs/internals/design/recovery.md`).
 //!
 //! The other nodes reject a fenced node's calls, but it may form a quorum with other fenced nodes. So a node also needs a *write
 //! lease*, which it renews by asking its peers whether it is fenced.

@@ -1,4 +1,4 @@
-//! Quiescence: the host answers the heartbeats of an idle group, and the consensus library is not woken (ADR 0064).
+//! Quiescence: the host answers the heartbeats of an idle group, and the consensus library is not woken (`docs/internals/design/consensus.md`).
 //!
 //! An acknowledged *idle heartbeat* means what an acknowledged append means. The library does not see it, so this module
 //! enforces its two invariants:

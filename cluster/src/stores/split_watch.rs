@@ -1,4 +1,4 @@
-//! Connects a group's state store to the host's split tasks (ADR 0063).
+//! Connects a group's state store to the host's split tasks (`docs/internals/design/placement.md`).
 //!
 //! Invariant: a node starts the child of a cut only if the cut is past the parent's [`horizon`]. An earlier cut may have given the
 //! node a replica that has voted and been erased since.

@@ -1,4 +1,4 @@
-//! Reads the suppression list, and copies it to the data groups that enforce it (ADR 0069).
+//! Reads the suppression list, and copies it to the data groups that enforce it (`docs/internals/design/privacy.md`).
 //!
 //! Invariant: a group has every entry of a project before it stores that project's rows. An erasure updates the groups of the
 //! project's views, and the schema installer those of each view that is accepted later.

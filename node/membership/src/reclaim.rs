@@ -1,5 +1,5 @@
 //! Returns the disk space of deleted data, which stays in a group's files until they are compacted and in its log until that is
-//! purged (ADR 0076).
+//! purged (`docs/internals/design/recovery.md`).
 //!
 //! Invariant: unless the disk is full or an operator requests it, a log keeps the entries that the next backup or a mirror needs.
 

@@ -1,4 +1,4 @@
-//! Recovers the groups that have lost their quorum, in the running cluster (ADR 0076).
+//! Recovers the groups that have lost their quorum, in the running cluster (`docs/internals/design/recovery.md`).
 //!
 //! 1. If the control group is lost, it restarts from its best replica.
 //! 2. One entry removes and fences the lost nodes, and begins a new history.

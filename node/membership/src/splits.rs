@@ -1,4 +1,4 @@
-//! Admin operations on shard splits (ADR 0063). They only record the intent in the control group: its leader reserves further
+//! Admin operations on shard splits (`docs/internals/design/placement.md`). They only record the intent in the control group: its leader reserves further
 //! splits (`planner`), and the leader of each parent carries one out (`coordinator`).
 
 mod coordinator;

@@ -1,4 +1,4 @@
-//! Gives a recovered group what it has missed: schemas, backfills, deletions, erasures and the fence (ADR 0076). Runs on the leader
+//! Gives a recovered group what it has missed: schemas, backfills, deletions, erasures and the fence (`docs/internals/design/recovery.md`). Runs on the leader
 //! of the control group.
 //!
 //! Invariant: a group stays listed until all steps have succeeded in one pass. Each may be repeated.

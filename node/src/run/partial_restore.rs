@@ -1,4 +1,4 @@
-//! Restores one view or project of a backup into a running cluster, under a new name (ADR 0076).
+//! Restores one view or project of a backup into a running cluster, under a new name (`docs/internals/design/recovery.md`).
 //!
 //! Everything is written through the public API, so the caller's permissions, quotas and placement rules apply.
 //!

@@ -1,4 +1,4 @@
-//! Applies suppression lists to a restored backup or a promoted mirror (ADR 0069).
+//! Applies suppression lists to a restored backup or a promoted mirror (`docs/internals/design/privacy.md`).
 //!
 //! Invariant: the caller keeps the directory from starting until this has succeeded, so erased data is never served.
 

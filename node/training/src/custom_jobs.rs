@@ -1,7 +1,7 @@
 //! Custom jobs, which run a command or a container image.
 //!
 //! There is no scheduler. An idle node that may run custom jobs claims the oldest unclaimed one, and renews its lease by writing
-//! the job's output to the log (ADR 0043).
+//! the job's output to the log (`docs/internals/design/training.md`).
 //!
 //! Invariants: a node runs only the job kinds that its operator allows, only while authentication is enabled, and one job at a
 //! time. A job's token has a role that the submitter had, and reaches no project that the submitter's did not. Outside the

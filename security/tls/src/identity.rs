@@ -234,7 +234,7 @@ fn is_signed(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]) -> R
 /// The crypto provider for all connections.
 #[allow(
     deprecated,
-    reason = "`ring` has no post-quantum key exchange; the provider that does needs extra build tools (ADR 0024)"
+    reason = "`ring` has no post-quantum key exchange; the provider that does needs extra build tools (`docs/internals/design/security.md`)"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

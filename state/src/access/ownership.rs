@@ -1,4 +1,4 @@
-//! Which project owns an object, and how far a role reaches when it is held cluster-wide or in one project (ADR 0067).
+//! Which project owns an object, and how far a role reaches when it is held cluster-wide or in one project (`docs/internals/design/security.md`).
 //!
 //! Invariant: a role held in a project allows nothing on another project's objects, except to read a view that is shared with it.
 

@@ -1,4 +1,4 @@
-//! The features that a deployment's *rules*, its outputs and retrieval, read from a service revision of their own (ADR 0081).
+//! The features that a deployment's *rules*, its outputs and retrieval, read from a service revision of their own (`docs/internals/design/serving.md`).
 //!
 //! For example, a model reads `cards__spend` over 30 days, and a rule reads it after the window was shortened. One read then returns both,
 //! the second as `cards__spend#rules`.

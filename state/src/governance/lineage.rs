@@ -1,4 +1,4 @@
-//! Column lineage: traces a column of any object to the PII columns that its values come from (ADR 0068).
+//! Column lineage: traces a column of any object to the PII columns that its values come from (`docs/internals/design/privacy.md`).
 //!
 //! A feature name does not identify a view, so every trace starts from the column's [`Owner`]. It ends at the current `pii` marks,
 //! which therefore also cover objects that were created before a column was marked.

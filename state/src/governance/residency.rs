@@ -1,4 +1,4 @@
-//! Data residency (ADR 0071): the rule that keeps derived data in the regions of its origin.
+//! Data residency (`docs/internals/design/privacy.md`): the rule that keeps derived data in the regions of its origin.
 
 pub(crate) mod flow;
 mod rule;

@@ -1,7 +1,7 @@
 //! The prediction log. For each prediction id, it stores the request's join keys, the features as scored, and the label.
 //!
 //! The predictions of one flush for one day of event time are stored together, column by column. In addition, each id has a small
-//! record of its own, which its label is joined to. From cluster version 3, a flush is divided among groups by id (ADR 0065).
+//! record of its own, which its label is joined to. From cluster version 3, a flush is divided among groups by id (`docs/internals/design/monitoring.md`).
 //!
 //! Invariant: the predictions of one flush expire together, so deleting them costs as little as storing them.
 

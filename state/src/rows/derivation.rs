@@ -1,4 +1,4 @@
-//! Views that are derived from a stored stream (ADR 0080). Since cluster version 4.
+//! Views that are derived from a stored stream (`docs/internals/design/ingestion.md`). Since cluster version 4.
 //!
 //! For example, a correction moves a payment to another merchant. The stream's group stores the new version, and lists the payment in its
 //! *outbox*. A node then reads all versions of the payment and sends them to both merchants, each with deletions in place of the other's

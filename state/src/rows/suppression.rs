@@ -1,4 +1,4 @@
-//! The suppression list (ADR 0069): keyed hashes of erased entities, each with the time of its erasure.
+//! The suppression list (`docs/internals/design/privacy.md`): keyed hashes of erased entities, each with the time of its erasure.
 //!
 //! A row is *suppressed*, or dropped on arrival, if its entity has an entry and its event time is not after the erasure. For example,
 //! `card-7` is erased on 1 March, and a source later reads February's file again: the card's rows are dropped, but its payment of 2

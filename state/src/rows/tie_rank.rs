@@ -1,4 +1,4 @@
-//! Orders a derived view's events with equal times by their IDs, because each view receives them in another order (ADR 0080).
+//! Orders a derived view's events with equal times by their IDs, because each view receives them in another order (`docs/internals/design/ingestion.md`).
 //!
 //! Such rows sort by their `log_index`, so a derived view stores a rank in its high bits:
 //!

@@ -1,4 +1,4 @@
-//! Receipts: the results of calls that score and record events (ADR 0058).
+//! Receipts: the results of calls that score and record events (`docs/internals/design/serving.md`).
 //!
 //! A receipt is a command whose response is the receipt itself. A group caches the response to every request, so the first receipt
 //! under a request id is returned to all attempts, on every node. Erasure replaces it with a tombstone.

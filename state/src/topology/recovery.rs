@@ -1,4 +1,4 @@
-//! The recovery of groups that have lost their quorum (ADR 0076). It requires cluster version 4.
+//! The recovery of groups that have lost their quorum (`docs/internals/design/recovery.md`). It requires cluster version 4.
 //!
 //! A restore or a recovery drops acknowledged writes from some groups, and so begins a new *history*. Progress that an earlier
 //! history recorded, such as a source's checkpoint, holds only up to [`Cluster::complete_until`].

@@ -1,4 +1,4 @@
-//! The regions to which a namespace is restricted (ADR 0071).
+//! The regions to which a namespace is restricted (`docs/internals/design/privacy.md`).
 
 use std::collections::BTreeSet;
 use std::fmt;

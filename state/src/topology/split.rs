@@ -1,4 +1,4 @@
-//! Online shard splits (ADR 0063): a data group gives half of its slots to a new group.
+//! Online shard splits (`docs/internals/design/placement.md`): a data group gives half of its slots to a new group.
 //!
 //! An entity's key hashes to one of 16,384 *slots*, and a group's *shard* is the set of slots that it owns. For example, group 2 owns
 //! the slots `1 mod 4`. In a split, this *parent* keeps `1 mod 8`, and its replicas copy the entities of `5 mod 8` to a new *child*

@@ -1,4 +1,4 @@
-//! The replica-local part of a split (ADR 0063): the copy into the child before the cut, and the purge of the parent after it.
+//! The replica-local part of a split (`docs/internals/design/placement.md`): the copy into the child before the cut, and the purge of the parent after it.
 //!
 //! Both work in chunks, and write their cursor together with each chunk. A group's copy lock orders its chunks, its cut and, during
 //! a copy, its commits. It is taken before the gate.

@@ -1,4 +1,4 @@
-//! The parts of a run that concern shard splits (ADR 0063): one group becomes up to 16, while clients write and read a second
+//! The parts of a run that concern shard splits (`docs/internals/design/placement.md`): one group becomes up to 16, while clients write and read a second
 //! view whose entities are spread over all of them.
 
 mod clients;

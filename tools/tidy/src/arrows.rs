@@ -125,7 +125,7 @@ fn check_drawn(package: &Package, arrows: &DependencyGraph) -> Vec<Violation> {
     });
     let missing_from_diagram = normal.difference(&allowed).map(|to| {
         let advice =
-            format!("{name} depends on {to}, which the diagram in {DIAGRAM_FILE} does not allow; see docs/internals/adr");
+            format!("{name} depends on {to}, which the diagram in {DIAGRAM_FILE} does not allow; see docs/internals/design");
         Violation::new(&package.manifest_path, 1, "arrows", advice)
     });
     let missing_from_manifest = drawn.difference(&normal).map(|to| {

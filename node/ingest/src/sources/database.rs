@@ -1,4 +1,4 @@
-//! Reads a table or query of a SQL database (ADR 0088).
+//! Reads a table or query of a SQL database (`docs/internals/design/ingestion.md`).
 //!
 //! A poll reads the rows after its [watermark], or all rows as a snapshot, and writes their [differences](changes) from the view. An
 //! empty view is [loaded](load) without a comparison.

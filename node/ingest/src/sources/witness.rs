@@ -1,4 +1,4 @@
-//! A copy of each source's declaration in the control group, which shows when a recovery has undone a change (ADR 0076).
+//! A copy of each source's declaration in the control group, which shows when a recovery has undone a change (`docs/internals/design/recovery.md`).
 //!
 //! Invariant: in a cluster that has recovered a group, a source does not read while it differs from its copy.
 

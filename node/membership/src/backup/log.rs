@@ -1,4 +1,4 @@
-//! Serves a group's log to mirrors, and fences the cluster on failover (ADR 0044).
+//! Serves a group's log to mirrors, and fences the cluster on failover (`docs/internals/design/recovery.md`).
 //!
 //! Invariant: only applied entries are served, and each page reports a time up to which no acknowledged write is missing.
 

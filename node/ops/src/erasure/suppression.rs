@@ -1,4 +1,4 @@
-//! Maintains the suppression list (ADR 0069): writes its entries, updates the groups' copies and exports it.
+//! Maintains the suppression list (`docs/internals/design/privacy.md`): writes its entries, updates the groups' copies and exports it.
 //!
 //! Invariant: the groups enforce an entry before its entity's rows are erased.
 

@@ -1,4 +1,4 @@
-//! Routes named objects to the homes of their projects, and keeps them within the regions of those homes (ADR 0071).
+//! Routes named objects to the homes of their projects, and keeps them within the regions of those homes (`docs/internals/design/privacy.md`).
 //!
 //! Invariant: no object is created in a group other than that of its name, even if this node's catalog lacks its project.
 

@@ -1,4 +1,4 @@
-//! Follows shard splits (ADR 0063): brings this node's slot table up to date, and reaches all descendants of a group.
+//! Follows shard splits (`docs/internals/design/placement.md`): brings this node's slot table up to date, and reaches all descendants of a group.
 //!
 //! Invariant: requests are routed only by the published slot table, so a group without a placement has acknowledged no write.
 

@@ -1,4 +1,4 @@
-//! Scores events and records them, in one idempotent call (ADR 0058).
+//! Scores events and records them, in one idempotent call (`docs/internals/design/serving.md`).
 //!
 //! Features are read as of each event's time, which excludes the event itself, and include the earlier events that had arrived by its
 //! created time. The result is committed as a receipt, concurrently with

@@ -1,4 +1,4 @@
-//! Fencing: a group rejects writes because a mirror has taken over (ADR 0044).
+//! Fencing: a group rejects writes because a mirror has taken over (`docs/internals/design/recovery.md`).
 //!
 //! Invariant: a fenced-off request is not recorded, so it is still new to the mirror, and to this group once the fence is lifted.
 

@@ -1,4 +1,4 @@
-//! Backs up a group as the files of the previous backup and the log since, so that only the changes are transferred (ADR 0076).
+//! Backs up a group as the files of the previous backup and the log since, so that only the changes are transferred (`docs/internals/design/recovery.md`).
 //!
 //! Invariant: the files and the increment give exactly the state at [`Group::index`], and hold nothing that was erased before.
 

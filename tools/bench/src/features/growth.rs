@@ -1,7 +1,7 @@
 //! The cost per window value with ten times the rows per entity, entities, windows per view, or views.
 //!
 //! Each shape has its own views in one cluster, and a request reads all of their windows for 100 entities. It is measured with
-//! and without the window sums cached in memory (ADR 0045).
+//! and without the window sums cached in memory (`docs/internals/design/online-reads.md`).
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The invariants of shard splits (ADR 0063), which span groups.
+//! The invariants of shard splits (`docs/internals/design/placement.md`), which span groups.
 //!
 //! The reference model is the set of cuts, and the log entry that first stored each row. From them it computes the shard and the rows
 //! of any group at any index, and every read and inspected replica must match exactly.
