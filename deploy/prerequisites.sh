@@ -8,6 +8,7 @@
 #   --tests    Python 3.11 or newer, which is only checked
 #   --nextest  cargo-nextest
 #   --jepsen   network and clock fault injection tools, venv and curl
+#   --faketime libfaketime, for the tests of expiring records
 #   --browser  Chromium
 #   --node     Node.js
 #   --helm     Helm, if conda-forge is available
@@ -90,6 +91,7 @@ missing_packages() {
     if wants --java; then has_java || echo default-jre-headless; fi
     if wants --postgres; then has_postgres || echo postgresql; fi
     if wants --kubernetes; then has ip || echo iproute2; fi
+    if wants --faketime; then has_faketime || echo libfaketime; fi
     if wants --bench; then
         has etcd || echo etcd-server
         has redis-server || echo redis-server
