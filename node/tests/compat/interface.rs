@@ -40,10 +40,8 @@ fn describe(descriptors: &FileDescriptorSet) -> Record {
 fn add_message(record: &mut Record, scope: &str, message: &DescriptorProto) {
     let name = format!("{scope}.{}", message.name());
     let field = |field: &FieldDescriptorProto| {
-        let oneof = field
-            .oneof_index
-            .filter(|_| !field.proto3_optional())
-            .and_then(|index| message.oneof_decl.get(usize::try_from(index).unwrap()));
+        let index = if field.proto3_optional() { None } else { field.oneof_index };
+        let oneof = index.and_then(|index| message.oneof_decl.get(usize::try_from(index).unwrap()));
         let oneof = oneof.map_or(String::new(), |oneof| format!(" in {}", oneof.name()));
         format!("{} {} {}{oneof}", field.number(), field.name(), type_of(field))
     };
