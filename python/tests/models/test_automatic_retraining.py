@@ -8,9 +8,9 @@ import numpy as np
 import pandas as pd
 import pytest
 from sklearn.metrics import log_loss
+from support.launcher import enable_auth
 
 import covey
-from support.launcher import enable_auth
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 WEEK = 7 * 48

@@ -54,10 +54,8 @@ def deploy(
     client, target = model.data.client, model.data.target
     run(client, find_version(model.model, model.version, None))
     stored = _stored(client, name)
-    if stored and stored.spec.model != model.model:
-        raise name_in_use("deployment", name)
-    if stored and retrain is not None and not retrain:
-        loop.check_removable(client, loop.pipeline_name(name))
+    if stored:
+        _check_redeployment(model, stored, retrain)
     compiler = Compiler(Catalog(client), target)
     retrieval, outputs = decisions.compile_retrieval(compiler, target), decisions.compile_outputs(compiler)
     rules = compiler.finish(f"{name}_rules", annotation(source=target.events.name, endpoint=name))
@@ -114,6 +112,15 @@ def monitors(client: Client, deployment: str) -> list[monitoring.Monitor]:
     """The monitors of a deployment, of which the first applies."""
     reply = run(client, effects.call(api.LIST_MONITORS, monitoring.ListMonitorsRequest()))
     return sorted((it for it in reply.monitors if it.deployment == deployment), key=lambda it: it.name)
+
+
+def _check_redeployment(
+    model: FittedModel, stored: serving.Deployment, retrain: bool | str | loop.Retrain | None
+) -> None:
+    if stored.spec.model != model.model:
+        raise name_in_use("deployment", stored.spec.name)
+    if retrain is not None and not retrain:
+        loop.check_removable(model.data.client, loop.pipeline_name(stored.spec.name))
 
 
 def _apply(
