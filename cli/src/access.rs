@@ -185,6 +185,7 @@ impl Access {
             .timeout(self.timeout.duration())
             .user(user.as_deref().unwrap_or("cli"))
             .project(self.selected_project().unwrap_or_default())
+            .on_incomplete_views(warn_incomplete)
             .retry_only_while_busy();
         if self.allows_stale {
             client = client.allow_stale_reads().on_stale_response(warn_stale);
@@ -250,6 +251,16 @@ fn warn_stale(staleness: Option<Duration>) {
         };
         print_notice(&format!(
             "warning: no quorum has confirmed this node's state: the result uses local state, which is {age}"
+        ));
+    });
+}
+
+/// Reports the first response of a subcommand that has read incomplete views.
+fn warn_incomplete(views: &str) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        print_notice(&format!(
+            "warning: the result may lack events, because these views are incomplete after a recovery: {views}; see `covey status`"
         ));
     });
 }

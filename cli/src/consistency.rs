@@ -51,6 +51,7 @@ pub(crate) fn format_positions(positions: &BTreeMap<u64, u64>) -> String {
 /// Formats the staleness of a read. It is unknown if the replica has not heard from a leader since it started.
 pub(crate) fn staleness(point: &v1::ReadPoint) -> String {
     match point.staleness_micros {
+        u64::MAX if !point.incomplete_views.is_empty() => "unknown".to_owned(),
         u64::MAX => "unknown (no leader contact yet)".to_owned(),
         micros => format!("{} ms", micros / 1_000),
     }

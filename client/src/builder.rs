@@ -65,6 +65,7 @@ pub struct Builder {
     waits_while_busy: bool,
     allows_stale: bool,
     on_stale: Option<fn(Option<Duration>)>,
+    on_incomplete: Option<fn(&str)>,
 }
 
 impl Builder {
@@ -81,6 +82,7 @@ impl Builder {
             waits_while_busy: false,
             allows_stale: false,
             on_stale: None,
+            on_incomplete: None,
         }
     }
 
@@ -149,6 +151,13 @@ impl Builder {
     /// Calls `on_stale` for each response that a node marks as stale, with the maximum age of its state if that is known.
     pub fn on_stale_response(mut self, on_stale: fn(Option<Duration>)) -> Self {
         self.on_stale = Some(on_stale);
+        self
+    }
+
+    /// Calls `on_incomplete` for each response that has read views which are incomplete after a recovery, with their names separated by
+    /// commas. It replaces [`Self::on_stale_response`] for such a response, unless the node is degraded too.
+    pub fn on_incomplete_views(mut self, on_incomplete: fn(&str)) -> Self {
+        self.on_incomplete = Some(on_incomplete);
         self
     }
 
@@ -237,6 +246,7 @@ impl Builder {
             waits_while_busy: self.waits_while_busy,
             allows_stale: self.allows_stale,
             on_stale: self.on_stale,
+            on_incomplete: self.on_incomplete,
         };
         Client {
             transport: Transport::new(nodes.into_iter().collect(), preferred, settings)

@@ -49,6 +49,7 @@ pub(crate) struct Settings {
     pub(crate) waits_while_busy: bool,
     pub(crate) allows_stale: bool,
     pub(crate) on_stale: Option<fn(Option<Duration>)>,
+    pub(crate) on_incomplete: Option<fn(&str)>,
 }
 
 /// The connections to the nodes, used by all generated clients. Clones share them.
@@ -191,6 +192,14 @@ impl Shared {
     }
 
     fn report_staleness(&self, headers: &HeaderMap) {
+        if let Some(on_incomplete) = self.settings.on_incomplete
+            && let Some(views) = headers.get(metadata::INCOMPLETE_VIEWS)
+        {
+            on_incomplete(views.to_str().unwrap_or_default());
+            if !headers.contains_key(metadata::DEGRADED) {
+                return;
+            }
+        }
         if let Some(on_stale) = self.settings.on_stale
             && let Some(value) = headers.get(metadata::STALENESS)
         {

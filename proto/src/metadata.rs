@@ -16,14 +16,18 @@ pub const ALLOW_STALE: &str = "covey-allow-stale";
 pub const DEGRADED: &str = "covey-degraded";
 /// Set on a response that may be stale: an upper bound in milliseconds, or `unknown`.
 pub const STALENESS: &str = "covey-staleness-ms";
+/// Set on a response that has read views which lack events after a recovery: their names, separated by commas.
+pub const INCOMPLETE_VIEWS: &str = "covey-incomplete-views";
 /// Set to `true` on a response with predictions from a deployment's fallback.
 pub const FALLBACK: &str = "covey-fallback";
 /// Set on the response to an applied definition that has changed its owner, or stays paused.
 pub const WARNING: &str = "covey-warning";
 /// Set on the rejection of a peer that belongs to another cluster, or runs on an old copy of a node's data.
 pub const DISOWNED: &str = "covey-disowned";
-/// Set on the rejection of a peer that a recovery has declared lost.
+/// Set on the rejection of a peer that a recovery has declared lost, or that was replaced.
 pub const FENCED: &str = "covey-fenced";
+/// Set on the rejection of a join that needs an operator. It is not stored, so the same request ID and token can be used again.
+pub const JOIN_BLOCKED: &str = "covey-join-blocked";
 /// A machine-readable error code, such as `not_found` or `busy`.
 pub const CODE: &str = "covey-code";
 /// What to do about an error, if the usual advice for its code does not apply.

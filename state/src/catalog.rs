@@ -5,6 +5,7 @@
 //! pinned an earlier [`revision`] of the service still reads the same values.
 
 pub mod backfill;
+pub mod completeness;
 pub mod evolution;
 pub mod load;
 pub mod revision;

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, print_line, print_notice};
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, timestamp_json};
 use covey_client::Client;
 use covey_files::format_timestamp;
 use covey_proto::metadata::{ALLOW_STALE, STALENESS};
 use covey_proto::v1;
 use covey_state::ClusterVersion;
 use covey_state::time_span::DAY;
+use covey_state::topology::skip::skip_command;
 use serde_json::Value as Json;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
@@ -35,6 +36,8 @@ impl Status {
         let client = access.connect().await?;
         let (status, unavailable) = read(&client).await?;
         let nodes = node_listing(&status.nodes);
+        let streams = stream_listing(&status.stream_recoveries);
+        let incomplete = status.stream_recoveries.iter().map(|it| it.incomplete.len());
         let mut card = Card::default()
             .with("cluster", status.name.clone())
             .with("id", status.id.clone())
@@ -50,6 +53,7 @@ impl Status {
             )
             .with("artifacts lost", status.artifacts.map(|health| health.lost_files))
             .with("groups recovering", status.groups_recovering.len())
+            .with("views incomplete", incomplete.sum::<usize>())
             .with(
                 "reclaimable bytes",
                 status
@@ -64,14 +68,20 @@ impl Status {
                 card.print(access.output);
                 print_line("");
                 nodes.print(access.output);
+                if !streams.is_empty() {
+                    print_line("");
+                    streams.print(access.output);
+                }
             }
             Output::Json => {
                 card = card.with("nodes", nodes.json());
+                card = card.with("stream recoveries", streams.json());
                 card.print(access.output);
             }
         }
         advise(&status);
         advise_on_data(&status);
+        status.stream_recoveries.iter().for_each(advise_on_stream);
         if status
             .artifacts
             .is_some_and(|health| health.missing_copies + health.lost_files > 0)
@@ -167,13 +177,63 @@ fn advise(status: &v1::ClusterStatus) {
 
 /// Prints advice about unavailable and unneeded data.
 fn advise_on_data(status: &v1::ClusterStatus) {
-    if status.groups_without_leader > 0 {
+    for entry in &status.stopped_entries {
+        let group = covey_state::GroupId::new(entry.group);
+        print_notice(&format!(
+            "log entry {} has stopped group {group} on {}: `{}` shows the entry, and skips it with --accept-loss",
+            entry.index,
+            entry.nodes.join(", "),
+            skip_command(group, entry.index)
+        ));
+    }
+    if status.groups_without_leader > status.stopped_entries.len() as u64 {
         print_notice(
             "some groups have no leader: writes to them wait until a majority of their nodes is back; if those are lost, see `covey recover groups`",
         );
     }
     if status.dropped_features > 0 {
         print_notice("dropped features still take disk space: `covey reclaim --dry-run` lists them");
+    }
+}
+
+/// The streams that a recovery or restore has affected.
+fn stream_listing(recoveries: &[v1::StreamRecovery]) -> Listing {
+    let mut listing = Listing::new(&[
+        "stream",
+        "state",
+        "incomplete views",
+        "reconciled at",
+        "rebuilt events",
+        "kept events",
+        "missing columns",
+    ]);
+    for recovery in recoveries {
+        let state = if recovery.in_progress { "reconciling" } else { "reconciled" };
+        let incomplete: Vec<&str> = recovery.incomplete.iter().map(|it| it.view.as_str()).collect();
+        listing.row([
+            recovery.stream.clone().into(),
+            state.into(),
+            incomplete.into(),
+            timestamp_json(recovery.reconciled_at_micros),
+            recovery.rebuilt_events.into(),
+            recovery.kept_events.into(),
+            recovery.missing_columns.clone().into(),
+        ]);
+    }
+    listing
+}
+
+fn advise_on_stream(recovery: &v1::StreamRecovery) {
+    let stream = &recovery.stream;
+    if !recovery.incomplete.is_empty() {
+        print_notice(&format!(
+            "stream `{stream}` is being reconciled with its views: linearizable reads of the incomplete ones wait until that ends"
+        ));
+    } else if !recovery.in_progress && recovery.kept_events > 0 {
+        print_notice(&format!(
+            "the last recovery of stream `{stream}` kept {} events only in views: push them again, unless you have",
+            recovery.kept_events
+        ));
     }
 }
 

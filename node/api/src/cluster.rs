@@ -2,8 +2,10 @@
 
 use covey_auth::Visibility;
 use covey_http::admission::Guard;
-use covey_membership::{Membership, PeerDiscovery, activity, admin, groups, namespaces, replication, report};
-use covey_membership::{backup, reclaim, recovery, splits, upgrade, verify};
+use covey_membership::{
+    IfTaken, Membership, PeerDiscovery, activity, admin, groups, namespaces, replication, report,
+};
+use covey_membership::{backup, reclaim, recovery, skip, splits, upgrade, verify};
 use covey_ops::doctor::TaskCauses;
 use covey_ops::garbage::held;
 use covey_ops::owners::Succession;
@@ -67,7 +69,13 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::ClusterStatus>, Status> {
-        let status = admin::status(&self.context, &Caller::of(&request)).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        let mut status = admin::status(&self.context, &Caller::of(&request)).await?;
+        let is_listed = |view: &str| visibility.lists(ObjectKind::View, view);
+        status.stream_recoveries.retain(|it| is_listed(&it.stream));
+        for recovery in &mut status.stream_recoveries {
+            recovery.incomplete.retain(|it| is_listed(&it.view));
+        }
         Ok(Response::new(status))
     }
 
@@ -76,11 +84,12 @@ impl Cluster for ClusterApi {
         // The certificate name comes from the connection.
         let certificate_name = request.extensions().get::<TlsConnectInfo>();
         let certificate_name = certificate_name.and_then(|connection| connection.subject.as_ref()?.node());
+        let if_taken = if request.get_ref().replace { IfTaken::Replace } else { IfTaken::Fail };
         let spec = NodeSpec {
             certificate: certificate_name.map(str::to_owned),
             ..request.into_inner().into()
         };
-        let reply = admin::admit(&self.context, &caller, spec).await?;
+        let reply = covey_membership::admit(&self.context, &caller, spec, if_taken).await?;
         Ok(Response::new(reply))
     }
 
@@ -289,6 +298,38 @@ impl Cluster for ClusterApi {
         let caller = Caller::of(&request);
         let parts = Box::pin(request.into_inner());
         Ok(Response::new(self.membership.load_group(&caller, parts).await?))
+    }
+
+    async fn skip_entry(
+        &self,
+        request: Request<v1::SkipEntryRequest>,
+    ) -> Result<Response<v1::SkipEntryReply>, Status> {
+        let reply = skip::skip(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn list_skipped_entries(
+        &self,
+        request: Request<v1::ListSkippedEntriesRequest>,
+    ) -> Result<Response<v1::ListSkippedEntriesReply>, Status> {
+        let reply = skip::list(&self.context, &Caller::of(&request)).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn get_skipped_entry(
+        &self,
+        request: Request<v1::SkippedEntryRequest>,
+    ) -> Result<Response<v1::GetSkippedEntryReply>, Status> {
+        let reply = skip::show(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn delete_skipped_entry(
+        &self,
+        request: Request<v1::SkippedEntryRequest>,
+    ) -> Result<Response<v1::DeleteSkippedEntryReply>, Status> {
+        skip::delete(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        Ok(Response::new(v1::DeleteSkippedEntryReply {}))
     }
 
     async fn reclaim(

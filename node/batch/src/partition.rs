@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arrow_array::RecordBatch;
 use covey_features::consistency::Freshness;
-use covey_features::plan;
+use covey_features::{completeness, plan, snapshot};
 use covey_files::chunks::ParquetChunkWriter;
 use covey_registry::registry::external;
 use covey_runtime::artifacts::FinishedPartition;
@@ -16,6 +16,7 @@ use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{LeaseOwner, Purpose};
+use covey_runtime::service_plan::ServicePlan;
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, ReplicaTable};
 use covey_state::GroupId;
 use covey_state::jobs::job::{BatchPrediction, Job};
@@ -109,7 +110,11 @@ impl LoadedJob {
         let until = Instant::now() + MEMORY_TIMEOUT;
         let memory = budget.reserve_or_wait(holder, READING, read_bytes, until);
         let memory = memory.await?;
-        let freshness = self.freshness(context).await?;
+        let plan = self.feature_plan(context).await?;
+        let views = plan.as_deref().map(completeness::views_of).unwrap_or_default();
+        let pin = || freshness(context, plan.as_deref());
+        let freshness = completeness::when_complete(context, &Caller::internal(NAME), &views, pin).await?;
+        let pinned_at = context.clock.now();
         let job = self.current_job(context).await?;
         self.file.fetch(&rows).await?;
         let compute = &context.compute;
@@ -140,6 +145,11 @@ impl LoadedJob {
                 memory.resize(READING, read_bytes + writer.memory() as u64)?;
             }
         }
+        // Another attempt takes a new snapshot.
+        completeness::check_since(context, &views, pinned_at).map_err(|failure| Failure::Unavailable {
+            what: format!("partition {number}"),
+            source: Some(Box::new(failure)),
+        })?;
         let bytes = compute.run(move || writer.finish()).await?;
         let file = context
             .artifacts
@@ -193,24 +203,30 @@ impl LoadedJob {
         Ok(Some(Arc::new(job)))
     }
 
-    /// The read consistency for features, which includes all earlier writes. Queries the leaders once per partition.
-    async fn freshness(&self, context: &Context) -> Result<Freshness, Failure> {
-        if self.batch.raw {
-            return Ok(Freshness::Local);
+    /// The plan by which the model's features are read; `None` if the rows have its inputs.
+    async fn feature_plan(&self, context: &Context) -> Result<Option<Arc<ServicePlan>>, Failure> {
+        match self.pinned.version().spec.pinned_service() {
+            Some(service) if !self.batch.raw => {
+                let caller = Caller::internal(NAME);
+                Ok(Some(plan::resolve(context, &caller, service).await?))
+            }
+            _ => Ok(None),
         }
-        let Some(service) = self.pinned.version().spec.pinned_service() else {
-            return Ok(Freshness::Local);
-        };
-        let caller = &Caller::internal(NAME);
-        let plan = plan::resolve(context, caller, service).await?;
-        let groups: BTreeSet<GroupId> = plan
-            .views
-            .iter()
-            .flat_map(|view| view.view.span.roots())
-            .collect();
-        let points = covey_features::snapshot::pin(context, caller, groups).await?;
-        Ok(Freshness::AtLeast(points.into_iter().collect()))
     }
+}
+
+/// The read consistency for features, which includes all earlier writes. Queries the leaders once per partition.
+async fn freshness(context: &Context, plan: Option<&ServicePlan>) -> Result<Freshness, Failure> {
+    let Some(plan) = plan else {
+        return Ok(Freshness::Local);
+    };
+    let groups: BTreeSet<GroupId> = plan
+        .views
+        .iter()
+        .flat_map(|view| view.view.span.roots())
+        .collect();
+    let points = snapshot::pin(context, &Caller::internal(NAME), groups).await?;
+    Ok(Freshness::AtLeast(points))
 }
 
 /// Halves a batch until each part's strings fit the limit. A small file may repeat a long string in every row.

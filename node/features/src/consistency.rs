@@ -1,6 +1,6 @@
 //! The consistency of reads that involve several groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +56,11 @@ impl Freshness {
         }
     }
 
+    /// Whether the read guarantees a maximum staleness.
+    pub(crate) const fn is_strict(&self) -> bool {
+        matches!(self, Self::Linearizable | Self::Bounded(_))
+    }
+
     pub fn for_group(&self, group: GroupId) -> Consistency {
         match self {
             Self::Linearizable => Consistency::Linearizable,
@@ -75,6 +80,8 @@ pub struct ReadPoints {
     pub positions: BTreeMap<GroupId, u64>,
     /// The largest staleness among the groups.
     pub staleness: Duration,
+    /// The local names of the views that were incomplete for an entity that was read.
+    pub incomplete_views: BTreeSet<String>,
     /// The tag of the cluster; 0 without positions.
     cluster: u64,
 }
@@ -95,6 +102,7 @@ impl ReadPoints {
             *known = choose(*known, index);
         }
         self.staleness = self.staleness.max(other.staleness);
+        self.incomplete_views.extend(other.incomplete_views);
         self.cluster = self.cluster.max(other.cluster);
     }
 
@@ -114,6 +122,7 @@ impl ReadPoints {
         v1::ReadPoint {
             positions: self.positions.into_iter().map(position).collect(),
             staleness_micros: u64::try_from(self.staleness.as_micros()).unwrap_or(u64::MAX),
+            incomplete_views: self.incomplete_views.into_iter().collect(),
         }
     }
 }

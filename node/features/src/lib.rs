@@ -8,6 +8,7 @@
 pub mod arrays;
 pub mod backfill;
 pub mod catalog;
+pub mod completeness;
 pub mod consistency;
 pub mod export;
 pub mod future;

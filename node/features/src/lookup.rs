@@ -4,8 +4,8 @@
 
 mod keys;
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -140,6 +140,24 @@ pub(crate) fn split_stage(
 ) -> Result<Vec<GroupReads>, Failure> {
     let looked_up = (plan.names.as_slice(), vectors.columns.as_slice());
     split(plan, stage, table, looked_up, 0..table.len(), read_times, slots)
+}
+
+/// The groups of the entities for which one of a plan's views was read into `vectors`.
+pub(crate) fn groups_read(
+    plan: &ServicePlan,
+    view: &ViewPlan,
+    table: &TableRows,
+    vectors: &Vectors,
+    slots: &SlotTable,
+) -> Result<BTreeSet<GroupId>, Failure> {
+    let keys = key_columns(view, table, (&plan.names, &vectors.columns))?;
+    let mut groups = BTreeSet::new();
+    for row in 0..table.len() {
+        if let Some(entity) = keys.entity(row)? {
+            groups.insert(slots.group_of_entity(view.view.span, &entity));
+        }
+    }
+    Ok(groups)
 }
 
 fn split(

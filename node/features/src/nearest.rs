@@ -25,6 +25,7 @@ pub use crate::group::Neighbour;
 pub use covey_runtime::nearest::filter;
 pub use request::find;
 
+use crate::completeness::{self, Gaps};
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{
     self, Bounds, FilteredNeighbours, FilteredQuery, Nearest, Query, Reply, SCANNED_ROWS_MAX, ViewRead,
@@ -93,10 +94,23 @@ pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Resul
     let column = search.column;
     let freshness = search.freshness;
     let query = prepare(ctx, caller, search).await?;
+    if completeness::needs_catalog(ctx, freshness, view) {
+        ctx.groups.sync_catalog(caller).await?;
+    }
     loop {
         let catalog = freshness.catalog(ctx, caller).await?;
-        let found = search_all(ctx, caller, view, column, freshness, &query, &catalog.slots).await;
-        if let Some(found) = ctx.groups.unless_moved(caller, &catalog.slots, found).await? {
+        let views = [view.definition.name.as_str()];
+        let tightened = completeness::tightened(ctx, &catalog, freshness, views.into_iter());
+        let bound = tightened.as_ref().unwrap_or(freshness);
+        let found = search_all(ctx, caller, view, column, bound, &query, &catalog.slots).await;
+        let Some(mut found) = ctx.groups.unless_moved(caller, &catalog.slots, found).await? else {
+            continue;
+        };
+        if !completeness::is_current(ctx, &catalog) {
+            continue;
+        }
+        let gaps = Gaps::of_views(&catalog, &views);
+        if gaps.admit(ctx, caller, freshness, &mut found.read_point).await? {
             return Ok(found);
         }
     }

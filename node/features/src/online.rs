@@ -14,6 +14,7 @@ use covey_state::rows::read::Cutoff;
 use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Timestamp};
 
+use crate::completeness::{self, Gaps};
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{self, Bounds, FeatureStatus, Query, Reply, ViewValues};
 use crate::lookup::{self, ReadDestination, ReadTimes, Times, Vectors};
@@ -146,22 +147,37 @@ async fn execute(
     }
     let bytes = memory::estimate_table(rows.len(), plan.names.len());
     caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
-    let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
-    let read_point = loop {
+    if plan
+        .views
+        .iter()
+        .any(|read| completeness::needs_catalog(ctx, &consistency, &read.view))
+    {
+        ctx.groups.sync_catalog(caller).await?;
+    }
+    let (vectors, read_point) = loop {
+        let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
         let catalog = consistency.catalog(ctx, caller).await?;
-        let planned = (&*plan, &consistency);
+        let views = plan.views.iter().map(|read| read.view.definition.name.as_str());
+        let tightened = completeness::tightened(ctx, &catalog, &consistency, views);
+        let planned = (&*plan, tightened.as_ref().unwrap_or(&consistency));
         let table = (rows, &read_times);
         let read = read_first_stage(ctx, caller, planned, table, &catalog.slots, &mut vectors).await;
-        if let Some(read) = ctx.groups.unless_moved(caller, &catalog.slots, read).await? {
-            break read;
+        let Some(mut read_point) = ctx.groups.unless_moved(caller, &catalog.slots, read).await? else {
+            continue;
+        };
+        if is_chained {
+            let pinned = (&*plan, &read_point.positions);
+            // Boxed, so that the future of a read without chained lookups is small.
+            Box::pin(snapshot::read_stages(ctx, caller, pinned, 1, table, &mut vectors)).await?;
+        }
+        if !completeness::is_current(ctx, &catalog) {
+            continue;
+        }
+        let gaps = Gaps::of_rows(&catalog, &plan, rows, &vectors)?;
+        if gaps.admit(ctx, caller, &consistency, &mut read_point).await? {
+            break (vectors, read_point);
         }
     };
-    if is_chained {
-        let pinned = (&*plan, &read_point.positions);
-        let table = (rows, &read_times);
-        // Boxed, so that the future of a read without chained lookups is small.
-        Box::pin(snapshot::read_stages(ctx, caller, pinned, 1, table, &mut vectors)).await?;
-    }
     caller.record_staleness(read_point.staleness);
     let mut vectors = transform::apply(ctx, caller, &plan, &read_times, rows.len(), vectors).await?;
     future::clear(&plan, &read_times, rows.len(), now, &mut vectors);

@@ -15,6 +15,8 @@ use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::{DataType, Value};
 
+use super::completeness::Gaps;
+use super::consistency::ReadPoints;
 use super::group::{self, Bounds, CurrentRows, Query, Reply};
 
 /// The number of histogram bins for numeric columns.
@@ -50,6 +52,7 @@ pub async fn compute(
             break replies;
         }
     };
+    Gaps::of_views(&ctx.control.current(), &[view]).report(ctx, caller, &mut ReadPoints::default());
     let mut groups = Vec::new();
     for (reply, _) in replies {
         let Reply::Current(rows) = reply else {

@@ -20,7 +20,7 @@ use futures::stream::{self, Stream};
 
 use super::group::{Pages, Query, READING, SpinePage, SpineRow};
 use super::push::EVENT_TIME;
-use super::{schema, snapshot};
+use super::{completeness, schema, snapshot};
 
 pub use narrowing::CREATED_TIME_POSITION;
 
@@ -42,6 +42,8 @@ pub struct Scan {
     caller: Caller,
     view: Arc<InstalledView>,
     scope: ScanScope,
+    /// When the view was known to be complete; `None` if it need not be.
+    complete_at: Option<Timestamp>,
     /// The groups that were not started yet with their log indexes, last first; `None` until they are pinned.
     groups: Option<Vec<(GroupId, u64)>>,
     /// The remaining pages of the current group.
@@ -67,8 +69,22 @@ pub fn columns(view: &InstalledView) -> Vec<(String, DataType)> {
 }
 
 impl Scan {
-    /// A scan of the rows with these event times. Hidden columns are not read, and are null.
+    /// A scan of the rows with these event times. Hidden columns are not read, and are null. It waits for a view that is
+    /// [incomplete](completeness), and fails if the view becomes so.
     pub async fn begin(
+        ctx: &Context,
+        caller: &Caller,
+        rows: (&str, ScanScope, Range<Timestamp>),
+        is_hidden: impl Fn(&str) -> bool,
+    ) -> Result<Self, Failure> {
+        let mut scan = Self::begin_even_if_incomplete(ctx, caller, rows, is_hidden).await?;
+        completeness::wait(ctx, caller, &[&scan.view.definition.name]).await?;
+        scan.complete_at = Some(ctx.clock.now());
+        Ok(scan)
+    }
+
+    /// Like [`Self::begin`], for an erasure. A recovery repeats erasures before its views become complete.
+    pub async fn begin_even_if_incomplete(
         ctx: &Context,
         caller: &Caller,
         (view, scope, times): (&str, ScanScope, Range<Timestamp>),
@@ -92,6 +108,7 @@ impl Scan {
                 keep_ties: true,
             },
             values: self::columns(&view).split_off(view.join_keys.len() + 1),
+            complete_at: None,
             groups: None,
             memory: ctx.memory.requests.reserve(caller.holder(), READING, 0)?,
             ctx: ctx.clone(),
@@ -123,7 +140,11 @@ impl Scan {
 
     /// Reads the next page. Returns whether there was one.
     async fn read(&mut self) -> Result<bool, Failure> {
-        let Some(rows) = self.next_page().await? else {
+        let page = self.next_page().await?;
+        if let Some(at) = self.complete_at {
+            completeness::check_since(&self.ctx, &[&self.view.definition.name], at)?;
+        }
+        let Some(rows) = page else {
             return Ok(false);
         };
         let bytes: usize = rows.iter().map(SpineRow::bytes).sum();

@@ -1,4 +1,4 @@
-//! Admin operations on the cluster: status, node admission and removal, and the replicas on each node.
+//! Admin operations on the cluster: status, node removal, and the replicas on each node.
 
 use std::time::Duration;
 
@@ -10,8 +10,6 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::machine::output::CommandOutput;
-use covey_state::topology::NodeSpec;
 use covey_state::topology::{Cluster, Node, NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId};
 use futures::future::BoxFuture;
@@ -22,8 +20,6 @@ use super::report::{Reports, is_settled};
 
 /// How long a node may take to report before it counts as unreachable.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The part of a join request that registers the node: fixed, so that a repeated join gets the same id.
-const REGISTER_PART: u32 = 0;
 
 /// The cluster status, based on a linearizable read of the catalog.
 pub fn status<'a>(
@@ -84,6 +80,8 @@ pub fn status<'a>(
                 .keys()
                 .map(|group| group.get())
                 .collect(),
+            stream_recoveries: crate::recovery::stream_recoveries(&catalog),
+            stopped_entries: reports.stopped_entries(),
             encrypted_at_rest: context.config.key.is_some(),
         })
     })
@@ -93,35 +91,6 @@ pub fn status<'a>(
 fn has_all_nodes(catalog: &ControlState, control: &Placement) -> bool {
     let mut nodes = catalog.nodes.values();
     nodes.all(|node| node.state != NodeState::Active || control.contains(node.id))
-}
-
-/// Gives a joining node its id and the other nodes of the cluster.
-pub async fn admit(context: &Context, caller: &Caller, spec: NodeSpec) -> Result<v1::JoinReply, Failure> {
-    let id = caller.request_part(REGISTER_PART);
-    let applied = context
-        .groups
-        .propose(caller, GroupId::CONTROL, id, Command::RegisterNode(spec))
-        .await?;
-    let CommandOutput::Node(node) = applied.response else {
-        return Err(Failure::internal(
-            "joining",
-            format!("unexpected response {:?}", applied.response),
-        ));
-    };
-    let catalog = fresh_catalog(context, caller).await?;
-    let cluster = require_cluster(&catalog)?;
-    let others = catalog
-        .nodes
-        .values()
-        .filter(|other| other.id != node && other.state != NodeState::Removed);
-    tracing::info!(%node, "a node is joining");
-    Ok(v1::JoinReply {
-        cluster_id: Uuid::from_u128(cluster.id).to_string(),
-        node_id: node.to_string(),
-        groups: cluster.groups,
-        nodes: others.cloned().map(v1::Node::from).collect(),
-        authentication: catalog.access.settings.authentication,
-    })
 }
 
 /// Changes the state of a node in the cluster.
@@ -193,6 +162,9 @@ pub(crate) fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failur
 /// Reads the control group's state with linearizable consistency, unless the caller allows stale state and there is no quorum.
 pub async fn fresh_catalog(context: &Context, caller: &Caller) -> Result<ControlState, Failure> {
     let groups = &context.groups;
+    if let Some(catalog) = groups.stopped_catalog(caller) {
+        return Ok(ControlState::clone(&catalog));
+    }
     let fresh = Consistency::Linearizable;
     let consistency = groups.choose_consistency(caller, GroupId::CONTROL, fresh).await?;
     let read = groups.view(GroupId::CONTROL, consistency, caller.deadline);

@@ -2,18 +2,19 @@
 //!
 //! 1. If the control group is lost, it restarts from its best replica.
 //! 2. One entry removes and fences the lost nodes, and begins a new history.
-//! 3. Each lost data group restarts from its best replica, or from a state that the client loads.
+//! 3. Once their membership leases have ended, each lost data group restarts from its best replica, or from a state that the client loads.
 //! 4. The control group's leader repairs those groups in the background.
 //!
 //! The *best* replica is the intact one with the newest log. A *fenced* node is rejected by its peers if it returns. A *history* is the
 //! period between restores or recoveries, each of which can drop acknowledged writes. For example, group 3 has voters on `n1`, `n2` and
 //! `n3`, and the last two are destroyed. It restarts with `n1` as its only member, without the writes that `n1` had not received, and
 //! placement then adds replicas. The repair repeats the schemas, deletions and erasures that it has missed. Groups that still have a
-//! quorum lose nothing.
+//! quorum keep their rows, and return to a stored stream the events of which they have the last copies.
 //!
 //! Invariants: every node is either declared lost or responds; each step may be repeated.
 
 mod load;
+mod streams;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,19 +35,19 @@ use covey_state::topology::recovery::{Loss, RecoveryCommand};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{ClusterFeature, Command, GroupId, NodeId, Timestamp};
 use futures::future::{BoxFuture, try_join_all};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep;
 use uuid::Uuid;
 
-use self::survey::Survey;
-pub(crate) use self::survey::survey_peer;
+pub use self::streams::stream_recoveries;
+pub(crate) use self::survey::{Survey, survey_peer};
 pub use self::survey::{has_quorum, lost_groups};
 use crate::Membership;
 use crate::admin::{fresh_catalog, require_cluster};
-use crate::clocks::WRITE_LEASE;
+use crate::clocks::MEMBERSHIP_LEASE;
 use crate::plan::{build_problem, place_around_splits};
 
 /// How long a group that seems lost gets to respond before it is recovered.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Describes what a recovery would do.
 pub fn plan<'a>(
@@ -99,7 +100,12 @@ impl Membership {
                     .map(|node| await_catalog(context, caller, *node, index)),
             )
             .await?;
-            let fenced_at = Instant::now();
+            // An interrupted recovery may have fenced the nodes just now.
+            let has_fenced_before = !require_cluster(&catalog)?.recoveries.fenced.is_empty();
+            if !order.nodes.is_empty() || has_fenced_before {
+                // sleep: until its lease ends, a lost node that was only paused would serve reads that miss new writes.
+                sleep(MEMBERSHIP_LEASE).await;
+            }
             for (group, survivor) in survey
                 .lost
                 .iter()
@@ -111,10 +117,6 @@ impl Membership {
                     self.order_restart(caller, survivor.node, order.restart(*group, &survey))
                         .await?;
                 }
-            }
-            if !order.nodes.is_empty() {
-                // sleep: a lost node that was only paused learns of the fence when its write lease has ended.
-                sleep_until(fenced_at + WRITE_LEASE).await;
             }
             describe(&catalog, &survey)
         })
@@ -334,7 +336,13 @@ fn describe(catalog: &ControlState, survey: &Survey) -> Result<v1::RecoveryPlan,
         }
     });
     let origin = cluster.recoveries.origin;
+    let lost: BTreeSet<GroupId> = survey.lost.keys().copied().collect();
+    let mut restored = BTreeSet::new();
+    if survey.unreachable.is_empty() && cluster.version.supports(ClusterFeature::StreamRecovery) {
+        restored.extend(cluster.recoveries.repairs.keys());
+    }
     Ok(v1::RecoveryPlan {
+        streams: streams::losses(catalog, &lost, &restored),
         cluster_version: cluster.version.get(),
         splits: catalog
             .slots

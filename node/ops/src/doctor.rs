@@ -9,6 +9,7 @@ mod groups;
 mod machines;
 mod quorum;
 mod settings;
+mod streams;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -116,7 +117,9 @@ pub fn examine_with<'a>(
         if is_local_state {
             found.push(quorum::examine(node, is_isolated));
         }
+        found.extend(reports.stopped_entries().iter().map(groups::stopped_entry));
         found.extend(fence::examine(&catalog));
+        found.extend(streams::examine(&catalog));
         found.extend(backups::examine(&catalog, context.clock.now()));
         found.extend(findings(&facts));
         Ok(found)

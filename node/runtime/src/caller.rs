@@ -49,6 +49,7 @@ pub struct Sender {
 struct Progress {
     next_part: AtomicU32,
     staleness_micros: AtomicU64,
+    incomplete_views: Mutex<BTreeSet<String>>,
     has_fallen_back: AtomicBool,
     has_fallback_prediction: AtomicBool,
     /// The first rejection by a security rule.
@@ -108,6 +109,7 @@ impl Caller {
             progress: Arc::new(Progress {
                 next_part: AtomicU32::new(FIRST_PART),
                 staleness_micros: AtomicU64::new(0),
+                incomplete_views: Mutex::default(),
                 has_fallen_back: AtomicBool::new(false),
                 has_fallback_prediction: AtomicBool::new(false),
                 rule_denial: OnceLock::new(),
@@ -354,6 +356,16 @@ impl Caller {
         self.progress
             .staleness_micros
             .fetch_max(micros, Ordering::Relaxed);
+    }
+
+    /// Records that this request has read a view that is incomplete after a recovery, for the response headers.
+    pub fn record_incomplete_view(&self, view: &str) {
+        self.progress.incomplete_views.lock().insert(view.to_owned());
+    }
+
+    /// The recorded incomplete views.
+    pub fn incomplete_views(&self) -> Vec<String> {
+        self.progress.incomplete_views.lock().iter().cloned().collect()
     }
 
     /// The largest recorded staleness; [`Duration::MAX`] if one was unknown.

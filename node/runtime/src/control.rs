@@ -7,21 +7,25 @@
 mod access;
 mod catch_up;
 mod changes;
+mod completeness;
 mod homes;
 mod lookups;
 mod renames;
 mod shares;
 mod state;
+mod streams;
 mod updater;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use covey_state::topology::Cluster;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 pub use access::AccessState;
 pub use catch_up::confirm_caught_up;
+pub use completeness::IncompleteViews;
 pub use lookups::{Lookups, PiiFeatures};
 pub use shares::SHARE_REVOKED;
 pub use state::ControlState;
@@ -73,6 +77,11 @@ impl ControlWatch {
     /// The latest copy. While all recent copies are held, each change makes the updater clone the whole catalog.
     pub fn current(&self) -> Arc<ControlState> {
         Arc::clone(&self.snapshots.borrow())
+    }
+
+    /// The history of the latest copy.
+    pub fn history(&self) -> Option<u128> {
+        self.snapshots.borrow().cluster.as_ref().map(Cluster::history)
     }
 
     /// The current copy, or the first later one, that satisfies `predicate`.

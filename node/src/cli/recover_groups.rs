@@ -1,5 +1,7 @@
 //! `covey recover groups`: recovers the groups that have lost their quorum, in the running cluster.
 
+mod streams;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -92,6 +94,11 @@ impl RecoverGroups {
         load_all(&client, &choices, &slots).await?;
         print(&plan, &choices, access.output);
         wait_until_repaired(&client, self.wait.duration()).await?;
+        if plan.streams.iter().any(|it| !it.incomplete_views.is_empty()) {
+            print_notice(
+                "streams are reconciled with their views in the background: `covey status` lists the incomplete views, and then the result",
+            );
+        }
         if choices.is_empty() {
             print_notice("no group was lost");
         } else {
@@ -194,7 +201,11 @@ fn print(plan: &v1::RecoveryPlan, choices: &[Choice], output: Output) {
     }
     match output {
         Output::Json => {
-            print_json(&json!({"unreachable_nodes": plan.unreachable_nodes, "groups": listing.json()}))
+            let mut report = json!({"unreachable_nodes": plan.unreachable_nodes, "groups": listing.json()});
+            if !plan.streams.is_empty() {
+                report["streams"] = plan.streams.iter().map(streams::to_json).collect();
+            }
+            print_json(&report);
         }
         Output::Table if listing.is_empty() => {}
         Output::Table => listing.print(output),
@@ -208,8 +219,14 @@ fn advise(plan: &v1::RecoveryPlan, choices: &[Choice]) {
     }
     print_notice(
         "nothing has changed. Each group above loses the writes that were acknowledged after its time and are not in its source: \
-         rows of its views, and the models, training sets, jobs and logs that it stores. The other groups lose nothing",
+         rows of its views, and the models, training sets, jobs and logs that it stores. The other groups keep their rows",
     );
+    for loss in &plan.streams {
+        print_notice(&streams::describe(
+            loss,
+            ClusterVersion::new(plan.cluster_version),
+        ));
+    }
     print_notice(
         "sources that were declared since then may be lost, and those that were changed or removed may pause: check them afterwards",
     );

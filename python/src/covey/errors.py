@@ -83,11 +83,17 @@ class UnsupportedError(Error):
 
 
 class StaleReadWarning(UserWarning):
-    """A result uses a node's local state. `staleness` is its maximum age in seconds; infinite if unknown."""
+    """A result uses a node's local state, or the `incomplete_views` of a stream that is being recovered.
 
-    def __init__(self, text: str, staleness: float = float("inf")) -> None:
+    `staleness` is its maximum age in seconds; infinite if unknown.
+    """
+
+    def __init__(
+        self, text: str, staleness: float = float("inf"), incomplete_views: tuple[str, ...] = ()
+    ) -> None:
         super().__init__(text)
         self.staleness = staleness
+        self.incomplete_views = incomplete_views
 
 
 _NOT_FOUND_HINT = "check the name, for example with `Client.list`"

@@ -9,6 +9,7 @@ mod splits;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use crate::catalog::completeness;
 use crate::id::{GroupId, NodeId, Timestamp};
 use crate::key::Key;
 use crate::machine::change::Change;
@@ -49,7 +50,8 @@ pub fn plan_restore(
         return Ok(None);
     };
     let node = NodeId::new(former.next_node);
-    let cluster = successor(former, cluster, as_of);
+    let mut cluster = successor(former, cluster, as_of);
+    completeness::record_restore(control, &mut cluster, as_of.unwrap_or(Timestamp::MIN))?;
     let mut changes = remove_former_nodes(control)?;
     changes.push(Change::Put(Key::Cluster, cluster.clone().into()));
     changes.push(Change::Put(

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::id::{GroupId, NodeId, Timestamp};
+use crate::id::{GroupId, NodeId, Timestamp, ViewId};
+use crate::topology::split::SlotTable;
 use crate::topology::{Cluster, Placement};
 
 /// The number of histories before the previous one whose ends are remembered.
@@ -19,7 +20,7 @@ const EARLIER_HISTORIES_MAX: usize = 16;
 /// What recoveries have left in the cluster's record.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Recoveries {
-    /// The nodes that were declared lost. Their calls are rejected.
+    /// The nodes that were declared lost or were replaced. Their calls are rejected.
     #[n(0)]
     pub fenced: BTreeSet<NodeId>,
     /// The ID of the current history; `None` for the cluster's ID.
@@ -34,6 +35,63 @@ pub struct Recoveries {
     /// The cluster that this one was restored from, and the time up to which its backups can fill a lost group.
     #[n(4)]
     pub origin: Option<(u128, Timestamp)>,
+    /// The stored streams that a recovery or restore has affected. Since cluster version 5.
+    #[n(5)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    pub streams: BTreeMap<ViewId, StreamRecovery>,
+}
+
+/// The recovery of a stored stream and of the views that are derived from it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct StreamRecovery {
+    /// The losses that it has not been reconciled with.
+    #[n(0)]
+    pub losses: Option<StreamLosses>,
+    /// The result of its last reconciliation.
+    #[n(1)]
+    pub result: Option<Reconciliation>,
+    /// When a recovery last left it or one of its views incomplete.
+    #[n(2)]
+    pub recovered_at: Option<Timestamp>,
+}
+
+/// The writes that the groups of a stream and of its views may have lost.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct StreamLosses {
+    /// The time to which a restore has returned all groups.
+    #[n(0)]
+    pub restored_to: Option<Timestamp>,
+    /// The groups that may be older than others.
+    #[n(1)]
+    pub groups: BTreeMap<GroupId, GroupLoss>,
+    /// The derived views that had all events before one of the stream's own groups lost any.
+    #[n(2)]
+    pub filled: BTreeSet<ViewId>,
+}
+
+/// What one group has lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct GroupLoss {
+    /// It has the writes that were acknowledged before this time.
+    #[n(0)]
+    pub since: Timestamp,
+    /// Its children from this number on were split off after the loss, and so share it.
+    #[n(1)]
+    pub first_heir: GroupId,
+}
+
+/// The result of reconciling a stream with its views.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Reconciliation {
+    /// When the pass ended.
+    #[n(0)]
+    pub at: Timestamp,
+    /// The number of events whose rows in the stream were rebuilt from views.
+    #[n(1)]
+    pub rebuilt: u64,
+    /// The number of events that only views have, because those lack some of the stream's columns.
+    #[n(2)]
+    pub kept: u64,
 }
 
 /// A step of a recovery, in the control group.
@@ -45,6 +103,20 @@ pub enum RecoveryCommand {
     /// Records that a group has been repaired, unless it was recovered again to another time.
     #[n(1)]
     Repaired(#[n(0)] GroupId, #[n(1)] Timestamp),
+    /// Records that a stream and its views agree again, unless another history has begun. A repetition replaces the counts.
+    #[n(2)]
+    Reconciled {
+        #[n(0)]
+        stream: ViewId,
+        #[n(1)]
+        history: u128,
+        /// See [`Reconciliation::rebuilt`].
+        #[n(2)]
+        rebuilt: u64,
+        /// See [`Reconciliation::kept`].
+        #[n(3)]
+        kept: u64,
+    },
 }
 
 /// What a recovery gives up.
@@ -90,6 +162,22 @@ impl Cluster {
         earlier.extend(previous.as_deref());
         earlier.drain(..earlier.len().saturating_sub(EARLIER_HISTORIES_MAX));
         earlier.iter_mut().for_each(|(_, end)| *end = as_of.min(*end));
+    }
+}
+
+impl StreamLosses {
+    /// The time from which a group may be older than others, through its own loss or that of a group that it was split from.
+    pub fn of_group(&self, slots: &SlotTable, mut group: GroupId) -> Option<Timestamp> {
+        let mut times = Vec::from_iter(self.groups.get(&group).map(|loss| loss.since));
+        while let Some(cut) = slots.origin(group) {
+            if let Some(loss) = self.groups.get(&cut.parent)
+                && group >= loss.first_heir
+            {
+                times.push(loss.since);
+            }
+            group = cut.parent;
+        }
+        times.into_iter().min()
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_features::lookup::Times;
-use covey_features::snapshot;
+use covey_features::{completeness, snapshot};
 use covey_http::arrow_table;
 use covey_proto::flight::{TicketRows, TicketSnapshot};
 use covey_runtime::caller::Caller;
@@ -17,7 +17,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::revision::ServiceRef;
 use covey_state::governance::lineage::Owner;
-use covey_state::{GroupId, Value};
+use covey_state::{GroupId, Timestamp, Value};
 
 use super::command::{Metadata, Plan};
 use super::messages::{self, Columns};
@@ -27,6 +27,7 @@ use super::{Session, exchange, quorum, ticket};
 pub(super) struct Join {
     plan: Arc<ServicePlan>,
     indexes: BTreeMap<GroupId, u64>,
+    pinned_at: Timestamp,
     time_column: String,
 }
 
@@ -44,7 +45,9 @@ pub(super) async fn plan(session: &Session, mut rows: TicketRows) -> Result<Plan
     }
     let (_, revision) = revisions::pin(ctx, caller, &rows.join).await?;
     let plan = covey_features::plan::resolve(ctx, caller, ServiceRef::pinned(&rows.join, revision)).await?;
-    let pinned = ticket::snapshot_at(session, quorum::pin_online(session, groups(&plan)).await?);
+    let pin = || quorum::pin_online(session, groups(&plan));
+    let indexes = completeness::when_complete(ctx, caller, &completeness::views_of(&plan), pin).await?;
+    let pinned = ticket::snapshot_at(session, indexes);
     rows.snapshot = Some(TicketSnapshot {
         version: revision.unwrap_or_default(),
         view_ids: plan.views.iter().map(|read| read.view.id.get()).collect(),
@@ -97,6 +100,7 @@ impl Join {
         Ok(Self {
             plan,
             indexes: ticket::indexes(snapshot),
+            pinned_at: Timestamp::from_micros(snapshot.at_micros),
             time_column: rows.time_column,
         })
     }
@@ -121,6 +125,7 @@ impl Join {
         let ctx = &session.ctx;
         let times = exchange::row_times(&rows, &self.time_column)?;
         let features = snapshot::read(ctx, step, &self.plan, &self.indexes, rows, Times::Each(times)).await?;
+        completeness::check_since(ctx, &completeness::views_of(&self.plan), self.pinned_at)?;
         let mut table = Vec::new();
         let mut packing_bytes = 0;
         for (position, mut values) in features.into_iter().enumerate() {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use covey_batch::throttle;
+use covey_features::completeness;
 use covey_features::consistency::Freshness;
 use covey_features::group::READING;
 use covey_files::ColumnTypes;
@@ -60,6 +61,7 @@ pub(super) async fn plan(
         _ if rows.raw => (raw_metadata(&model, &rows), BTreeSet::new()),
         Some(service) => {
             let plan = covey_features::plan::resolve(ctx, caller, service).await?;
+            completeness::wait(ctx, caller, &completeness::views_of(&plan)).await?;
             (join::metadata(&plan, &rows), join::groups(&plan))
         }
         None => {
@@ -209,6 +211,7 @@ impl Scoring {
                 PredictQuery::from_rows(&ticket.score, (inputs, ticket.raw), at, self.freshness.clone());
             let attempt = step.attempt();
             let prediction = self.model.predict(ctx, &attempt, &query, &|| true).await?;
+            completeness::require_complete(&prediction.read_point)?;
             let columns = self.to_columns(session, prediction, slice.len());
             for (column, values) in table.iter_mut().zip(columns) {
                 column.extend(values);

@@ -6,13 +6,13 @@ use arrow_flight::{FlightData, FlightDescriptor, FlightEndpoint, FlightInfo, Tic
 use covey_auth::Visibility;
 use covey_features::push::EVENT_TIME;
 use covey_features::scan::{self, Scan, ScanScope};
-use covey_features::schema;
+use covey_features::{completeness, schema};
 use covey_proto::flight::{TicketRows, TicketSnapshot};
 use covey_runtime::error::Failure;
 use covey_state::access::project::Scope;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
-use covey_state::{DataType, Value};
+use covey_state::{DataType, Timestamp, Value};
 use futures::TryStreamExt as _;
 use prost::Message as _;
 
@@ -72,7 +72,9 @@ pub(super) async fn plan(
     }
     available.push((CREATED_TIME.to_owned(), DataType::Timestamp));
     let (_, columns) = project(&shared, &available)?;
-    let pinned = ticket::pin(session, view.span.roots().collect()).await?;
+    let pin = || ticket::pin(session, view.span.roots().collect());
+    let views = [view.definition.name.as_str()];
+    let pinned = completeness::when_complete(&session.ctx, &session.caller, &views, pin).await?;
     let tickets = ticket::indexes(&pinned).into_iter().map(|(group, index)| {
         let snapshot = Some(TicketSnapshot {
             groups: vec![group.get()],
@@ -116,6 +118,8 @@ pub(super) async fn read(session: &Session, rows: &TicketRows) -> Result<Replies
     }
     if let Some(snapshot) = &rows.snapshot {
         ticket::check_view(scan.view(), snapshot.view_ids.first().copied())?;
+        let pinned_at = Timestamp::from_micros(snapshot.at_micros);
+        completeness::check_since(&session.ctx, &[&scan.view().definition.name], pinned_at)?;
         let pinned = ticket::indexes(snapshot).pop_first();
         let (group, index) = pinned.ok_or_else(|| Failure::invalid("ticket", "it names no group"))?;
         scan.restrict(group, index).await?;

@@ -116,5 +116,6 @@ fn wire_point(point: ReadPoint) -> v1::ReadPoint {
             index: point.index,
         }],
         staleness_micros: u64::try_from(point.staleness.as_micros()).unwrap_or(u64::MAX),
+        incomplete_views: Vec::new(),
     }
 }

@@ -10,7 +10,7 @@ use arrow_array::RecordBatch;
 use covey_features::group::bulk::{BulkQuery, BulkReply, GridQuery, GridSeries};
 use covey_features::group::{Pages, Query, READING, Reply};
 use covey_features::push::EVENT_TIME;
-use covey_features::{arrays, schema, snapshot};
+use covey_features::{arrays, completeness, schema, snapshot};
 use covey_files::format_timestamp;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -80,7 +80,8 @@ pub async fn grid_rows(
     as_of: Timestamp,
 ) -> Result<Vec<RecordBatch>, Failure> {
     let view = schema::usable(ctx, caller, &grid.view).await?;
-    let log_indexes = snapshot::pin(ctx, caller, view.span.roots().collect()).await?;
+    let pin = || snapshot::pin(ctx, caller, view.span.roots().collect());
+    let log_indexes = completeness::when_complete(ctx, caller, &[&grid.view], pin).await?;
     let grid = grid.at_origin(grid.latest_origin(as_of));
     let mut examples = GridExamples::new(
         &grid,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use covey_features::group::{self, Bounds, Query, Reply};
-use covey_features::{retention, schema, snapshot};
+use covey_features::{completeness, retention, schema, snapshot};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -128,7 +128,9 @@ impl BuildInputs {
         {
             labels = Some(LabelRule::new(Some(&policy), ctx.clock.now()));
         }
-        let log_indexes = snapshot::pin(ctx, caller, groups).await?;
+        let views: Vec<&str> = schemas.keys().map(String::as_str).collect();
+        let pin = || snapshot::pin(ctx, caller, groups.clone());
+        let log_indexes = completeness::when_complete(ctx, caller, &views, pin).await?;
         // After the log indexes, so that it covers every version among the examples.
         let provenance = lineage::of_dataset(ctx, caller, spec, service_revision).await?;
         let pinned = PinnedInputs {

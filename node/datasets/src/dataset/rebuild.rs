@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use covey_features::{retention, snapshot};
+use covey_features::{completeness, retention, snapshot};
 use covey_runtime::artifacts::{Output, Upload, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -94,7 +94,9 @@ pub async fn for_model(
     inputs.plan.check_available(&model.signature)?;
     let groups = inputs.plan.views.iter().flat_map(|read| read.view.span.roots());
     let others = groups_to_pin(&dataset.spec.spine, &dataset.log_indexes, groups);
-    let others = snapshot::pin(ctx, caller, others).await?;
+    let views = completeness::views_of(&inputs.plan);
+    let pin = || snapshot::pin(ctx, caller, others.clone());
+    let others = completeness::when_complete(ctx, caller, &views, pin).await?;
     inputs.pinned.log_indexes.extend(others);
     let plan = parts::plan(ctx, caller, &dataset.spec, &inputs).await?;
     let (output, built) = store(ctx, caller, &dataset.spec, &inputs, &plan).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use covey_features::completeness;
 use covey_runtime::artifacts::{BatchCheckpoint, Upload, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -141,6 +142,8 @@ pub fn register<'a>(
     Box::pin(async move {
         let name = build.spec.name.as_str();
         let pinned = &build.pinned;
+        let views: Vec<&str> = pinned.view_ids.keys().map(String::as_str).collect();
+        completeness::check_since(ctx, &views, pinned.pinned_at.unwrap_or(job.submitted_at))?;
         let file_name = format!("{name}.parquet");
         let group = ctx.groups.group_of_name(name);
         let output = assemble(ctx, group, &file_name, checkpoint.files()).await?;

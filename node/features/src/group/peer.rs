@@ -73,6 +73,7 @@ pub(super) async fn serve_with_schemas(
     let read_point = Some(v1::ReadPoint {
         positions,
         staleness_micros,
+        incomplete_views: Vec::new(),
     });
     let values = group_client::encode(&reply);
     if values.len() > MESSAGE_BYTES_MAX - ENVELOPE_BYTES {

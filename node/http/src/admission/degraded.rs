@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue};
-use covey_proto::metadata::{ALLOW_STALE, DEGRADED, FALLBACK, STALENESS};
+use covey_proto::metadata::{ALLOW_STALE, DEGRADED, FALLBACK, INCOMPLETE_VIEWS, STALENESS};
 use covey_runtime::caller::Caller;
 use covey_runtime::group_client::STALE_AFTER;
 
@@ -41,6 +41,12 @@ pub(super) fn report(admission: &AdmissionControl, caller: &Caller, headers: &mu
         return;
     }
     headers.insert(STALENESS, header_value(staleness));
+    let incomplete = caller.incomplete_views();
+    if !incomplete.is_empty()
+        && let Ok(names) = HeaderValue::try_from(incomplete.join(","))
+    {
+        headers.insert(INCOMPLETE_VIEWS, names);
+    }
 }
 
 /// Milliseconds, rounded up.

@@ -95,7 +95,7 @@ async fn referrers(run: &Run<'_>, (view, columns, values): &Step) -> Result<KeyS
         let wanted = columns.clone();
         let is_unread = move |column: &str| wanted.iter().all(|name| name != column);
         let rows = (view.as_str(), scope, Timestamp::MIN..Timestamp::MAX);
-        let scan = Scan::begin(run.ctx, run.caller, rows, is_unread).await?;
+        let scan = Scan::begin_even_if_incomplete(run.ctx, run.caller, rows, is_unread).await?;
         let Some(positions) = positions(&scan, columns) else {
             break;
         };

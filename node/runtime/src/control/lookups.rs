@@ -12,7 +12,7 @@ use covey_state::governance::lineage::{Owner, PiiColumn};
 use covey_state::monitoring::monitor::Monitor;
 use parking_lot::Mutex;
 
-use super::ControlState;
+use super::{ControlState, IncompleteViews};
 use crate::service_plan::ServicePlan;
 
 /// The positions of the features that expose PII columns, each with those columns.
@@ -30,6 +30,7 @@ pub struct Lookups {
     view_names: OnceLock<BTreeMap<ViewId, String>>,
     by_destination: OnceLock<ViewIndex>,
     by_local_name: OnceLock<ViewIndex>,
+    pub(super) incomplete_views: OnceLock<IncompleteViews>,
     /// For each service, the plan that was traced last.
     pii_features: Mutex<BTreeMap<String, (Arc<ServicePlan>, PiiFeatures)>>,
 }

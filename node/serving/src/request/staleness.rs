@@ -63,5 +63,8 @@ pub(crate) fn is_exceeded(failure: &Failure) -> bool {
 pub(crate) fn record(caller: &Caller, reply: &v1::PredictReply) {
     if let Some(point) = &reply.read_point {
         caller.record_staleness(Duration::from_micros(point.staleness_micros));
+        for view in &point.incomplete_views {
+            caller.record_incomplete_view(view);
+        }
     }
 }

@@ -17,7 +17,7 @@ from ..calls.references import DeploymentName, ViewName
 from ..catalog.declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from ..errors import InvalidError, warn
 from ..features import freshness
-from ..features.freshness import Consistency, read_positions, staleness
+from ..features.freshness import Consistency, incomplete_views, read_positions, staleness
 from ..frame import Columns, Data, Frame, as_table, combined, given_columns, unused_name
 from ..importing.signature import EMBEDDING, is_vector
 from ..transport import api, effects
@@ -74,6 +74,8 @@ class Predictions(Frame):
         points = [reply.read_point for reply in replies]
         self.positions = read_positions(points)
         self.staleness = staleness(points)
+        # The views that may lack events of these entities, until the recovery of their stream ends.
+        self.incomplete_views = incomplete_views(points)
         # With `explain`: each input's contribution to a row's margin, and the base value (`expected`), which
         # is the margin when no input is known.
         self.explanations = Frame(explanations)

@@ -248,7 +248,7 @@ def _decode(message: bytes | None) -> object:
         return None
     response = api.STREAM_ONLINE_FEATURES.decode(message)
     if not response.HasField("error"):
-        warn_if_old(response.reply.read_point.staleness_micros)
+        warn_if_old(response.reply.read_point)
         return response.reply
     error = response.error
     status = _STATUSES.get(error.code, grpc.StatusCode.UNKNOWN)

@@ -88,6 +88,11 @@ def read_positions(points: Iterable[common.ReadPoint]) -> Positions:
     return by_group([position for point in points for position in point.positions[:]])
 
 
+def incomplete_views(points: Iterable[common.ReadPoint]) -> list[str]:
+    """The views that were incomplete after a recovery in any of these reads."""
+    return sorted({view for point in points for view in point.incomplete_views[:]})
+
+
 def staleness(points: Iterable[common.ReadPoint]) -> float:
     """Returns the maximum staleness of these reads in seconds; infinite if the node knows no leader yet."""
     micros = max([point.staleness_micros for point in points] or [0])

@@ -48,7 +48,16 @@ from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
 from . import bulk, duplicates, loads
 from .duplicates import Ordinals
-from .freshness import Consistency, by_group, consistency, read_positions, record_writes, staleness, to_wire
+from .freshness import (
+    Consistency,
+    by_group,
+    consistency,
+    incomplete_views,
+    read_positions,
+    record_writes,
+    staleness,
+    to_wire,
+)
 from .partial import require_same_columns, require_support
 
 # Larger numbers may be dates of the year 9999 without separators, or seconds.
@@ -93,6 +102,7 @@ class Features(Frame):
         codes: pa.Table | Callable[[], pa.Table],
         positions: dict[int, int],
         staleness: float,
+        incomplete_views: list[str] | None = None,
     ) -> None:
         super().__init__(arrow)
         self._codes = codes
@@ -100,6 +110,8 @@ class Features(Frame):
         self.positions = positions
         # The maximum staleness in seconds.
         self.staleness = staleness
+        # The views that may lack events of these entities, until the recovery of their stream ends.
+        self.incomplete_views = incomplete_views or []
 
     @property
     def statuses(self) -> Frame:
@@ -572,6 +584,7 @@ def _features(
         functools.partial(_codes, statuses),
         read_positions(points),
         staleness(points),
+        incomplete_views(points),
     )
 
 
@@ -583,7 +596,7 @@ def _features_of_row(service: str, row: common.Table, requested: Consistency) ->
     values, points = EncodedRows(reply.features.arrow), [reply.read_point]
     reply.ClearField("features")
     codes = functools.partial(_codes, [(reply.SerializeToString(), 1)])
-    return Features(values, codes, read_positions(points), staleness(points))
+    return Features(values, codes, read_positions(points), staleness(points), incomplete_views(points))
 
 
 def _read_pages(table: pa.Table, times: Timestamps) -> Iterator[tuple[common.Table, list[int]]]:

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use covey_state::catalog::completeness;
 use covey_state::id::NodeId;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
@@ -33,6 +34,11 @@ pub(crate) fn raise_version(draft: &mut Draft<'_>) -> PlanResult {
     }
     if cluster.version.lacks(ClusterFeature::Revisions) && draft.version.supports(ClusterFeature::Revisions) {
         crate::catalog::revisions::pin_all(draft)?;
+    }
+    if cluster.version.lacks(ClusterFeature::StreamRecovery)
+        && draft.version.supports(ClusterFeature::StreamRecovery)
+    {
+        completeness::record_earlier_losses(draft.view(), &mut cluster)?;
     }
     if cluster.version < draft.version {
         cluster.version = draft.version;

@@ -1,11 +1,12 @@
 //! Handles the steps of a recovery. See [`covey_state::topology::recovery`].
 
+use covey_state::catalog::completeness;
 use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::{conflict, ensure};
 use covey_state::record::Record;
-use covey_state::topology::recovery::{Loss, RecoveryCommand};
+use covey_state::topology::recovery::{Loss, Reconciliation, RecoveryCommand};
 use covey_state::topology::{Node, NodeState, Placement};
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -19,6 +20,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
     match command {
         RecoveryCommand::Begin(loss) => {
             remove_nodes(draft, loss)?;
+            completeness::record_loss(draft.view(), &mut cluster, loss, draft.now)?;
             let recoveries = &mut cluster.recoveries;
             recoveries.fenced.extend(&loss.nodes);
             recoveries.origin = loss.origin.or(recoveries.origin);
@@ -41,6 +43,26 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
             recoveries
                 .repairs
                 .retain(|other, at| (other, &*at) != (group, as_of));
+        }
+        RecoveryCommand::Reconciled {
+            stream,
+            history,
+            rebuilt,
+            kept,
+        } => {
+            if *history != cluster.history() {
+                return Ok(CommandOutput::Done);
+            }
+            let recovery = cluster.recoveries.streams.entry(*stream).or_default();
+            let at = match (recovery.losses.take(), recovery.result) {
+                (None, Some(earlier)) => earlier.at,
+                _ => draft.now,
+            };
+            recovery.result = Some(Reconciliation {
+                at,
+                rebuilt: *rebuilt,
+                kept: *kept,
+            });
         }
     }
     draft.put(Key::Cluster, cluster);

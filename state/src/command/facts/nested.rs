@@ -23,6 +23,7 @@ use crate::monitoring::alerting::{AlertCommand, AlertRule, AlertSignal};
 use crate::registry::output_files::OutputId;
 use crate::registry::tracking::{ExperimentChange, RunChange, TrackingCommand};
 use crate::registry::{ProtectionCommand, ProtectionStep};
+use crate::rows::derivation::StreamCommand;
 use crate::rows::source::SourceCommand;
 use crate::rows::suppression::SuppressionCommand;
 use crate::serving::approval::{ApprovalCommand, DeploymentChange};
@@ -30,6 +31,7 @@ use crate::serving::rollout::RolloutChange;
 use crate::time_span::format_time_span;
 use crate::topology::backup::BackupCommand;
 use crate::topology::recovery::RecoveryCommand;
+use crate::topology::skip::{SkipCommand, entry_name};
 use crate::topology::split::SplitCommand;
 
 #[rustfmt::skip]
@@ -137,6 +139,17 @@ pub(super) fn split(command: &SplitCommand) -> Facts<'_> {
     facts(Splits.since(), alter(operation), Nothing)
 }
 
+pub(super) fn skip(command: &SkipCommand) -> Facts<'_> {
+    let effect = match command {
+        SkipCommand::Keep(_) => INTERNAL,
+        SkipCommand::Confirm { group, index } => {
+            let name = entry_name(*group, *index);
+            Some(alter("skip entry").on_all(Cluster).detail(name))
+        }
+    };
+    facts(SkippedEntries.since(), effect, Nothing)
+}
+
 pub(super) fn recovery(command: &RecoveryCommand) -> Facts<'_> {
     let effect = match command {
         RecoveryCommand::Begin(loss) => {
@@ -148,6 +161,12 @@ pub(super) fn recovery(command: &RecoveryCommand) -> Facts<'_> {
             Some(alter("recover groups").on_all(Cluster).detail(detail))
         }
         RecoveryCommand::Repaired(_, _) => INTERNAL,
+        RecoveryCommand::Reconciled {
+            stream: _,
+            history: _,
+            rebuilt: _,
+            kept: _,
+        } => return facts(StreamRecovery.since(), INTERNAL, Nothing),
     };
     facts(GroupRecovery.since(), effect, Nothing)
 }
@@ -228,6 +247,7 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
         Of::Receipts { receipts: _ } => (DeploymentOutputs, Nothing),
         Of::RowsUntil { view: _, entity: _, until: _ } => (Suppression, Nothing),
         Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } | Of::Notice { projects: _ } => (StoredStreams, Nothing),
+        Of::SkippedEntry { group, index } => return facts(SkippedEntries.since(), alter("delete skipped entry").on_all(Cluster).detail(entry_name(*group, *index)), Nothing),
         Of::Rewrite { name: _, versions } => (Suppression, Files(versions.iter().flat_map(dataset_files).collect())),
     };
     facts(feature.since(), alter("erase entities"), stores)
@@ -326,4 +346,17 @@ pub(super) fn alert(command: &AlertCommand) -> Facts<'_> {
         AlertCommand::End(_, _) | AlertCommand::Forget(_, _) => facts(Alerts.since(), INTERNAL, Nothing),
         AlertCommand::RecoveryPoint(_, _) => facts(AlertDetails.since(), alter("report recovery point"), Nothing),
     }
+}
+
+#[rustfmt::skip]
+pub(super) fn stream(command: &StreamCommand) -> Facts<'_> {
+    let version = match command {
+        StreamCommand::Derive(rows) => needs([(StoredStreams, true), (StreamRecovery, rows.deletions.is_some())]),
+        StreamCommand::Acknowledge { stream: _, entries: _, catalog: _, covers_dropped: _ } | StreamCommand::RaiseFloor(_, _)
+        | StreamCommand::Advance(_, _, _) | StreamCommand::Expire(_, _) | StreamCommand::Barrier => StoredStreams.since(),
+        StreamCommand::Claim(_, _) => OutboxClaims.since(),
+        StreamCommand::RepairOrder(_, _) => return facts(EventOrder.since(), alter("repair event order"), Nothing),
+        StreamCommand::Return(_, _) | StreamCommand::Settle { stream: _, history: _, events: _ } => StreamRecovery.since(),
+    };
+    facts(version, INTERNAL, Nothing)
 }

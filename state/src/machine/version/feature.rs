@@ -193,5 +193,17 @@ features! {
         /// Causes of pipeline runs, retests, the actions of drift alerts, pipelines that follow a deployment, and the training
         /// periods of imported models.
         RetrainingLoop,
+        /// The losses of each stored stream, and the rebuilding of its rows from its views.
+        StreamRecovery,
+        /// Claims on the outbox entries that a node is still deriving.
+        OutboxClaims,
+        /// The rows that each sequence number of a producer was first used for.
+        SequenceClaims,
+        /// Log entries that an operator has skipped.
+        SkippedEntries,
+        /// Nodes that take the place of one that has lost its data directory.
+        NodeReplacement,
+        /// Tie ranks in a restarted log, the order of colliding ranks by ID, and the repair of both.
+        EventOrder,
     }
 }

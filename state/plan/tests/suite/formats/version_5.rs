@@ -1,14 +1,24 @@
 //! Samples of the formats that cluster version 5 adds.
 
+use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::Erasure;
 use covey_state::jobs::pipeline::{Cause, Pipeline};
 use covey_state::monitoring::monitor::{Alert, AlertAction, DriftReport};
 use covey_state::registry::typed::TypedSignature;
+use covey_state::rows::derivation::OutboxEntry;
+use covey_state::rows::derivation::StreamCommand;
+use covey_state::rows::last_copies::Content;
+use covey_state::topology::recovery::RecoveryCommand;
+use covey_state::topology::skip::{SkipCommand, SkippedEntry};
 use covey_state::{ClusterVersion, Command, Key, Request};
 
 use super::Lines;
+use crate::suite::completeness::Control;
+use crate::suite::outbox::claim;
 use crate::suite::retraining::{RETEST, drift, first_run, start};
-use crate::suite::samples;
+use crate::suite::sequence_claims;
 use crate::suite::world::{START, TestGroup};
+use crate::suite::{last_copies, samples};
 
 fn alert(run: Result<u64, String>) -> Command {
     Command::ReportDrift {
@@ -49,6 +59,38 @@ fn declared_score() -> Command {
     Command::CreateVersion { model, spec }
 }
 
+/// Its release is fixed, so that the encoding does not change with the next one.
+fn replacement() -> covey_state::topology::NodeSpec {
+    covey_state::topology::NodeSpec {
+        binary: "0.5.0".to_owned(),
+        ..samples::node(2)
+    }
+}
+
+fn reconciled() -> Command {
+    let command = RecoveryCommand::Reconciled {
+        stream: samples::VIEW,
+        history: 1 << 100,
+        rebuilt: 3,
+        kept: 2,
+    };
+    Command::Recover(command.into())
+}
+
+/// The record of a cluster whose stream has been reconciled once, and has lost writes again.
+fn recovered_cluster() -> Vec<u8> {
+    let mut control = Control::new(ClusterVersion::V5);
+    control.lose(&[(1, 10)]);
+    control.reconcile(control.cluster().history(), 2);
+    control.lose(&[(2, 5)]);
+    minicbor::to_vec(control.0.get(&Key::Cluster).expect("it is stored")).expect("records can be encoded")
+}
+
+fn repair_order() -> Command {
+    let event = (EntityKey::text("c1"), EntityKey::integer(9));
+    Command::Stream(StreamCommand::RepairOrder(samples::VIEW, [event].into()))
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     let following = Pipeline {
         deployment: Some("fraud-live".to_owned()),
@@ -63,6 +105,10 @@ fn commands() -> Vec<(&'static str, Command)> {
     let model = "fraud".to_owned();
     let finish = first_run(Cause::User).pop().expect("a run ends at its gate");
     vec![
+        (
+            "ClaimSequence",
+            Command::ClaimSequence(sequence_claims::every_kind()),
+        ),
         ("CreateVersion.score_declared", declared_score()),
         (
             "CreateVersion.trained_until",
@@ -83,21 +129,100 @@ fn commands() -> Vec<(&'static str, Command)> {
             "ReportDrift.skipped",
             alert(Err("the monitor has no pipeline".to_owned())),
         ),
+        ("Recover.Reconciled", reconciled()),
+        (
+            "ReplaceNode",
+            Command::ReplaceNode(covey_state::NodeId::new(2), replacement()),
+        ),
+        ("Stream.RepairOrder", repair_order()),
         ("StartPipeline.drift", start(7, drift(0))),
         ("StartPipeline.retest", start(7, RETEST)),
         ("StartPipeline.schedule", start(7, Cause::Schedule)),
         ("StartPipeline.user", start(7, Cause::User)),
+        (
+            "Stream.Return",
+            last_copies::returned(
+                9,
+                vec![
+                    (0, Content::Deletion),
+                    (1, Content::Unknown),
+                    (2, last_copies::card_copy()),
+                ],
+            ),
+        ),
+        ("Stream.Settle", last_copies::settled()),
+        (
+            "Stream.Derive.deletions",
+            last_copies::derive(last_copies::derived(0, 9, 1, Some([0].into()))),
+        ),
+        ("Stream.Claim", claim(&[3, 5])),
     ]
+}
+
+fn skip_commands() -> [(&'static str, Command); 2] {
+    let group = covey_state::GroupId::new(3);
+    let index = 17;
+    [
+        (
+            "Erase.SkippedEntry",
+            Command::Erase(Erasure::SkippedEntry { group, index }),
+        ),
+        (
+            "Skip.Confirm",
+            Command::Skip(SkipCommand::Confirm { group, index }),
+        ),
+    ]
+}
+
+fn skipped_entry() -> String {
+    let record = covey_state::Record::from(SkippedEntry {
+        at: START,
+        contents: vec![2, 7],
+        skipped_by: Some("ada".to_owned()),
+    });
+    hex::encode(record.encode_numbered(Vec::new()))
+}
+
+fn claimed_entry() -> String {
+    let record = covey_state::Record::from(OutboxEntry {
+        at: START,
+        events: Vec::new(),
+        dropped: Vec::new(),
+        claimed: Some(9),
+    });
+    hex::encode(record.encode_numbered(Vec::new()))
 }
 
 /// The encoding of each sample.
 pub(super) fn encodings() -> Lines {
     let mut lines = Lines::new();
+    lines.insert(
+        ["record", "Outbox.claimed", "numbered"].map(str::to_owned),
+        claimed_entry(),
+    );
+    lines.insert(
+        ["record", "Skipped", "numbered"].map(str::to_owned),
+        skipped_entry(),
+    );
     let mut group = TestGroup::at_version(ClusterVersion::V5, first_run(drift(0)));
-    for (name, command) in commands() {
+    for (name, command) in commands().into_iter().chain(skip_commands()) {
         let bytes = group.request(command).encode();
         lines.insert(["entry", name, "5"].map(str::to_owned), hex::encode(bytes));
     }
+    let kept = minicbor::to_vec(covey_state::Record::from(last_copies::kept_event()))
+        .expect("records can be encoded");
+    lines.insert(
+        ["record", "Event.notes", "numbered"].map(str::to_owned),
+        hex::encode(kept),
+    );
+    let claim = TestGroup::default().execute(Command::ClaimSequence(sequence_claims::every_kind()));
+    lines.insert(
+        ["outcome", "SequenceClaim", "5"].map(str::to_owned),
+        hex::encode(covey_state::machine::output::encode_outcome(
+            &claim,
+            ClusterVersion::V5,
+        )),
+    );
     group
         .execute(start(10, RETEST))
         .expect("the candidate is undecided");
@@ -107,12 +232,16 @@ pub(super) fn encodings() -> Lines {
         ["record", "PipelineRun.retested", "numbered"].map(str::to_owned),
         hex::encode(bytes),
     );
+    lines.insert(
+        ["record", "Cluster.stream_recoveries", "numbered"].map(str::to_owned),
+        hex::encode(recovered_cluster()),
+    );
     lines
 }
 
 #[test]
 fn commands_are_rejected_at_version_4_and_survive_the_log_at_version_5() {
-    for (name, command) in commands() {
+    for (name, command) in commands().into_iter().chain(skip_commands()) {
         let request = |version| TestGroup::at_version(version, []).request(command.clone());
         let rejection = request(ClusterVersion::V4).check_version().expect_err(name);
         assert!(rejection.to_string().contains("came with version 5"), "{name}");

@@ -1,0 +1,253 @@
+"""A stored stream and its views after the loss of one of two groups. Expected sums come from `PAYMENTS`."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import math
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from sklearn.linear_model import LinearRegression
+from support.launcher import connect_in, endpoint_in, start_cluster_in, wait_until
+from support.manual import Shell
+
+import covey
+from covey import Aggregate, Column, FeatureService, FeatureView, Selection
+
+pytestmark = pytest.mark.long
+
+KINDS = ("card", "shop")
+# The views of `full` have all its columns. No view of `thin` has its `fee`.
+STREAMS = ("full", "thin")
+RECOVER = "covey recover groups --from-backup backups"
+# A payment's card and shop, or its deletion. The keys `lost*` are in the lost group, and the others are not.
+Version = tuple[str, str] | None
+DELETED: Version = None
+
+
+@dataclass(frozen=True)
+class Payment:
+    """A payment's versions before and after the backup, and what a recovery leaves of the last one."""
+
+    is_row_lost: bool
+    before: list[Version]
+    after: list[Version]
+    # The kinds of views that have the version, and the streams whose own rows do.
+    remains_in: tuple[str, ...]
+    version: int = -1
+
+
+EVERYWHERE = (*KINDS, *STREAMS)
+REBUILT = (*KINDS, "full")
+PAYMENTS = {
+    "in the backup": Payment(True, [("lost", "lost")], [], EVERYWHERE),
+    "only in the stream": Payment(False, [], [("lost", "lost")], EVERYWHERE),
+    "only in the views": Payment(True, [], [("safe", "safe")], REBUILT),
+    "only in the view of cards": Payment(True, [], [("safe", "lost")], ("card",)),
+    "without a copy": Payment(True, [], [("lost", "lost")], ()),
+    "corrected": Payment(True, [("safe", "safe")], [("safe", "safe")], REBUILT),
+    "moved": Payment(True, [("safe", "safe")], [("other", "other")], REBUILT),
+    "moved out of the lost group": Payment(True, [("lost", "safe")], [("other", "safe")], REBUILT),
+    "moved into the lost group": Payment(False, [("safe", "safe")], [("lost", "lost")], EVERYWHERE),
+    "corrected without a copy": Payment(True, [("lost", "lost")], [("lost", "lost")], EVERYWHERE, version=0),
+    "deleted": Payment(True, [("lost", "safe")], [DELETED], ()),
+    "deleted in the stream": Payment(False, [("lost", "lost")], [DELETED], ()),
+    "erased": Payment(True, [("erased", "lost")], [], ()),
+    "new and erased": Payment(True, [], [("erased", "safe")], ()),
+}
+
+
+@dataclass
+class Scenario:
+    """A cluster whose node n2 has the group g1 and nothing else."""
+
+    shell: Shell
+    client: covey.Client
+    keys: dict[str, int] = field(default_factory=dict)
+    ids: dict[str, int] = field(default_factory=dict)
+
+    def choose_keys(self) -> None:
+        """An integer key has the same group in all entities."""
+        groups = {key: self.read("full", "card", [key]).positions.keys() for key in range(60)}
+        lost = (key for key in groups if 1 in groups[key])
+        safe = (key for key in groups if 1 not in groups[key])
+        self.keys = {"lost": next(lost), **{name: next(safe) for name in ("safe", "other", "erased")}}
+        self.ids = {name: next(lost if it.is_row_lost else safe) for name, it in PAYMENTS.items()}
+
+    def row(self, name: str, number: int) -> dict[str, Any]:
+        """A version of a payment. No two sets of versions have the same total."""
+        versions = PAYMENTS[name].before + PAYMENTS[name].after
+        number %= len(versions)
+        card, shop = (self.keys[key] for key in versions[number] or versions[0] or ())
+        amount = 1 << (2 * list(PAYMENTS).index(name) + number)
+        values = {"payment": self.ids[name], "card": card, "shop": shop, "amount": amount}
+        times = {"event_time": "2026-01-01", "created_time": f"2026-01-0{2 + number}"}
+        return {**values, **times, "deleted": versions[number] is DELETED}
+
+    def push(self, rows: list[dict[str, Any]]) -> None:
+        self.client.push("full", rows)
+        self.client.push("thin", [{**row, "fee": 1} for row in rows])
+
+    def read(self, stream: str, kind: str, keys: list[int], consistency: str = "linearizable") -> Any:
+        return self.client.features(f"{stream}_{kind}", {kind: keys}, consistency=consistency)
+
+    def check(self, expected: dict[str, list[dict[str, Any]]]) -> None:
+        """Compares the views and the streams' own rows with the rows that each should have."""
+        keys = list(self.keys.values())
+        for stream, kind in itertools.product(STREAMS, KINDS):
+            totals = self.read(stream, kind, keys)[f"{stream}_{kind}__total"].to_pylist()
+            recount = [sum(row["amount"] for row in expected[kind] if row[kind] == key) for key in keys]
+            assert totals == recount, (stream, kind)
+        for stream in STREAMS:
+            rows = self.client.features(
+                stream, {"payment": list(self.ids.values())}, consistency="linearizable"
+            )
+            found = {tuple(row[f"{stream}__{it}"] for it in (*KINDS, "amount")) for row in rows}
+            wanted = {tuple(row[it] for it in (*KINDS, "amount")) for row in expected[stream]}
+            assert found - {(None, None, None)} == wanted, stream
+
+    def remaining(self) -> dict[str, list[dict[str, Any]]]:
+        return {
+            place: [self.row(name, it.version) for name, it in PAYMENTS.items() if place in it.remains_in]
+            for place in EVERYWHERE
+        }
+
+    def recoveries(self) -> dict[str, Any]:
+        return {it["stream"]: it for it in self.shell.json("covey status")["stream_recoveries"]}
+
+    def findings(self) -> dict[str, Any]:
+        found = json.loads(self.shell.run("covey doctor --output json || true"))
+        return {it["subject"]: it for it in found if it["topic"] == "recovery"}
+
+
+def declare(client: covey.Client) -> None:
+    client.apply(*(covey.Entity(name=it, join_keys={it: "int64"}) for it in ("payment", *KINDS)))
+    total = Aggregate("amount", "sum", "lifetime", name="total")
+    for stream in STREAMS:
+        own = [*KINDS, "amount", *(["fee"] if stream == "thin" else [])]
+        views = [(stream, "payment", own, [])]
+        views += [(f"{stream}_{kind}", kind, ["payment", "amount"], [total]) for kind in KINDS]
+        for name, entity, columns, aggregates in views:
+            view = FeatureView(
+                name=name,
+                entity=entity,
+                stream=stream,
+                event_key="payment",
+                columns=[Column(column, "int64") for column in columns],
+                aggregates=list(aggregates),
+            )
+            selection = Selection(name, ["total"] if aggregates else columns)
+            client.apply(view, FeatureService(name=name, views=[selection]))
+
+
+@pytest.fixture
+def scenario(shell: Shell) -> Iterator[Scenario]:
+    """The cluster after all writes of `PAYMENTS`, with a backup that lacks the later ones."""
+    start_cluster_in(shell, 2, "--groups 2 --replication-factor 1", "--memory 1GiB")
+    for group, source, target in [(0, "n2", "n1"), (1, "n1", "n2"), (2, "n2", "n1")]:
+        # A move is rejected if the replica is there already.
+        shell.run(f"covey group move g{group} --from {source} --to {target} || true")
+    shell.run("covey node wait n2")
+    with connect_in(shell) as client:
+        declare(client)
+        scenario = Scenario(shell, client)
+        scenario.choose_keys()
+        scenario.push([scenario.row(name, 0) for name, it in PAYMENTS.items() if it.before])
+        model = LinearRegression().fit([[1], [2]], [1, 2])
+        client.log_model(model, name="risk", service="full_card", example=[{"full_card__total": 1}])
+        shell.run("covey backup create backups")
+        scenario.push([scenario.row(name, -1) for name, it in PAYMENTS.items() if it.after])
+        shell.run(f"covey feature erase --entity card={scenario.keys['erased']}")
+        yield scenario
+
+
+def test_a_recovery_keeps_every_last_copy_and_does_what_its_dry_run_says(scenario: Scenario) -> None:
+    shell = scenario.shell
+    shell.kill(1)
+    plans = {it["stream"]: it for it in shell.json(RECOVER)["streams"]}
+    for stream, missing in [("full", []), ("thin", ["fee"])]:
+        views = [f"{stream}_{kind}" for kind in KINDS]
+        assert plans[stream] == {
+            "stream": stream,
+            "groups": ["g1"],
+            "keeping_views": views,
+            "rebuilds_rows": not missing,
+            "missing_columns": missing,
+            "columns_at_risk": list(KINDS),
+            "incomplete_views": [stream, *views],
+        }
+    text = shell.run(f"{RECOVER} 2>&1")
+    assert "no view has `fee`" in text
+    assert "lose nothing" not in text
+
+    shell.run(f"{RECOVER} --lost-nodes n2 --accept-loss")
+    expected = scenario.remaining()
+    scenario.check(expected)
+    kept = {
+        stream: [name for name, it in PAYMENTS.items() if it.remains_in and stream not in it.remains_in]
+        for stream in STREAMS
+    }
+    recoveries = scenario.recoveries()
+    assert {it["state"] for it in recoveries.values()} == {"reconciled"}
+    assert {name: it["kept_events"] for name, it in recoveries.items()} == {it: len(kept[it]) for it in kept}
+    # A deletion needs no column, so it is rebuilt in both streams.
+    rebuilt = sum(it.remains_in == REBUILT for it in PAYMENTS.values())
+    assert [recoveries[it]["rebuilt_events"] for it in STREAMS] == [rebuilt + 1, 1]
+    findings = scenario.findings()
+    assert {it["severity"] for it in findings.values()} == {"notice"}
+    assert "no view has `fee`" in findings["view/thin"]["what"]
+
+    # The remedy completes the kept events, and counts none twice.
+    again = [scenario.row(name, -1) for name in kept["thin"]]
+    scenario.push(again)
+    scenario.check({place: rows + [it for it in again if it not in rows] for place, rows in expected.items()})
+
+
+def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Scenario) -> None:
+    shell, client = scenario.shell, scenario.client
+    lost, safe = scenario.keys["lost"], scenario.keys["safe"]
+    shell.run("covey deploy risk --model risk --version 1")
+    shell.run("covey deploy strict --model risk --version 1 --max-staleness 5s")
+    healthy = scenario.read("full", "card", [safe])["full_card__total"].to_pylist()
+    # A fenced cluster can be recovered, but derives no events.
+    shell.run("covey mirror fence")
+    shell.kill(1)
+    shell.run(f"{RECOVER} --lost-nodes n2 --accept-loss --wait 0s")
+
+    assert scenario.recoveries()["full"]["incomplete_views"] == ["full", "full_card", "full_shop"]
+    assert scenario.findings()["view/full_card"]["severity"] == "warning"
+    for level in ("linearizable", "bounded=1h"):
+        command = f"covey feature get full_card --entity card={lost} --consistency {level} --timeout 1s"
+        assert "view `full_card` is not available" in shell.run(command, code=3)
+    with covey.connect(endpoint_in(shell, 1), timeout=1) as impatient:
+        with pytest.raises(covey.UnavailableError, match="`full_card`.* incomplete"):
+            impatient.features("full_card", {"card": [safe, lost]}, consistency="linearizable")
+        with pytest.raises(covey.UnavailableError, match="max_staleness"):
+            impatient.predict("strict", {"card": [lost]})
+    assert "incomplete" in shell.run("covey sql 'select * from full_card' --timeout 1s", code=3)
+
+    with pytest.warns(covey.StaleReadWarning, match="incomplete after a recovery: full_card"):
+        served = [scenario.read("full", "card", [lost], "local"), client.predict("risk", {"card": [lost]})]
+    for result in served:
+        assert result.incomplete_views == ["full_card"]
+        # The recovery alone takes 10 seconds.
+        assert 10 < result.staleness < math.inf
+    assert "incomplete" in shell.run(f"covey feature get full_card --entity card={lost} 2>&1")
+    body = json.dumps({"feature_service": "full_card", "entities": {"card": [lost]}}).encode()
+    url = f"http://{endpoint_in(shell, 1)}/get-online-features"
+    request = urllib.request.Request(url, body, {"content-type": "application/json"})  # noqa: S310
+    with urllib.request.urlopen(request) as response:  # noqa: S310
+        assert response.headers["covey-incomplete-views"] == "full_card"
+
+    fresh = scenario.read("full", "card", [safe])
+    assert (fresh["full_card__total"].to_pylist(), fresh.incomplete_views) == (healthy, [])
+    assert client.predict("strict", {"card": [safe]}).incomplete_views == []
+
+    shell.run("covey mirror fence --lift")
+    scenario.check(scenario.remaining())
+    wait_until(lambda: shell.json("covey status")["views_incomplete"] == 0)
+    assert scenario.read("full", "card", [lost], "local").incomplete_views == []
