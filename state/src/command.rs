@@ -375,4 +375,10 @@ pub enum Command {
     #[n(191)] Recover(#[n(0)] Box<crate::topology::recovery::RecoveryCommand>),
     /// Performs a step of deriving views from a stored stream.
     #[n(192)] Stream(#[n(0)] crate::rows::derivation::StreamCommand),
+    /// Performs a step of skipping a log entry.
+    #[n(193)] Skip(#[n(0)] crate::topology::skip::SkipCommand),
+    /// Data: returns a claim on a producer's sequence number for these rows. The response cache keeps the first one.
+    #[n(194)] ClaimSequence(#[n(0)] crate::rows::sequence_claim::RowsDigest),
+    /// Control: removes and fences a node, and gives its replicas to a joining node with the same peer address.
+    #[n(195)] ReplaceNode(#[n(0)] NodeId, #[n(1)] NodeSpec),
 }

@@ -9,6 +9,7 @@ pub mod namespace;
 pub mod recovery;
 pub mod regions;
 pub mod schedule;
+pub mod skip;
 pub mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,8 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
+use crate::machine::rejection::Rejection;
+use crate::machine::validation::wrong_state;
 use crate::machine::version::ClusterVersion;
 use crate::topology::recovery::Recoveries;
 
@@ -143,6 +146,24 @@ impl Node {
     /// Whether it accepts group replicas and work on their data.
     pub fn accepts_data(&self) -> bool {
         self.state == NodeState::Active && !self.serves_only
+    }
+
+    /// Checks that a joining node can take this one's place, with its replicas.
+    pub fn check_replacement(&self, spec: &NodeSpec) -> Result<(), Rejection> {
+        let needed = if spec.peer_addr != self.peer_addr {
+            format!("with peer address {}", self.peer_addr)
+        } else if spec.region != self.region {
+            format!("with --region {}", self.region)
+        } else if spec.serves_only && !self.serves_only {
+            "without --serve-only".to_owned()
+        } else if self.serves_only && !spec.serves_only {
+            "with --serve-only".to_owned()
+        } else {
+            return Ok(());
+        };
+        let state = "configured differently from the node that would replace it";
+        let hint = format!("start that node {needed}");
+        Err(wrong_state("node", &self.id.to_string(), state, hint))
     }
 }
 

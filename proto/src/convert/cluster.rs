@@ -216,6 +216,7 @@ impl From<NodeSpec> for v1::JoinRequest {
             zone: spec.zone,
             binary: spec.binary,
             serves_only: spec.serves_only,
+            replace: false,
         }
     }
 }

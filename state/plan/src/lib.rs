@@ -28,10 +28,12 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::Request;
 use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::rows::sequence_claim::SequenceClaim;
+use covey_state::topology::skip::SkipCommand;
 
 use self::access::{owner, project};
 use self::draft::{Draft, PlanError, PlanResult};
-use self::governance::{audit, erase, lifecycle, residency, upgrade};
+use self::governance::{audit, erase, lifecycle, residency, skip, upgrade};
 use self::jobs::{dataset, job, pipeline};
 use self::monitoring::{alerting, drift};
 use self::registry::{notes, protection, tracking};
@@ -52,6 +54,9 @@ pub use self::topology::REPLICATION_FACTOR_MAX;
 
 /// Decides one committed request. Deterministic in its arguments.
 pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Result<Decision, Fault> {
+    if let Command::Skip(SkipCommand::Keep(entry)) = &request.command {
+        return skip::keep(view, position, request, entry);
+    }
     let before = match requests::admit(view, request)? {
         requests::Admission::New(clock) => clock,
         requests::Admission::Resolved(outcome) => {
@@ -115,6 +120,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
     match &request.command {
         Command::InitCluster { id, name, groups, replication_factor: factor, first } => topology::init(draft, topology::new_cluster(draft, *id, name, (*groups, *factor)), first),
         Command::RegisterNode(spec) => topology::register(draft, spec),
+        Command::ReplaceNode(former, spec) => topology::replacement::replace(draft, *former, spec),
         Command::UpdateNode(id, spec) => topology::update(draft, *id, spec),
         Command::SetNodeState(id, state) => topology::set_state(draft, *id, *state),
         Command::SetPlacement { group, expected, placement } => placement::set(draft, *group, *expected, placement),
@@ -122,6 +128,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::RaiseVersion => upgrade::raise_version(draft),
         Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
         Command::Recover(command) => recovery::decide(draft, command),
+        Command::Skip(command) => skip::decide(draft, command),
         Command::Fence(is_fenced) => fence::set(draft, *is_fenced),
         Command::FoundGroup { group, node } => placement::mark_created(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
@@ -175,6 +182,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::ReportDrift { deployment, version, window, report, alert } => drift::report(draft, deployment, *window, version, report, alert.as_ref()),
         Command::SubmitLabels(batch) => drift::submit_labels(draft, batch),
         Command::Log(command) => drift::change_log(draft, command),
+        Command::ClaimSequence(rows) => Ok(CommandOutput::SequenceClaim(SequenceClaim { at: draft.now, rows: rows.clone() })),
         Command::KeepReceipt(receipt) => deployment::keep_receipt(receipt),
         Command::RecordLabels { deployment, window_micros, labels } => drift::record_labels(draft, deployment, *window_micros, labels),
         Command::StartPipeline { pipeline, trigger, as_of, cause } => pipeline::start(draft, pipeline, trigger, *as_of, *cause),

@@ -9,6 +9,7 @@ pub(crate) mod namespace;
 pub(crate) mod placement;
 pub(crate) mod recovery;
 pub(crate) mod regions;
+pub(crate) mod replacement;
 pub(crate) mod split;
 
 use std::collections::BTreeSet;

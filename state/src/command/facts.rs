@@ -97,6 +97,7 @@ impl Command {
         match self {
             Self::InitCluster { id: _, name: _, groups: _, replication_factor: _, first: _ } | Self::UpdateNode(_, _) | Self::FoundGroup { group: _, node: _ } => facts(ALWAYS, INTERNAL, Nothing),
             Self::RegisterNode(spec) => join(spec),
+            Self::ReplaceNode(former, spec) => facts(NodeReplacement.since(), Effect::new(Join, "replace node").on_part(Cluster, "node", former).detail(&spec.peer_addr), Nothing),
             Self::SetNodeState(node, state) => facts(ALWAYS, alter("set node state").on_part(Cluster, "node", node).detail(state.to_string()), Nothing),
             Self::SetPlacement { group, expected: _, placement: _ } => facts(ALWAYS, alter("set placement").on_part(Cluster, "group", group), Nothing),
             Self::PutNamespace { name, policy: _, groups: _, regions } => namespace(name, regions.as_ref()),
@@ -105,6 +106,7 @@ impl Command {
             Self::Fence(is_set) => facts(Mirrors.since(), alter(if *is_set { "set fence" } else { "lift fence" }).on_all(Cluster), Nothing),
             Self::Split(command) => nested::split(command),
             Self::Recover(command) => nested::recovery(command),
+            Self::Skip(command) => nested::skip(command),
             Self::Backup(command) => nested::backup(command),
             Self::Access(command) => nested::access(command),
             Self::Owner(command) => nested::owner(command),
@@ -122,7 +124,7 @@ impl Command {
             Self::PushColumns(rows) => columnar_push(rows),
             Self::PushTraced(rows) => traced_push(rows),
             Self::UpdateLetters(_) => facts(DeadLetterDetails.since(), alter("update dead letters"), Nothing),
-            Self::Stream(_) => facts(StoredStreams.since(), INTERNAL, Nothing),
+            Self::Stream(command) => nested::stream(command),
             Self::Load(command) => nested::load(command),
             Self::Source(command) => nested::source(command),
             Self::Erase(erasure) => nested::erasure(erasure),
@@ -140,6 +142,7 @@ impl Command {
             Self::Approval(command) => nested::approval(command),
             Self::ScorePairs(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.change.is_clustered())]), INTERNAL, Nothing),
             Self::FinishGate(it) => facts(needs([(Comparisons, true), (ClusteredComparisons, it.result.comparison.coverage.is_some()), (RetrainingLoop, it.result.holdout.is_some())]), INTERNAL, Nothing),
+            Self::ClaimSequence(_) => facts(SequenceClaims.since(), INTERNAL, Nothing),
             Self::KeepReceipt(_) => facts(DeploymentOutputs.since(), INTERNAL, Nothing),
             Self::PutMonitor(monitor) => definitions::monitor(monitor),
             Self::FlushDrift { deployment: _, source: _, sequence: _, windows: _, predictions: _, served, details } =>

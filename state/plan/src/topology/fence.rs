@@ -23,11 +23,13 @@ pub(crate) const fn allows(command: &Command) -> bool {
         command,
         Command::Fence(_)
             | Command::RegisterNode(_)
+            | Command::ReplaceNode(..)
             | Command::UpdateNode(..)
             | Command::SetNodeState(..)
             | Command::SetPlacement { .. }
             | Command::PlaceDeployment { .. }
             | Command::Recover(_)
+            | Command::Skip(_)
             | Command::Scale(..)
             | Command::Access(_)
             | Command::Observe(_)

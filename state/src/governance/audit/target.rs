@@ -18,6 +18,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::SetReplicationFactor(_) | Command::Backup(_) | Command::Recover(_) => Key::Cluster,
         Command::Protect(command) => Key::Model(command.model.clone()),
         Command::UpdateNode(node, _) | Command::SetNodeState(node, _) => Key::Node(*node),
+        Command::ReplaceNode(former, _) => Key::Node(*former),
         Command::SetPlacement { group, .. } | Command::FoundGroup { group, .. } => Key::Placement(*group),
         Command::PutNamespace { name, .. } => Key::Namespace(name.clone()),
         Command::PutEntity(entity) => Key::Entity(entity.name.clone()),
@@ -76,7 +77,9 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::SubmitLabels(_)
         | Command::Log(_)
         | Command::KeepReceipt(_)
+        | Command::ClaimSequence(_)
         | Command::Observe(_)
+        | Command::Skip(_)
         | Command::Fence(_)
         | Command::Erase(_) => return None,
     })
