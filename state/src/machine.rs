@@ -10,6 +10,7 @@ pub mod dry_run;
 pub mod expiry;
 pub mod output;
 pub(crate) mod packed;
+pub mod planted;
 pub mod rejection;
 pub mod request;
 pub mod state_reader;

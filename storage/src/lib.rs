@@ -34,10 +34,11 @@ mod wal;
 pub mod artifacts;
 pub mod key;
 pub mod metrics;
-pub mod planted;
 pub mod raftdb;
 pub mod record;
 pub mod statedb;
+
+pub use covey_state::machine::planted;
 
 pub use artifacts::ArtifactStore;
 pub use content_hash::ContentHash;

@@ -19,7 +19,8 @@ pub(crate) use push::stream::event_types;
 pub(crate) use rows::{AsOf, Rows};
 
 use covey_cli_core::error::CliError;
-use covey_client::Client;
+use covey_cli_core::output::Card;
+use covey_client::{Client, with_long_timeout};
 use covey_files::ColumnTypes;
 use covey_proto::convert::{data_type, declared_type};
 use covey_proto::v1;
@@ -128,6 +129,14 @@ pub enum Feature {
         A replay uses the current definitions of the view and its sources. It is safe to repeat or\n\
         interrupt: no row is stored twice. Rows that are still invalid remain, with their new reason.")]
     DeadLetters(dead_letters::DeadLetters),
+    /// Repair the order of simultaneous events in the views of a stored stream
+    #[command(after_help = "Examples:\n  covey feature repair-order payments\n\n\
+        Run it once for each stored stream if the cluster was restored, or a group recovered, before\n\
+        cluster version 5. It is safe to repeat or interrupt, and earlier training sets still rebuild.")]
+    RepairOrder {
+        /// Name of the stored stream
+        stream: String,
+    },
     /// Permanently erase the stored data of one or more entities
     #[command(after_help = "Examples:\n  \
         covey feature erase --entity card_id=4711 --dry-run\n  \
@@ -203,6 +212,12 @@ impl Feature {
                 show::freshness(&profile, access.output);
             }
             Self::DeadLetters(letters) => return letters.run(&client, access.output).await,
+            Self::RepairOrder { stream } => {
+                let request = with_long_timeout(v1::RepairEventOrderRequest { view: stream });
+                let reply = client.features().repair_event_order(request).await?.into_inner();
+                let card = Card::default().with("changed events", reply.changed_events);
+                card.print(access.output);
+            }
             Self::Service(Service::List) => show::services(&catalog(&client).await?).print(access.output),
             Self::Service(Service::Show { service }) => {
                 show::service(&catalog(&client).await?, &service)?.print(access.output);

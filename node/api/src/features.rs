@@ -19,7 +19,7 @@ use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::{Inference, TableDecoder, TableFormat};
 use covey_http::masking;
 use covey_ingest::dead_letters;
-use covey_ops::erasure;
+use covey_ops::{erasure, event_order};
 use covey_proto::convert::{required, try_convert_all};
 use covey_proto::online::others::features_server::{Features, FeaturesServer};
 use covey_proto::v1;
@@ -272,6 +272,15 @@ impl Features for FeaturesApi {
         };
         let reply = dead_letters::discard(&self.ctx, &caller, &selection).await?;
         Ok(Response::new(reply))
+    }
+
+    async fn repair_event_order(
+        &self,
+        request: Request<v1::RepairEventOrderRequest>,
+    ) -> Result<Response<v1::RepairEventOrderReply>, Status> {
+        let caller = Caller::of(&request);
+        let changed_events = event_order::repair(&self.ctx, &caller, &request.get_ref().view).await?;
+        Ok(Response::new(v1::RepairEventOrderReply { changed_events }))
     }
 
     async fn profile_view(

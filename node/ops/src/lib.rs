@@ -8,6 +8,7 @@ pub mod alerts;
 pub mod cost;
 pub mod doctor;
 pub mod erasure;
+pub mod event_order;
 pub mod garbage;
 pub mod owners;
 pub mod repair;

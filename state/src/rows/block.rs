@@ -29,6 +29,7 @@ use crate::machine::state_reader::Fault;
 use crate::partial::Partial;
 use crate::producer::ProducerId;
 use crate::row::{Columns, Row, RowVersion};
+use crate::rows::tie_rank::entry_index;
 use crate::value::Value;
 
 /// The maximum number of rows in a block. A late row or a correction rewrites this many.
@@ -300,7 +301,7 @@ impl Fields<'_> {
         index.ok().map(|index| &self.columns[index].1)
     }
 
-    /// Appends each row's event time, and a function of its created time and log index. Times are in microseconds.
+    /// Appends each row's event time, and a function of its created time and [`entry_index`]. Times are in microseconds.
     pub(crate) fn append_times(
         &self,
         event_times: &mut Vec<i64>,
@@ -310,12 +311,15 @@ impl Fields<'_> {
         let start = event_times.len();
         let delays = self.delays;
         let log_indexes = self.log_indexes;
+        let ordinals = self.ordinals;
         self.event_times.append(self.rows, |time| time, event_times);
         known_times.extend(event_times[start..].iter().enumerate().map(|(index, time)| {
-            known(
-                time.wrapping_add(delays.get(index)),
-                log_indexes.get(index).cast_unsigned(),
-            )
+            let position = RowVersion {
+                log_index: log_indexes.get(index).cast_unsigned(),
+                ordinal: ordinals.get(index).wrapping_add(index as i64) as u32,
+                ..RowVersion::OLDEST
+            };
+            known(time.wrapping_add(delays.get(index)), entry_index(position))
         }));
     }
 

@@ -3,6 +3,7 @@
 //! For example, a correction moves a payment to another merchant. The stream's group stores the new version, and lists the payment in its
 //! *outbox*. A node then reads all versions of the payment and sends them to both merchants, each with deletions in place of the other's
 //! versions. Finally it acknowledges the outbox entry. If it fails first, the group's leader derives the entry again.
+//! The crate `covey-streams` decides who derives what, and when.
 //!
 //! Invariant: a view has the versions that the stream had at some time, and never returns to an earlier time. So a derivation may be
 //! repeated, and may overtake another one.
@@ -15,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::rows::columnar_push::PackedRows;
+use crate::rows::last_copies::Copies;
 use crate::value::Value;
 
-/// A state of a group: its clock and a log index. A restored group repeats indexes, but its clock moves on.
+/// A state of a group: its clock and a log index. A recovered group returns to an earlier state, but its clock moves on.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode,
 )]
@@ -40,6 +42,10 @@ pub struct OutboxEntry {
     /// The versions that it dropped because of [`crate::rows::event::VERSIONS_MAX`]. Views may still have the event under their keys.
     #[cbor(n(2), with = "crate::machine::packed")]
     pub dropped: Vec<(EntityKey, Vec<Value>)>,
+    /// The log index at which its writer last reported that it is still deriving it. Since cluster version 5.
+    #[n(3)]
+    #[serde(skip)]
+    pub claimed: Option<u64>,
 }
 
 /// The record under [`crate::Key::Derivation`]: a group's position in a pass over the events of a view.
@@ -75,6 +81,10 @@ pub struct DerivedRows {
     /// For each row, the state of its event in the stream.
     #[cbor(n(5), with = "crate::machine::packed")]
     pub states: Vec<LogTime>,
+    /// Those of `deleted` that stand for a deletion. Since cluster version 5.
+    #[n(6)]
+    #[serde(skip)]
+    pub deletions: Option<BTreeSet<u32>>,
 }
 
 /// A step of a derivation.
@@ -112,4 +122,31 @@ pub enum StreamCommand {
     /// Control: changes nothing. A catalog that includes this entry is newer than every earlier write.
     #[n(5)]
     Barrier,
+    /// Data: stores a view's [copies](crate::rows::last_copies) of events that a stream has lost. Since cluster version 5.
+    #[n(6)]
+    Return(
+        #[n(0)] ViewId,
+        #[cbor(n(1), with = "crate::machine::packed")] Box<Copies>,
+    ),
+    /// Data: rebuilds events of a stream from the copies that all its views have returned. Since cluster version 5.
+    #[n(7)]
+    Settle {
+        #[n(0)]
+        stream: ViewId,
+        /// The cluster's current history.
+        #[n(1)]
+        history: u128,
+        #[cbor(n(2), with = "crate::machine::packed")]
+        events: Vec<EntityKey>,
+    },
+    /// Data: sets [`OutboxEntry::claimed`] in those of a stream's entries that remain, by log index. Since cluster version 5.
+    #[n(8)]
+    Claim(#[n(0)] ViewId, #[n(1)] BTreeSet<u64>),
+    /// Data: puts the stored rows of a view's events, each given with its entity, in the [order of their IDs](crate::rows::tie_rank).
+    /// Returns the number of changed events. Since cluster version 5.
+    #[n(9)]
+    RepairOrder(
+        #[n(0)] ViewId,
+        #[cbor(n(1), with = "crate::machine::packed")] BTreeSet<(EntityKey, EntityKey)>,
+    ),
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::rows::derivation::LogTime;
+use crate::rows::last_copies::RecoveryNotes;
 use crate::rows::read::RowVisibility;
 use crate::rows::tie_rank::entry_index;
 
@@ -34,6 +35,9 @@ pub struct Event {
     /// Set once a row without a created time meets several versions. Since cluster version 4.
     #[serde(skip)]
     pub uploads: Option<Box<uploads::Uploads>>,
+    /// What lets a stream [recover](crate::rows::last_copies) the event from its views. Since cluster version 5.
+    #[serde(skip)]
+    pub notes: Option<Box<RecoveryNotes>>,
 }
 
 /// When an entity's event in a view was last replaced. Reads as of a later time need only history.
@@ -51,7 +55,7 @@ impl EventVersion {
     const fn rank(&self) -> (Timestamp, u64, u32, bool) {
         (
             self.row.created_time,
-            entry_index(self.row.log_index),
+            entry_index(self.row),
             self.row.ordinal,
             !self.deleted,
         )
@@ -71,15 +75,20 @@ impl Event {
 
     /// Whether a version has an event time of at least `oldest`. If not, some replicas may have deleted the event.
     pub fn is_retained(&self, oldest: Timestamp) -> bool {
-        self.versions
-            .iter()
-            .any(|version| version.row.event_time >= oldest)
+        self.event_times().any(|time| time >= oldest)
+    }
+
+    /// The event times of its versions, including the [lost](Self::lost) ones.
+    pub fn event_times(&self) -> impl Iterator<Item = Timestamp> {
+        let lost = self.lost().iter().map(|version| version.row);
+        let stored = self.versions.iter().map(|version| version.row);
+        stored.chain(lost).map(|row| row.event_time)
     }
 
     /// The version that was current as of a read.
     pub(crate) fn current_as_of(&self, visibility: &RowVisibility) -> Option<&EventVersion> {
         let mut newest_first = self.versions.iter().rev();
-        newest_first.find(|version| visibility.is_visible(version.row.created_time, version.row.log_index))
+        newest_first.find(|version| visibility.is_visible(version.row))
     }
 
     /// Adds a version. Returns the one that had to be dropped because of [`VERSIONS_MAX`].

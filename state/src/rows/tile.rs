@@ -200,7 +200,7 @@ impl Tile {
 
     /// Adds `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
-        self.count_rows(entry_index(row.log_index), Some(row.created_time), 1);
+        self.count_rows(entry_index(row.version()), Some(row.created_time), 1);
         observe_parts(&mut self.columns, &layout.columns, row, |column, value| {
             // Only a count accepts other values than numbers.
             column.observe(row.version(), value.as_number().unwrap_or(0.0));

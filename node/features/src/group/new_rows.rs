@@ -50,7 +50,7 @@ pub(super) fn count(group: &dyn StateReader, query: &NewRowsQuery) -> Result<New
         };
         outcome = visit_writes(record, &mut |row| {
             scanned += 1;
-            if entry_index(row.log_index) > query.index && row.event_time < *until {
+            if entry_index(row) > query.index && row.event_time < *until {
                 *page.counts.entry(*view).or_default() += 1;
             }
         });

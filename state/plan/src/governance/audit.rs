@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use covey_state::access::{AccessCommand, AccessSettings};
+use covey_state::access::{AccessCommand, AccessSettings, Action, Method, Object, ObjectKind};
 use covey_state::command::Command;
 use covey_state::governance::audit::{
     AGGREGATION_WINDOW_MICROS, AuditBounds, AuditRecord, Definition, DefinitionChange, Observation,
@@ -23,6 +23,7 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{OBSERVATIONS_MAX, check_label, check_limit, ensure};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
+use covey_state::rows::derivation::StreamCommand;
 use covey_state::time_span::DAY;
 use covey_state::topology::backup::BackupCommand;
 
@@ -94,11 +95,16 @@ impl AuditWriter {
         }
         match &request.command {
             command if command.is_high_volume() => self.aggregate(draft, record),
+            // A repair has one entry for each page of events.
+            Command::Stream(StreamCommand::RepairOrder(..)) => self.aggregate(draft, record),
             // One erasure request becomes many entries, each covering some of the records.
             Command::Erase(erasure)
                 if !matches!(
                     erasure,
-                    Erasure::Dataset { .. } | Erasure::Job { .. } | Erasure::Rewrite { .. }
+                    Erasure::Dataset { .. }
+                        | Erasure::Job { .. }
+                        | Erasure::Rewrite { .. }
+                        | Erasure::SkippedEntry { .. }
                 ) =>
             {
                 self.aggregate(draft, record)
@@ -123,6 +129,29 @@ impl AuditWriter {
                 self.append(draft, record)
             }
         }
+    }
+
+    /// Records that the entry with this name was kept instead of applied. The record has the ID of the entry's request.
+    pub(crate) fn record_skip(
+        &mut self,
+        draft: &mut Draft<'_>,
+        request: &Request,
+        name: &str,
+    ) -> Result<(), Fault> {
+        let origin = Origin {
+            method: Method::Node,
+            source: String::new(),
+            action: Action::Alter,
+            object: Object::all(ObjectKind::Cluster),
+            kept_micros: self.bounds_mut(draft)?.kept_micros,
+            operation: Some(Operation::new("keep skipped entry", name)),
+            on_behalf_of: None,
+            creators: Vec::new(),
+            account: None,
+            owner: None,
+        };
+        let record = new_record(draft, &request.by, &origin, &request.id);
+        self.append(draft, record)
     }
 
     /// Writes audit records for the requests aggregated in the bucket starting at `bucket`.

@@ -26,8 +26,8 @@ use covey_state::rows::read::event_of;
 use covey_state::topology::split::ShardState;
 use covey_state::value::Value;
 
-use super::events::{EventChanges, derived};
-use super::{Batch, PushInput, ValidRow, letters, load, put_rows};
+use super::events::{EventChanges, derived, rebuild, ties};
+use super::{Batch, PushInput, ValidRow, last_copies, letters, load, put_rows};
 use crate::catalog::newest_schema;
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::topology::split;
@@ -56,6 +56,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
                 }
             }
         }
+        StreamCommand::Claim(stream, entries) => claim(draft, *stream, entries)?,
         StreamCommand::RaiseFloor(view, catalog) => {
             if *catalog > floor(draft, *view)? && is_open(draft, *view)? {
                 draft.put(Key::CatalogFloor(*view), *catalog);
@@ -68,6 +69,13 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
         }
         StreamCommand::Expire(stream, events) => expire(draft, *stream, events)?,
         StreamCommand::Barrier => {}
+        StreamCommand::RepairOrder(view, events) => return ties::repair(draft, *view, events),
+        StreamCommand::Return(stream, copies) => last_copies::store(draft, *stream, copies)?,
+        StreamCommand::Settle {
+            stream,
+            history,
+            events,
+        } => rebuild::settle(draft, *stream, *history, events)?,
     }
     Ok(CommandOutput::Done)
 }
@@ -83,9 +91,26 @@ pub(super) fn enqueue(
         let at = draft.now;
         draft.put(
             Key::Outbox(stream, draft.position.index),
-            OutboxEntry { at, events, dropped },
+            OutboxEntry {
+                at,
+                events,
+                dropped,
+                claimed: None,
+            },
         );
     }
+}
+
+fn claim(draft: &mut Draft<'_>, stream: ViewId, entries: &BTreeSet<u64>) -> Result<(), PlanError> {
+    check_limit(entries.len(), ROWS_MAX, "outbox entries of one claim")?;
+    for index in entries {
+        let key = Key::Outbox(stream, *index);
+        if let Some(mut entry) = draft.get::<OutboxEntry>(&key)? {
+            entry.claimed = Some(draft.position.index);
+            draft.put(key, entry);
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the outbox, the floor and the cursors of a deleted view.
@@ -156,8 +181,9 @@ pub(crate) fn erase_events(
         }
         if head.definition.stores_stream() {
             draft.delete(Key::Replacement(entity.clone(), view));
+            last_copies::delete_rows(draft, view, entity, stored.lost());
         }
-        erased += usize::from(stored.current().is_some());
+        erased += usize::from(stored.event_times().next().is_some());
         draft.delete(key);
     }
     put_rows(
@@ -206,6 +232,7 @@ pub(crate) fn erase_versions(
                 remaining.insert(*version);
             }
         }
+        last_copies::erase_versions(draft, view, id, &mut remaining, erased);
         draft.put(key, remaining);
         events.push(id.clone());
     }
@@ -265,6 +292,7 @@ fn derive(draft: &mut Draft<'_>, request: &RequestId, derived: &DerivedRows) -> 
     let current = draft.get_many::<Row>(&keys)?;
     let target = derived::Target {
         deleted: &deleted,
+        deletions: derived.deletions.as_ref(),
         states: &derived.states,
     };
     let changes = derived::resolve(draft, &head, &mut batch, &current, &target)?;
@@ -356,7 +384,7 @@ fn is_open(draft: &Draft<'_>, view: ViewId) -> Result<bool, Fault> {
     Ok(RetiredState::of(draft.view(), view)?.is_none())
 }
 
-fn require_head(draft: &Draft<'_>, view: ViewId) -> Result<InstalledView, PlanError> {
+pub(super) fn require_head(draft: &Draft<'_>, view: ViewId) -> Result<InstalledView, PlanError> {
     let head = newest_schema(draft, view, draft.get(&Key::SchemaHead(view))?)?;
     head.ok_or_else(|| {
         Rejection::NotFound {
@@ -367,7 +395,7 @@ fn require_head(draft: &Draft<'_>, view: ViewId) -> Result<InstalledView, PlanEr
     })
 }
 
-fn check_owned<'a>(
+pub(super) fn check_owned<'a>(
     draft: &Draft<'_>,
     mut entities: impl Iterator<Item = &'a EntityKey>,
 ) -> Result<(), PlanError> {

@@ -41,13 +41,15 @@ pub(super) fn put(
     head: &InstalledView,
     oldest: Timestamp,
     changes: &[EntityChanges<'_>],
+    replaced_entities: Option<&[bool]>,
 ) -> Result<(), Fault> {
     let builder = TileBuilder::new(draft.view(), head.id, Layout::of(head.stored()));
     if builder.layout.is_empty() {
         return Ok(());
     }
     let mut touched = Vec::new();
-    for (changes, keeps_empty_tiles) in changes.iter().zip(keeps_empty_tiles(draft, head, changes)?) {
+    let keeps_empty_tiles = keeps_empty_tiles(draft, head, changes, replaced_entities)?;
+    for (changes, keeps_empty_tiles) in changes.iter().zip(keeps_empty_tiles) {
         touch(changes, keeps_empty_tiles, &mut touched);
     }
     let key = |range: &TouchedRange<'_>| {
@@ -93,17 +95,23 @@ fn keeps_empty_tiles(
     draft: &Draft<'_>,
     head: &InstalledView,
     changes: &[EntityChanges<'_>],
+    replaced_entities: Option<&[bool]>,
 ) -> Result<Vec<bool>, Fault> {
     if !head.is_derived() {
         return Ok(vec![!head.definition.event_key.is_empty(); changes.len()]);
     }
-    let keys: Vec<Key> = changes
-        .iter()
-        .map(|it| Key::Replacement(it.entity.clone(), head.id))
-        .collect();
-    let stored = draft.get_many::<Replacement>(&keys)?.into_iter().zip(changes);
-    Ok(stored
-        .map(|(last, changes)| last.is_some() || !changes.replaced.is_empty())
+    let was_replaced = match replaced_entities {
+        Some(known) => known.to_vec(),
+        None => {
+            let key = |it: &EntityChanges<'_>| Key::Replacement(it.entity.clone(), head.id);
+            let keys: Vec<Key> = changes.iter().map(key).collect();
+            let stored = draft.get_many::<Replacement>(&keys)?;
+            stored.iter().map(Option::is_some).collect()
+        }
+    };
+    let entities = was_replaced.into_iter().zip(changes);
+    Ok(entities
+        .map(|(was_replaced, changes)| was_replaced || !changes.replaced.is_empty())
         .collect())
 }
 

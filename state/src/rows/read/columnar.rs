@@ -216,8 +216,7 @@ impl<'a> ColumnarReader<'a> {
                 let oldest = entry.oldest()?;
                 series.push(entry, width);
                 fits = series.fits(reads, inputs);
-                let is_last = oldest.event_time < start
-                    && (!needs_current || visibility.is_visible(oldest.created_time, oldest.log_index));
+                let is_last = oldest.event_time < start && (!needs_current || visibility.is_visible(oldest));
                 Ok(if is_last || !fits {
                     ControlFlow::Break(())
                 } else {

@@ -66,7 +66,7 @@ impl<'a> History<'a> {
             through: self.through,
         });
         let visit = &mut |row: &Row| {
-            if visibility.is_visible(row.created_time, row.log_index) {
+            if visibility.is_visible(row.version()) {
                 visit(row)
             } else {
                 ControlFlow::Continue(())
@@ -104,7 +104,7 @@ impl<'a> History<'a> {
                 last
             }
         };
-        Ok(last.is_none_or(|last| visibility.is_visible(last.created_time, last.log_index)))
+        Ok(last.is_none_or(|last| visibility.sees(last.created_time, last.log_index)))
     }
 }
 
@@ -172,7 +172,7 @@ fn scan_history(
     replaced.seek(from);
     let mut merge = Merge::new(has_versions.then_some(&mut replaced), &visibility);
     let visit = &mut |entity: &EntityKey, row: &Row| {
-        if scan.times.contains(&row.event_time) && visibility.is_visible(row.created_time, row.log_index) {
+        if scan.times.contains(&row.event_time) && visibility.is_visible(row.version()) {
             visit(entity, row)
         } else {
             ControlFlow::Continue(())
@@ -190,8 +190,7 @@ fn scan_history(
         if let (HistoryEntry::Block(block), Some(visit_block)) = (entry, visit_block) {
             let fields = block.fields(scan.columns)?;
             if !fields.has_partial_rows() && merge.has_none_until((entity, oldest))? {
-                let is_wanted =
-                    |row: RowVersion| row <= newest && visibility.is_visible(row.created_time, row.log_index);
+                let is_wanted = |row: RowVersion| row <= newest && visibility.is_visible(row);
                 fields.select(&scan.times, is_wanted, &mut selected);
                 let flow = match selected.as_slice() {
                     [] => ControlFlow::Continue(()),

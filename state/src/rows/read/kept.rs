@@ -224,8 +224,6 @@ impl AsOf {
 
     fn knows(self, row: RowVersion) -> bool {
         self.read_time.knows(row.created_time)
-            && self
-                .through
-                .is_none_or(|through| entry_index(row.log_index) <= through)
+            && self.through.is_none_or(|through| entry_index(row) <= through)
     }
 }

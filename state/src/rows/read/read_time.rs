@@ -130,6 +130,6 @@ impl AsOf {
     /// Whether the log contained the row at that index.
     pub(super) fn includes(self, row: &Row) -> bool {
         self.through
-            .is_none_or(|through| entry_index(row.log_index) <= through)
+            .is_none_or(|through| entry_index(row.version()) <= through)
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use crate::id::Timestamp;
+use crate::row::RowVersion;
 use crate::rows::read::AsOf;
 use crate::rows::tie_rank::entry_index;
 
@@ -21,14 +22,16 @@ impl RowVisibility {
         }
     }
 
-    /// Whether the read sees a record that was created at `created` and stored by the log entry at `log_index`.
+    /// Whether the read sees a row.
     #[inline]
-    pub(crate) fn is_visible(&self, created: Timestamp, log_index: u64) -> bool {
-        if self
-            .as_of
-            .through
-            .is_some_and(|through| entry_index(log_index) > through)
-        {
+    pub(crate) fn is_visible(&self, row: RowVersion) -> bool {
+        self.sees(row.created_time, entry_index(row))
+    }
+
+    /// Whether the read sees a record that was created at `created` and stored by the log entry at `index`.
+    #[inline]
+    pub(super) fn sees(&self, created: Timestamp, index: u64) -> bool {
+        if self.as_of.through.is_some_and(|through| index > through) {
             return false;
         }
         let is_known = self.as_of.read_time.knows(created);
@@ -55,7 +58,7 @@ mod tests {
             read_time: ReadTime::Before(Timestamp::from_micros(10)),
             through: Some(7),
         });
-        let has = |created, log_index| visibility.is_visible(Timestamp::from_micros(created), log_index);
+        let has = |created, log_index| visibility.sees(Timestamp::from_micros(created), log_index);
         assert!(has(9, 7) && !has(6, 8) && !visibility.has_skipped());
         assert!(!has(10, 3) && visibility.has_skipped());
     }

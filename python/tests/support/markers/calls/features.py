@@ -139,6 +139,7 @@ WRITES = [
     ),
     Request("Features/ReplayDeadLetters", lambda t: {"view": t["profiles"]}),
     Request("Features/DiscardDeadLetters", lambda t: {"view": t["events"]}),
+    Request("Features/RepairEventOrder", lambda t: {"view": t["events"]}, fails="it is not a stored stream"),
     Request("Features/EraseEntities", {"entities": table(unknown="key")}, fails=_SLOW),
     Request("Features/EraseAndRewrite", {"entities": table(unknown="key")}, fails=_SLOW),
     Request("Features/SuppressPushes", _UNUSED_KEY),

@@ -68,6 +68,8 @@ def ingest(a: Actor) -> None:
         )
     a.call("Features/ReplayDeadLetters", ENGINEERS, view=a["events"])
     a.call("Features/DiscardDeadLetters", ENGINEERS, view=a["events"])
+    # It is not a stored stream, so no role succeeds.
+    a.call("Features/RepairEventOrder", (), view=a["events"])
 
 
 def read(a: Actor) -> None:

@@ -7,11 +7,14 @@ use std::collections::BTreeSet;
 
 use covey_state::catalog::InstalledView;
 use covey_state::id::Timestamp;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::row::Row;
 use covey_state::rows::derivation::LogTime;
 use covey_state::rows::event::EventVersion;
-use covey_state::rows::tie_rank::ranked;
+use covey_state::rows::last_copies::Absence;
+use covey_state::rows::tie_rank::Ranker;
 
+use super::ties::Ties;
 use super::{EventChanges, EventId, EventUpdate, event_id, load_events, write_events};
 use crate::draft::{Draft, PlanError};
 use crate::rows::Batch;
@@ -19,6 +22,8 @@ use crate::rows::Batch;
 /// The rows of a command, by their ordinals.
 pub(in crate::rows) struct Target<'a> {
     pub(in crate::rows) deleted: &'a BTreeSet<u32>,
+    /// See [`covey_state::rows::derivation::DerivedRows::deletions`].
+    pub(in crate::rows) deletions: Option<&'a BTreeSet<u32>>,
     pub(in crate::rows) states: &'a [LogTime],
 }
 
@@ -35,8 +40,9 @@ pub(in crate::rows) fn resolve(
     let mut ordinal = u32::try_from(target.states.len()).unwrap_or(u32::MAX);
     let rows = std::mem::take(&mut batch.rows).into_iter();
     let mut rows: Vec<(EventId, Row)> = rows.map(|it| (event_id(&it, &positions), it.row)).collect();
+    let ranker = Ranker::new(draft.position.index, draft.version);
     for ((_, event), row) in &mut rows {
-        row.log_index = ranked(row.log_index, event);
+        row.log_index = ranker.log_index(event);
     }
     // The rows arrive by entity, so sorting them is cheaper than a map.
     rows.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -49,7 +55,11 @@ pub(in crate::rows) fn resolve(
         versions.clear();
         versions.extend(rows.by_ref().take(count));
         let state = target.states[versions[0].ordinal as usize];
-        if update.event.derived_from.is_some_and(|known| known > state) {
+        if update
+            .event
+            .derived_from
+            .is_some_and(|known| is_outdated(draft, state, known))
+        {
             continue;
         }
         let is_later = update
@@ -57,14 +67,49 @@ pub(in crate::rows) fn resolve(
             .derived_from
             .replace(state)
             .is_none_or(|known| known.index != state.index);
-        update.follow(&mut versions, target.deleted, &declared, &mut ordinal);
-        if update.new.is_empty() && is_later {
+        let notes = update.event.notes.take();
+        update
+            .event
+            .set_absences(target.absences(&versions, update.oldest));
+        update.follow(&mut versions, target.deleted, &declared, ranker, &mut ordinal);
+        if update.new.is_empty() && (is_later || update.event.notes != notes) {
             draft.put(update.key.clone(), update.event.clone());
         }
     }
     let mut changes = EventChanges::default();
+    if draft.version.supports(ClusterFeature::EventOrder) {
+        let ties = Ties::new(draft, head, batch, current)?;
+        ties.order_new(&mut pending, ordinal)?;
+        changes.replaced_entities = Some(ties.replaced_entities());
+    }
     write_events(draft, head.id, pending.into_iter(), ordinal, batch, &mut changes)?;
     Ok(changes)
+}
+
+/// Whether a view that follows the `known` state of an event must ignore this `state`.
+fn is_outdated(draft: &Draft<'_>, state: LogTime, known: LogTime) -> bool {
+    if draft.version.supports(ClusterFeature::StreamRecovery) {
+        // A recovered stream has a later time but an earlier write. The view then has the last copy of the later one.
+        (state.index, state.time) < (known.index, known.time)
+    } else {
+        state < known
+    }
+}
+
+impl Target<'_> {
+    /// Those of an event's versions that the view does not store as rows.
+    fn absences(&self, versions: &[Row], oldest: Timestamp) -> Vec<Absence> {
+        let Some(deletions) = self.deletions else {
+            return Vec::new();
+        };
+        let is_absent = |row: &&Row| self.deleted.contains(&row.ordinal) || row.event_time < oldest;
+        let absence = |row: &Row| Absence {
+            event_time: row.event_time,
+            created_time: row.created_time,
+            is_deletion: deletions.contains(&row.ordinal),
+        };
+        versions.iter().filter(is_absent).map(absence).collect()
+    }
 }
 
 impl EventUpdate {
@@ -74,13 +119,14 @@ impl EventUpdate {
         versions: &mut Vec<Row>,
         deleted: &BTreeSet<u32>,
         declared: &[usize],
+        ranker: Ranker,
         ordinal: &mut u32,
     ) {
         let oldest = self.oldest;
         let is_deletion = |row: &Row| deleted.contains(&row.ordinal) || row.event_time < oldest;
         if let ([], [only]) = (self.event.versions(), versions.as_slice()) {
             let deleted = is_deletion(only);
-            return self.append(versions.remove(0), deleted);
+            return self.append(versions.remove(0), deleted, ranker);
         }
         let stored = self.event.versions().iter().map(|it| it.row.created_time);
         let times: BTreeSet<Timestamp> = versions.iter().map(|it| it.created_time).chain(stored).collect();
@@ -121,18 +167,20 @@ impl EventUpdate {
                     ..wanted.clone()
                 };
                 *ordinal += 1;
-                self.append(row, deleted);
+                self.append(row, deleted, ranker);
             }
         }
         // The record must exist, so that an earlier state cannot arrive later.
         if let Some(last) = versions.pop()
             && self.event.versions().is_empty()
         {
-            self.append(last, true);
+            self.append(last, true, ranker);
         }
     }
 
-    fn append(&mut self, row: Row, deleted: bool) {
+    /// Adds a version, whose `ordinal` is still its position in the log entry.
+    pub(super) fn append(&mut self, mut row: Row, deleted: bool, ranker: Ranker) {
+        row.ordinal = ranker.ordinal(row.ordinal);
         self.event.insert(EventVersion {
             row: row.version(),
             deleted,

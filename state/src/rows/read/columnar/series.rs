@@ -83,8 +83,8 @@ impl Series {
         inputs: &mut [Input<'_>],
     ) -> Result<(), Fault> {
         let through = as_of.through.unwrap_or(u64::MAX);
-        let known = |created: i64, log_index: u64| match as_of.read_time {
-            _ if entry_index(log_index) > through => i64::MAX,
+        let known = |created: i64, index: u64| match as_of.read_time {
+            _ if index > through => i64::MAX,
             ReadTime::Before(_) | ReadTime::Late(..) => created,
             ReadTime::Now(_) | ReadTime::AsOf(_) => i64::MIN,
         };
@@ -95,7 +95,7 @@ impl Series {
                 Entry::Row(row) => {
                     self.event_times.push(row.event_time.micros());
                     self.known_times
-                        .push(known(row.created_time.micros(), row.log_index));
+                        .push(known(row.created_time.micros(), entry_index(row.version())));
                     inputs
                         .iter_mut()
                         .for_each(|input| input.numbers.push(input.source.number(row)));

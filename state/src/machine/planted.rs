@@ -35,11 +35,19 @@ pub enum Bug {
     KeepMovedEntities,
     /// A node starts the child of a cut that it has already handled.
     StartChildAgain,
+    /// A fenced node acknowledges no writes, but serves reads.
+    FenceOmitsReads,
+    /// A derived view stores no tie ranks once its log has restarted after a restore or a recovery.
+    NoRankAfterRestore,
+    /// A recovery deletes the events that a stream lacks from its views, although they have the last copies.
+    DeleteLastCopies,
+    /// Views are reported as complete during their reconciliation.
+    HideIncompleteViews,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 15] = [
         Self::AckBeforeFsync,
         Self::ForgetVote,
         Self::ApplyTwiceAfterRestart,
@@ -51,6 +59,10 @@ impl Bug {
         Self::SplitWithoutDedup,
         Self::KeepMovedEntities,
         Self::StartChildAgain,
+        Self::FenceOmitsReads,
+        Self::NoRankAfterRestore,
+        Self::DeleteLastCopies,
+        Self::HideIncompleteViews,
     ];
 }
 
@@ -68,6 +80,10 @@ impl fmt::Display for Bug {
             Self::SplitWithoutDedup => "split-without-dedup",
             Self::KeepMovedEntities => "keep-moved-entities",
             Self::StartChildAgain => "start-child-again",
+            Self::FenceOmitsReads => "fence-omits-reads",
+            Self::NoRankAfterRestore => "no-rank-after-restore",
+            Self::DeleteLastCopies => "delete-last-copies",
+            Self::HideIncompleteViews => "hide-incomplete-views",
         })
     }
 }
