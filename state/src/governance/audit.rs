@@ -140,6 +140,7 @@ impl Command {
                 | Self::RecordLabels { .. }
                 | Self::SubmitLabels(_)
                 | Self::KeepReceipt(_)
+                | Self::ClaimSequence(_)
                 | Self::Track(TrackingCommand::ChangeRun(
                     _,
                     RunChange::Log(_) | RunChange::PutFile(..)

@@ -121,6 +121,9 @@ pub enum CommandOutput {
     /// The response of a split group to a push, with the shard whose rows it covers.
     #[n(130)]
     Fragment(#[n(0)] Shard, #[n(1)] Box<CommandOutput>),
+    /// The first use of a producer's sequence number.
+    #[n(194)]
+    SequenceClaim(#[n(0)] crate::rows::sequence_claim::SequenceClaim),
 }
 
 impl CommandOutput {
