@@ -26,6 +26,16 @@ impl Destination {
         Self { schema, members }
     }
 
+    /// The views that receive rows.
+    pub(crate) fn views(&self) -> impl Iterator<Item = &InstalledView> {
+        let views = if self.members.is_empty() {
+            std::slice::from_ref(&self.schema)
+        } else {
+            self.members.as_slice()
+        };
+        views.iter().map(Arc::as_ref)
+    }
+
     /// A stream with these views; `None` if there are none.
     pub fn stream(name: &str, members: Vec<Arc<InstalledView>>) -> Option<Self> {
         let declared: Vec<_> = members

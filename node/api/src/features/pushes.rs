@@ -1,6 +1,8 @@
 //! Wire conversions for push requests and responses.
 
-use covey_features::push::{Push, PushId, PushSummary, timed_rows, with_created_times};
+use covey_features::push::{
+    ClientPush, Conversion, Copies, PushId, PushSummary, WriteMode, timed_rows, with_created_times,
+};
 use covey_http::admission::ErrorFilter;
 use covey_http::arrow_table::Unpacked;
 use covey_proto::v1;
@@ -43,7 +45,7 @@ pub(crate) fn parse_push(
     converted: Option<Unpacked>,
     caller: &Caller,
     fallback: u128,
-) -> Result<Push, Failure> {
+) -> Result<ClientPush, Failure> {
     let v1::PushRequest {
         view,
         rows,
@@ -61,12 +63,17 @@ pub(crate) fn parse_push(
         deferred_token,
     } = request;
     let may_have_nulls = explicit_created_times || converted.is_some();
-    let (rows, bad_cells, notes) = match converted {
-        Some(it) => (it.rows, it.bad_cells, it.notes),
+    let (rows, conversion) = match converted {
+        Some(it) => {
+            let conversion = Conversion {
+                bad_cells: it.bad_cells,
+                notes: it.notes,
+            };
+            (it.rows, conversion)
+        }
         None => (
             TableRows::from_wire_lenient("rows", rows.unwrap_or_default())?,
-            Vec::new(),
-            Vec::new(),
+            Conversion::default(),
         ),
     };
     let timed = timed_rows(|name| if explicit_created_times { rows.column(name) } else { None });
@@ -98,21 +105,41 @@ pub(crate) fn parse_push(
             PushId::Unique(caller.isolated_id(u128::from_be_bytes(bytes)))
         }
     };
-    Ok(Push {
-        view,
-        rows,
-        copies,
-        view_copies: view_copies.into_iter().map(|it| (it.view, it.copies)).collect(),
-        load: (load > 0).then(|| ViewId::new(load)),
+    Ok(ClientPush {
         id,
+        destination: view,
+        rows,
+        mode: write_mode(load, partial)?,
+        copies: copy_numbers(copies, view_copies),
         bulk,
-        partial,
         timed,
-        is_recorded: false,
         upload: upload(upload_id, restores_events, deferred_token)?,
-        bad_cells,
-        notes,
+        conversion,
     })
+}
+
+fn write_mode(load: u32, partial: bool) -> Result<WriteMode, Failure> {
+    match (load, partial) {
+        (0, false) => Ok(WriteMode::Complete),
+        (0, true) => Ok(WriteMode::Partial),
+        (load, false) => Ok(WriteMode::Load(ViewId::new(load))),
+        (_, true) => {
+            let reason =
+                "a replacement has no earlier values to keep; replace first, then push the partial rows";
+            Err(Failure::invalid("partial", reason))
+        }
+    }
+}
+
+/// A client may send both kinds of numbers to a stream, which uses only those of its views.
+fn copy_numbers(copies: Vec<u32>, view_copies: Vec<v1::ViewCopies>) -> Copies {
+    if !view_copies.is_empty() {
+        Copies::ByView(view_copies.into_iter().map(|it| (it.view, it.copies)).collect())
+    } else if !copies.is_empty() {
+        Copies::Rows(copies)
+    } else {
+        Copies::Unnumbered
+    }
 }
 
 fn upload(id: u64, is_restore: bool, token: u64) -> Result<Option<Upload>, Failure> {
@@ -161,9 +188,9 @@ pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &E
         supports_bulk: outcome.supports_bulk,
         supports_partial: outcome.supports_partial,
         supports_created_times: outcome.supports_created_times,
-        deferred: outcome.conclusions.pop().map(|push| v1::DeferredDeletions {
-            token: push.deferred_token().unwrap_or_default(),
-            rows: Some(push.rows.into_wire()),
+        deferred: outcome.conclusions.pop().map(|conclusion| v1::DeferredDeletions {
+            token: conclusion.token,
+            rows: Some(conclusion.push.rows.into_wire()),
         }),
         refused: rejected.collect(),
         warnings: warnings.collect(),

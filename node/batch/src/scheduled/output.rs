@@ -6,7 +6,7 @@
 
 use arrow_array::{Array as _, RecordBatch};
 use arrow_schema::Schema;
-use covey_features::push::{self, EVENT_TIME, Push, PushId};
+use covey_features::push::{self, ClientPush, Copies, EVENT_TIME, PushId};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::LeaseOwner;
@@ -107,20 +107,9 @@ async fn push_rows(run: &Run<'_>, rows: TableRows, first: u64) -> Result<u64, Fa
     let started = run.record.started_at.micros();
     let operation = format!("job {} of a run at {started}us, rows from {first}", run.job_id());
     let caller = deterministic_caller(&operation, &run.author());
-    let push = Push {
-        view: run.predict.into.clone(),
-        copies: vec![1; rows.len()],
-        rows,
-        load: None,
-        view_copies: std::collections::BTreeMap::new(),
-        id: PushId::Unique(caller.request_id),
-        bulk: false,
-        partial: false,
-        bad_cells: Vec::new(),
-        notes: Vec::new(),
-        timed: Vec::new(),
-        is_recorded: false,
-        upload: None,
+    let push = ClientPush {
+        copies: Copies::Rows(vec![1; rows.len()]),
+        ..ClientPush::new(PushId::Unique(caller.request_id), run.predict.into.clone(), rows)
     };
     let summary = push::push(run.context, &caller, push).await?;
     Ok(summary.accepted + summary.present)

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
 
 use covey_auth::Visibility;
-use covey_features::push::{self, EVENT_TIME, Push, PushId};
-use covey_features::schema;
+use covey_features::push::{self, ClientPush, Copies, EVENT_TIME, PushId};
+use covey_features::schema::{self, Destination};
 use covey_files::TimestampUnit;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -82,14 +82,10 @@ pub(super) async fn write(
     let destination = schema::destination(ctx, caller, &view).await?;
     let rows = table(&destination.schema, &df)?;
     let total = rows.len() * destination.members.len().max(1);
-    let mut push = Push::new(view, rows, PushId::Unique(caller.request_id));
-    if destination.members.is_empty() {
-        push.copies = duplicate_indexes(&push.rows);
-    }
-    for view in &destination.members {
-        let copies = duplicate_indexes(&columns_of(view, &push.rows)?);
-        push.view_copies.insert(view.definition.name.clone(), copies);
-    }
+    let push = ClientPush {
+        copies: copy_numbers(&destination, &rows)?,
+        ..ClientPush::new(PushId::Unique(caller.request_id), view, rows)
+    };
     let outcome = push::push(ctx, caller, push).await?;
     match outcome.rejected.first() {
         None => Ok(()),
@@ -102,6 +98,19 @@ pub(super) async fn write(
             Err(Failure::invalid("df", reason))
         }
     }
+}
+
+/// Numbers equal rows, so that a data frame can be sent again.
+fn copy_numbers(destination: &Destination, rows: &TableRows) -> Result<Copies, Failure> {
+    if destination.members.is_empty() {
+        return Ok(Copies::Rows(duplicate_indexes(rows)));
+    }
+    let mut by_view = BTreeMap::new();
+    for view in &destination.members {
+        let copies = duplicate_indexes(&columns_of(view, rows)?);
+        by_view.insert(view.definition.name.clone(), copies);
+    }
+    Ok(Copies::ByView(by_view))
 }
 
 /// The columns that a view takes from the events of its stream.

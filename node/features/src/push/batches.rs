@@ -1,6 +1,7 @@
 //! Writes the batches of a `PushStream` or a Flight `DoPut` concurrently.
 //!
-//! Invariant: a batch is written only after the earlier ones that may have one of its events, because the later of two versions wins.
+//! Invariant: a batch waits for the earlier batches that may contain one of its events. Otherwise, a correction could overtake the version
+//! that it corrects, and lose to it.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -14,7 +15,8 @@ use covey_state::Value;
 use futures::stream::{Stream, StreamExt as _};
 use tokio::sync::watch;
 
-use super::{PUSHING, Push, PushSummary, deferral, reserve};
+use super::prepare::{PUSHING, fanned_out_bytes};
+use super::{ClientPush, PushSummary, deferral, reserve};
 
 /// The maximum number of in-flight batches per stream.
 const BATCHES_IN_FLIGHT_MAX: usize = 8;
@@ -28,7 +30,9 @@ struct InFlight(VecDeque<(Events, watch::Receiver<()>)>);
 
 /// A batch's place in the order.
 struct Turn {
+    /// The batches to wait for.
     predecessors: Vec<watch::Receiver<()>>,
+    /// Signals that this batch is written. Dropping it without a signal fails the batches that wait for it.
     written: watch::Sender<()>,
 }
 
@@ -37,7 +41,7 @@ struct Turn {
 pub async fn push_all(
     ctx: &Context,
     caller: &Caller,
-    batches: impl Stream<Item = Result<Push, Failure>>,
+    batches: impl Stream<Item = Result<ClientPush, Failure>>,
 ) -> Result<PushSummary, Failure> {
     let mut offset = 0;
     let mut in_flight = InFlight::default();
@@ -69,24 +73,31 @@ pub async fn push_all(
     Ok(totals)
 }
 
-async fn write(ctx: &Context, caller: &Caller, turn: Turn, batch: Push) -> Result<PushSummary, Failure> {
+async fn write(
+    ctx: &Context,
+    caller: &Caller,
+    turn: Turn,
+    batch: ClientPush,
+) -> Result<PushSummary, Failure> {
     for mut predecessor in turn.predecessors {
-        // The caller gets the earlier batch's own error first.
+        // Results are collected in order, so the client sees the earlier batch's error and not this one.
         let written = predecessor.changed().await;
         written.map_err(|_| Failure::unavailable("an earlier batch"))?;
     }
-    // Each batch is a separate request, and waits for memory as such.
+    // Each batch has its own memory lease, so that it can wait for the earlier ones to release theirs.
     let holder = LeaseOwner::unique(&caller.by);
     let budget = &ctx.memory.requests;
+    let bytes = fanned_out_bytes(ctx, &batch.destination, &batch.rows);
     let memory = budget
-        .reserve_or_wait(holder, PUSHING, batch.memory_bytes(ctx), caller.deadline)
+        .reserve_or_wait(holder, PUSHING, bytes, caller.deadline)
         .await?;
     let attempt = caller.attempt();
     attempt.hold(memory);
     let summary = deferral::write(ctx, &attempt, batch).await?;
     drop(attempt);
+    // Conclusions outlive their batch, so the whole stream is charged for their memory.
     for conclusion in &summary.conclusions {
-        reserve(ctx, caller, &conclusion.rows)?;
+        reserve(ctx, caller, &conclusion.push.rows)?;
     }
     turn.written.send_replace(());
     Ok(summary)
@@ -111,11 +122,13 @@ impl InFlight {
     }
 }
 
-/// The events are unknown if this node lacks the destination, or if an event key is missing or has another type.
-fn events_of(ctx: &Context, batch: &Push) -> Events {
+/// The hashes of a batch's event keys, for all views of its destination. They are unknown if the destination is not in this node's
+/// catalog yet, or if a column of an event key is missing or has an invalid value.
+fn events_of(ctx: &Context, batch: &ClientPush) -> Events {
     let catalog = ctx.control.current();
     let views = catalog.views.values().map(|view| &view.definition);
-    let views = views.filter(|it| it.name == batch.view || it.stream.as_ref() == Some(&batch.view));
+    let views =
+        views.filter(|it| it.name == batch.destination || it.stream.as_ref() == Some(&batch.destination));
     let keys: BTreeSet<&[String]> = views.map(|view| view.event_key.as_slice()).collect();
     let mut events = HashSet::new();
     for names in keys.iter().filter(|names| !names.is_empty()) {

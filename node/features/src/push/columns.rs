@@ -68,7 +68,8 @@ impl NamedColumns {
     }
 }
 
-/// Whether each row has a created time that equals its event time. That shows only before missing created times are filled.
+/// Whether each row was given a created time that equals its event time. A missing created time is filled with the event time, and the
+/// two cases order versions differently, so call this before [`with_created_times`].
 pub fn timed_rows<'a>(column: impl Fn(&str) -> Option<&'a [Value]>) -> Vec<bool> {
     let [created, event] = [CREATED_TIME, EVENT_TIME].map(|name| column(name).unwrap_or_default());
     created

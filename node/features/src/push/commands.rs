@@ -14,58 +14,67 @@ use covey_state::{ClusterFeature, ClusterVersion, Command, DataType, GroupId, Ti
 
 use super::mapping::{self, InputColumns, MappedRows};
 use super::routing::{self, Part};
-use super::{Push, PushId, Trace, fanout, packing, partial};
+use super::trace::Trace;
+use super::{PushId, fanout, packing, partial};
 
 /// Commands with fewer rows are not encoded by column, because that would save little.
 const COLUMNAR_ROWS_MIN: usize = 64;
 
+/// The rows for one view. [`prepare`](super::prepare()) reduces every origin to this.
 #[derive(Clone, Copy)]
-pub struct ViewRows<'a> {
+pub(super) struct ViewRows<'a> {
     /// The rows. For a view of a stream, they may have the columns of other views too.
-    pub rows: &'a TableRows,
-    /// See [`Push::copies`].
-    pub copies: &'a [u32],
-    /// See [`Push::bulk`].
-    pub bulk: bool,
-    /// See [`Push::timed`].
-    pub timed: &'a [bool],
-    /// See [`Push::is_recorded`].
-    pub is_recorded: bool,
-    /// See [`Push::upload`].
-    pub upload: Option<Upload>,
+    pub(super) rows: &'a TableRows,
+    /// Each row's [copy number](super::Copies); empty if every row is stored.
+    pub(super) copies: &'a [u32],
+    /// Whether to group the rows by entity and write them in larger commands.
+    pub(super) bulk: bool,
+    /// Whether omitted columns keep their values.
+    pub(super) partial: bool,
+    /// The result of [`timed_rows`](super::timed_rows), or empty.
+    pub(super) timed: &'a [bool],
+    /// Whether a prediction records the rows.
+    pub(super) is_recorded: bool,
+    /// The upload that the rows belong to.
+    pub(super) upload: Option<Upload>,
     /// For a view of a stream, whether it skips each row.
-    pub skipped: Option<&'a [bool]>,
+    pub(super) skipped: Option<&'a [bool]>,
 }
 
 impl<'a> ViewRows<'a> {
-    /// The rows of a push to a view.
-    pub(super) fn of(push: &'a Push) -> Self {
+    /// Rows that are all stored, with nulls in the omitted columns.
+    pub(super) const fn new(rows: &'a TableRows) -> Self {
         Self {
-            rows: &push.rows,
-            copies: &push.copies,
-            bulk: push.bulk,
-            timed: &push.timed,
-            is_recorded: push.is_recorded,
-            upload: push.upload,
+            rows,
+            copies: &[],
+            bulk: false,
+            partial: false,
+            timed: &[],
+            is_recorded: false,
+            upload: None,
             skipped: None,
         }
     }
 }
 
-/// Per-row metadata, by row number.
+/// What the commands of one view carry besides their rows. Rows are identified by their number in the request here, and by their
+/// position in the command once [`command`] has selected those of a part.
 pub(super) struct RowMetadata {
+    /// The rows that the gateway found invalid, with the reason. Their groups store them as dead letters.
     pub(super) faults: BTreeMap<usize, String>,
+    /// The rows that delete their event.
     pub(super) deleted: BTreeSet<usize>,
+    /// Each row's copy number; empty if every row is stored.
     pub(super) copies: Vec<u32>,
-    /// The stored columns that the request does not have.
+    /// The positions of the stored columns that the request does not have.
     pub(super) omitted: BTreeSet<usize>,
-    /// See [`Push::partial`].
+    /// Whether those columns keep their values.
     pub(super) partial: bool,
-    /// See [`Push::timed`]. Empty unless it matters to the view.
+    /// See [`RowMarks::timed`]. Only set for a view with an event key.
     timed: Vec<bool>,
-    /// Likewise, see [`Push::is_recorded`].
+    /// See [`RowMarks::is_recorded`]. Only set for a view without an event key, which has no other way to recognize an event.
     is_recorded: bool,
-    /// Likewise, see [`Push::upload`].
+    /// See [`RowMarks::upload`]. Only set for a view with an event key.
     upload: Option<Upload>,
     /// See [`RowMarks::entity_keys`].
     pub(super) entity_keys: Vec<Vec<String>>,
@@ -92,7 +101,8 @@ impl RowMetadata {
         }
     }
 
-    /// Lets the groups defer the deletions of an upload. A restore repeats nothing.
+    /// Lets the groups defer the deletions of an upload, in case it repeats an earlier one. An upload that restores events is never a
+    /// repeat, so its deletions apply at once.
     pub(super) fn allow_deferral(&mut self, id: &PushId) {
         if let Some(upload) = &mut self.upload
             && !upload.is_restore
@@ -116,6 +126,7 @@ pub(super) fn split_into_parts(
         return split(version, now, view, push, trace);
     }
     let (mut parts, metadata) = split(version, now, view, push, trace)?;
+    // A view of a stream may have skipped all rows of a part. Such a part is sent only if it carries notes about keyless rows.
     parts.retain(|part| {
         !part.origins.is_empty()
             || matches!(&part.provenance, Some(Provenance::Source(source)) if !source.keyless.is_empty())
@@ -126,6 +137,7 @@ pub(super) fn split_into_parts(
     Ok((parts, metadata))
 }
 
+/// Cuts the rows into parts that are numbered from 0.
 fn split(
     version: ClusterVersion,
     now: Timestamp,
@@ -153,6 +165,7 @@ fn split(
             metadata.upload = push.upload;
         }
     }
+    // The fast path of a large bulk push: encode the commands from the columns, without building rows.
     if push.bulk
         && trace.is_none()
         && skipped.is_none()
@@ -184,18 +197,20 @@ fn split(
     let lacks_key = |row: &usize| has_events && group_of(&rows[*row]).is_none();
     raw.retain(|row, _| skipped.is_none_or(|skipped| !skipped[*row]));
     let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
-    // The notes about keyless rows refer to the order of the request.
+    // A note about a keyless row says which rows came before it, so rows with such notes cannot be sorted by entity.
     let mut parts = if push.bulk && keyless_rows.is_empty() {
         routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless)
     } else {
         routing::split(rows, &sizes, group_of, keyless)
     };
-    // Which rows are skipped depends on the stream's other views, so they are removed only after the parts are numbered.
+    // Which rows are skipped depends on the stream's other views. They are removed after the parts are numbered, so that a retry has the
+    // same numbers even if a view has joined or left the stream.
     if let Some(skipped) = skipped {
         parts.iter_mut().for_each(|part| part.remove(skipped));
     }
     if let Some(trace) = trace {
-        // The parts for `keyless` get notes too, which only its descendants receive.
+        // The group `keyless` stores those rows and needs no notes, but the groups that were split from it do. So its parts get notes
+        // too, and `fragments::select` removes them for that group itself.
         trace.attach(
             view.id,
             &mut parts,
@@ -209,7 +224,8 @@ fn split(
     Ok((parts, metadata))
 }
 
-/// The stored columns that a request to a changed view does not have.
+/// The stored columns that the request does not have. They matter only once a view's schema has changed: a group then compares
+/// rows with those that were stored before a column was added.
 fn omitted_columns(version: ClusterVersion, view: &InstalledView, table: &TableRows) -> BTreeSet<usize> {
     if version.supports(ClusterFeature::Revisions) && view.schema_version > 1 {
         partial::omitted(view, table)
@@ -218,7 +234,7 @@ fn omitted_columns(version: ClusterVersion, view: &InstalledView, table: &TableR
     }
 }
 
-/// The command for a part, whose rows it takes.
+/// Builds the command for a part, and moves the part's rows and provenance into it.
 pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut Part) -> Command {
     let fault = |(ordinal, origin)| Some((ordinal, metadata.faults.get(origin)?.clone()));
     let is_deleted = |(ordinal, origin)| metadata.deleted.contains(origin).then_some(ordinal);

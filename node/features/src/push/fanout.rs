@@ -11,9 +11,10 @@ use covey_state::catalog::InstalledView;
 use covey_state::{Value, ViewId};
 
 use super::warnings::{AffectedRows, Warnings};
-use super::{Push, PushSummary};
+use super::{Copies, PushSummary};
 
-/// A part number has a leading one, then the view's id, then this many bits for the part's position. It must never change.
+/// The views of a stream share one request ID, so their part numbers must differ. From the highest bit, such a number has a 1, the view's
+/// ID, and this many bits for the part's position. The layout must never change.
 const PART_BITS: u32 = 12;
 const FIRST_STREAM_PART: u32 = 1 << 31;
 
@@ -66,17 +67,25 @@ pub(super) fn has_keys(view: &InstalledView, table: &TableRows) -> bool {
     view.join_keys.iter().all(|key| table.column(&key.name).is_some())
 }
 
-/// The copy numbers for a view. Those of whole events would drop events that differ only in the columns of other views.
-pub(super) fn copies<'a>(push: &'a Push, view: &InstalledView) -> Result<&'a [u32], Failure> {
+/// The copy numbers for a view of a stream. A view without an event key needs its own: if two events differ only in the columns of
+/// other views, both are numbered 1 as whole events, and this view would drop the second.
+pub(super) fn copies<'a>(
+    copies: &'a Copies,
+    stream: &str,
+    view: &InstalledView,
+) -> Result<&'a [u32], Failure> {
     let name = &view.definition.name;
-    let is_compared = !push.copies.is_empty() || !push.view_copies.is_empty();
-    match push.view_copies.get(name) {
+    let own = match copies {
+        Copies::Unnumbered => return Ok(&[]),
+        Copies::Rows(_) => None,
+        Copies::ByView(by_view) => by_view.get(name),
+    };
+    match own {
         Some(copies) => Ok(copies),
-        None if is_compared && view.definition.event_key.is_empty() => {
+        None if view.definition.event_key.is_empty() => {
             let reason = format!(
-                "view `{name}` of stream `{}` has no copy numbers. If it has just joined, push the rows again. A client \
-                 needs `describe` on the catalog to number rows, or must push them without deduplication",
-                push.view
+                "view `{name}` of stream `{stream}` has no copy numbers. If it has just joined, push the rows again. A client \
+                 needs `describe` on the catalog to number rows, or must push them without deduplication"
             );
             Err(Failure::invalid("view_copies", reason))
         }
@@ -99,8 +108,11 @@ pub(super) fn ignored_columns(stream: &InstalledView, table: &TableRows) -> Warn
     Warnings::from([(message, AffectedRows { count, first: 0 })])
 }
 
-/// Warns about the rows whose event one view has, and another does not have under the row's join key. A view stores an event under its
-/// entity, so such a row may have changed or omitted that key. `lacks_key` has each view's `ViewWrite::lacks_key`.
+/// Warns about corrections that may have left an old version behind.
+///
+/// For example, payment 7 was stored with shop A, and is corrected to shop B. The view by card finds the event and replaces it. The view
+/// by shop looks only under B, finds nothing, and keeps the version under A. So a row gets the warning if one view knew its event and
+/// another did not. `lacks_key` has each view's `ViewWrite::lacks_key`.
 pub(super) fn warn_about_missed_corrections(summaries: &mut [PushSummary], lacks_key: &[Option<Vec<bool>>]) {
     let mut known_anywhere: BTreeMap<u64, bool> = BTreeMap::new();
     for (row, corrects) in summaries.iter().flat_map(|summary| &summary.known) {
@@ -136,7 +148,6 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
-    use crate::push::PushId;
     use crate::push::commands::{ViewRows, split_into_parts};
 
     fn view(id: u32, key: &str) -> Arc<InstalledView> {
@@ -164,13 +175,8 @@ mod tests {
     /// The number of the part that has a row.
     fn part_of(view: &InstalledView, (rows, skipped): (&TableRows, &[bool]), row: usize) -> Option<u32> {
         let input = ViewRows {
-            rows,
-            copies: &[],
-            bulk: false,
             skipped: Some(skipped),
-            timed: &[],
-            is_recorded: false,
-            upload: None,
+            ..ViewRows::new(rows)
         };
         let now = (ClusterVersion::V3, Timestamp::from_micros(0));
         let (parts, _) = split_into_parts(now, view, input, None).unwrap();
@@ -219,17 +225,11 @@ mod tests {
 
     #[test]
     fn copy_numbers_of_whole_events_are_rejected() {
-        let mut push = Push::new("flights".to_owned(), events(&[("a", "b")]), PushId::Unique(1));
         let view = view(1, "origin");
-        assert!(copies(&push, &view).unwrap().is_empty());
-        push.copies = vec![1];
-        assert!(
-            copies(&push, &view)
-                .unwrap_err()
-                .to_string()
-                .contains("view `weather`")
-        );
-        push.view_copies.insert("weather".to_owned(), vec![2]);
-        assert_eq!(copies(&push, &view).unwrap(), [2]);
+        assert!(copies(&Copies::Unnumbered, "flights", &view).unwrap().is_empty());
+        let error = copies(&Copies::Rows(vec![1]), "flights", &view).unwrap_err();
+        assert!(error.to_string().contains("view `weather`"));
+        let by_view = Copies::ByView([("weather".to_owned(), vec![2])].into());
+        assert_eq!(copies(&by_view, "flights", &view).unwrap(), [2]);
     }
 }

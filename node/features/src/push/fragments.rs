@@ -1,5 +1,9 @@
 //! Writes one part of a push to the groups that own its rows: its own group, or that group's descendants after splits.
 //!
+//! A part is cut for one of the groups that the namespace began with. If that group has been split since, the part is divided into
+//! *fragments*, one for each group that now owns some of its rows. A group that is split meanwhile responds with `Moved`, and its rows are
+//! routed again.
+//!
 //! Invariant: every fragment has the part's request id, and each row is counted once. See [`covey_state::topology::split::Fragments`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +43,7 @@ pub(super) async fn write(
                 summary.add(position_of(&applied), 0);
                 return Ok(());
             }
-            // A response for a shard is stored, so the group repeats it below.
+            // The group has been split. If it stored its share, it has cached the response, and repeats it to `write_fragments`.
             Ok(_) | Err(Failure::Rejected(Rejection::Moved(_))) => restore(&mut part, request.command),
             Err(failure) => return Err(failure),
         }
@@ -51,6 +55,7 @@ pub(super) async fn write(
     Box::pin(write_fragments(ctx, caller, view, metadata, &id, &part, summary)).await
 }
 
+/// Sends fragments until every row is covered by a response.
 async fn write_fragments(
     ctx: &Context,
     caller: &Caller,
@@ -96,6 +101,7 @@ async fn write_fragments(
             }
             summary.add(position_of(&applied), 0);
             responded.insert(fragment.group);
+            // The group owns fewer slots than this node's table says, if rows or notes are left for a child that is not listed yet.
             let listed = || catalog.slots.shard(view.span, fragment.group);
             let misses_notes = has_notes(part) && listed().is_some_and(|listed| shard.bits > listed.bits);
             if misses_notes || fragment.rows.iter().any(|row| !shard.contains(slots[*row])) {
@@ -112,7 +118,7 @@ async fn write_fragments(
     }
 }
 
-/// Whether the part has notes about rows without a join key, which every descendant needs.
+/// Whether the part has [notes about keyless rows](super::trace::Trace::attach). Every descendant needs those, even if it gets no rows.
 fn has_notes(part: &Part) -> bool {
     matches!(&part.provenance, Some(Provenance::Source(source)) if !source.keyless.is_empty())
 }
@@ -139,7 +145,7 @@ fn slots_of(view: &InstalledView, part: &Part) -> Vec<u16> {
     part.rows.iter().map(slot).collect()
 }
 
-/// Gives a part back what [`command`] took from it.
+/// Moves the rows and provenance from an unused [`command`] back into their part.
 fn restore(part: &mut Part, whole: Command) {
     match whole {
         Command::PushRows { rows, .. } => part.rows = rows,
@@ -207,7 +213,7 @@ fn position_of(applied: &AppliedCommand) -> PushSummary {
     }
 }
 
-/// The counts in a response. `origins` has the number in the request for each of its ordinals.
+/// Converts a group's response. It names rows by their position in the command, and `origins` maps that to their number in the request.
 fn summarize(
     view: &InstalledView,
     output: &CommandOutput,

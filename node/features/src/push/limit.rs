@@ -12,8 +12,9 @@ use covey_state::machine::expiry::RESPONSE_BUCKET_MICROS;
 use covey_state::machine::request::RETENTION_MICROS;
 use covey_state::{Key, RequestId, Timestamp};
 
+use super::PushId;
 use super::routing::Part;
-use super::{PushId, ViewWrite};
+use super::view_write::ViewWrite;
 
 /// The rows that a push is charged for.
 #[derive(Clone, Copy, Default)]
@@ -33,7 +34,12 @@ impl Charge {
 }
 
 /// Rejects rows that exceed a quota. On a retry, rows that their groups already applied do not count.
-pub async fn admit(ctx: &Context, caller: &Caller, id: &PushId, writes: &[ViewWrite]) -> Result<(), Failure> {
+pub(super) async fn admit(
+    ctx: &Context,
+    caller: &Caller,
+    id: &PushId,
+    writes: &[ViewWrite],
+) -> Result<(), Failure> {
     let catalog = ctx.control.current();
     if caller.stored_rows_max().is_some() {
         Box::pin(admit_within(ctx, caller, (&*catalog, None), id, writes)).await?;
@@ -65,6 +71,7 @@ async fn admit_within(
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
+    // Over the quota. If this is a retry, the parts whose groups have a cached response are counted already, so try without them.
     let routed = ctx.groups.fresh_catalog(caller).await?;
     let mut new = Charge::default();
     for write in writes {
@@ -102,8 +109,9 @@ async fn charge(
     }
 }
 
-/// The keys under which a group may have stored its response to a request at `now`. Its clock may be slightly ahead.
-fn response_keys(id: RequestId, now: Timestamp) -> Vec<Key> {
+/// The keys under which a group may have cached its response to a request: one per retained bucket, and one for the next bucket in
+/// case the group's clock is ahead of `now`.
+pub(super) fn response_keys(id: RequestId, now: Timestamp) -> Vec<Key> {
     let spans = -1..=RETENTION_MICROS / RESPONSE_BUCKET_MICROS + 1;
     let spans = spans.map(|back| {
         now.plus_micros(-back * RESPONSE_BUCKET_MICROS)

@@ -8,7 +8,8 @@ use covey_state::catalog::InstalledView;
 use covey_state::row::DELETED;
 use covey_state::{ClusterFeature, ClusterVersion, Rejection};
 
-use super::{Push, mapping};
+use super::mapping;
+use crate::schema::Destination;
 
 /// The maximum number of columns that a warning names.
 const NAMED_COLUMNS_MAX: usize = 10;
@@ -30,9 +31,9 @@ pub(super) fn concerns(view: &InstalledView, rows: &TableRows) -> bool {
 }
 
 /// Rejects a partial push that its views cannot store exactly.
-pub(super) fn check<'a>(
-    push: &Push,
-    mut views: impl Iterator<Item = &'a InstalledView> + Clone,
+pub(super) fn check(
+    destination: &Destination,
+    rows: &TableRows,
     version: ClusterVersion,
 ) -> Result<(), Failure> {
     if version.lacks(ClusterFeature::PartialUpdates) {
@@ -43,20 +44,17 @@ pub(super) fn check<'a>(
             hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
         }));
     }
-    if push.load.is_some() {
-        let reason = "a replacement has no earlier values to keep; replace first, then push the partial rows";
-        return Err(Failure::invalid("partial", reason));
-    }
-    if !views.clone().any(|view| concerns(view, &push.rows)) {
-        let view = &push.view;
-        let given = push.rows.quoted_names();
+    if !destination.views().any(|view| concerns(view, rows)) {
+        let view = &destination.schema.definition.name;
+        let given = rows.quoted_names();
         let reason = format!("a partial push needs a column of `{view}` to update; given: {given}");
         return Err(Failure::invalid("rows", reason));
     }
-    views.try_for_each(|view| check_filters(view, &push.rows))
+    destination.views().try_for_each(|view| check_filters(view, rows))
 }
 
-/// Without an event key, an aggregate's filter sees only the row's own values, and would silently skip the row.
+/// Rejects rows that have an aggregate's column but not the column of its filter. Without an event key, the filter sees only the row's
+/// own values. For example, a sum of `amount` where `status = 'paid'` would silently skip a row that has only `amount`.
 fn check_filters(view: &InstalledView, rows: &TableRows) -> Result<(), Failure> {
     let definition = &view.definition;
     if !definition.event_key.is_empty() {

@@ -28,7 +28,7 @@ const CACHED_KEYS_MAX: usize = 1 << 10;
 /// Rows for one group in one command.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Part {
-    /// The group of the span. Its descendants may own some of the rows.
+    /// One of the groups that the view's namespace began with. After splits, its descendants own some of the rows.
     pub group: GroupId,
     /// The number of the part within the request.
     pub number: u32,
@@ -43,7 +43,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// An empty part that follows `earlier` ones.
+    /// An empty part. `earlier` is the number of parts before it.
     pub(super) fn new(group: GroupId, earlier: usize) -> Self {
         Self {
             group,
@@ -95,6 +95,22 @@ pub(crate) fn row_sizes(table: &TableRows) -> Vec<usize> {
     sizes
 }
 
+/// Encodes what determines the parts of a request besides its join keys. It must never change, because its checksum is stored.
+pub(super) fn cutting_inputs(table: &TableRows, bulk: bool) -> Vec<u8> {
+    let is_sorted = bulk && table.len() > COMMAND_ROWS_MAX;
+    let mut inputs = (table.len() as u64).to_le_bytes().to_vec();
+    inputs.push(u8::from(is_sorted));
+    // The sizes of the rows matter only if a part can reach the size limit.
+    let sizes = row_sizes(table);
+    let rows_max = if is_sorted { BULK_COMMAND_ROWS_MAX } else { COMMAND_ROWS_MAX };
+    let largest_row = sizes.iter().copied().max().unwrap_or(0);
+    let largest_part = (largest_row * rows_max).min(sizes.iter().sum());
+    if largest_part > COMMAND_BYTES_MAX {
+        inputs.extend(sizes.iter().flat_map(|size| (*size as u64).to_le_bytes()));
+    }
+    inputs
+}
+
 /// Splits rows into parts: group by group in ascending order, with the rows of each group in the order of the request.
 ///
 /// A row whose key is invalid belongs to no group; the group `keyless` stores it as a dead letter.
@@ -133,7 +149,7 @@ pub(super) fn parts_by_entity(
     (key_types, span): (&[DataType], Span),
     keyless: GroupId,
 ) -> Vec<Part> {
-    // Each entity's group, key, number and row count.
+    // A counting sort, so that only the distinct keys are compared. First, find each entity's group, key, number and row count.
     let mut entities: Vec<(GroupId, Option<EntityKey>, usize, usize)> = Vec::new();
     let mut numbers = HashMap::new();
     let mut entity_of = Vec::with_capacity(sizes.len());
@@ -153,6 +169,7 @@ pub(super) fn parts_by_entity(
         entities[number].3 += 1;
         entity_of.push(number);
     }
+    // Then give each entity its range of the result, and fill the ranges in the order of the request.
     entities.sort_unstable();
     let mut next = vec![0; entities.len()];
     let mut routed = Vec::with_capacity(sizes.len());
@@ -247,8 +264,8 @@ fn with_rows(mut parts: Vec<Part>, mut rows: Vec<IncomingRow>) -> Vec<Part> {
     parts
 }
 
-/// Groups parts into sequences that may be written concurrently. The parts of one group form one sequence, because their order
-/// decides between rows with equal times, versions of an event, and copies of a row.
+/// Collects the parts of each group into a sequence. Sequences may be written concurrently, but the parts of one must be written in
+/// order: a later row wins over an earlier one with equal times, and a row's second copy must follow its first.
 pub(super) fn sequences(parts: Vec<Part>) -> Vec<Vec<Part>> {
     let mut sequences: Vec<Vec<Part>> = Vec::new();
     for part in parts {

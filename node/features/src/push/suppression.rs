@@ -27,7 +27,7 @@ pub(super) async fn filter(
     if !has_any(ctx, view, entity_keys, parts) {
         return None;
     }
-    // This node's replica may lack the removal of an entry.
+    // This node's replica may still have an entry that was removed, so confirm with the current list. If that fails, the groups decide.
     let fresh = ctx
         .groups
         .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
@@ -70,7 +70,7 @@ fn find(
             ClusterVersion::CURRENT,
         );
     };
-    // Only pushes are packed.
+    // Unpacking is slow. Packed rows come from clients, so it is needed only if some entry applies to pushes.
     if SuppressionList::read(control)?.is_none_or(|list| list.newest_for_pushes.is_none()) {
         return Ok(BTreeSet::new());
     }

@@ -15,8 +15,8 @@ use covey_state::{GroupId, Timestamp, ViewId};
 use super::mapping::MappedRows;
 use super::routing::Part;
 
-/// Where the rows of a push come from.
-pub enum Trace<'a> {
+/// What a group needs to know about the origin of each row, to write or settle its dead letter.
+pub(super) enum Trace<'a> {
     /// A file or partition.
     Source(Box<SourceTrace<'a>>),
     /// Dead letters, with one entry per row.
@@ -29,13 +29,13 @@ pub struct SourceTrace<'a> {
     pub unit: SourceUnit,
     /// Each row's line or offset.
     pub positions: Vec<u64>,
-    /// The size of each row's message; empty for a file. All sizes count, so that a retry is split identically although other
-    /// rows may be rejected by then.
+    /// The size of each row's message; empty for a file. Every message counts toward the size of its part, even if it is not sent.
+    /// A schema change can alter which rows are rejected, and a retry must still have the same parts.
     pub message_sizes: Vec<usize>,
     /// The reason for a row's rejection, in case it is rejected.
     pub reasons: BTreeMap<usize, String>,
-    /// Returns a row's input.
-    pub raw: &'a (dyn Fn(usize) -> RawContent + Sync),
+    /// Returns the line or message that a row was decoded from.
+    pub raw: Box<dyn Fn(usize) -> RawContent + Send + Sync + 'a>,
 }
 
 impl Trace<'_> {
@@ -71,7 +71,11 @@ impl Trace<'_> {
         inputs
     }
 
-    /// Sets the provenance of each part. The `others` groups learn when each of the `keyless` rows arrived.
+    /// Sets the provenance of each part.
+    ///
+    /// A `keyless` row has an invalid join key, so it becomes a dead letter in one fixed group. After a fix, its replay may go to any
+    /// group, which must know whether a later version of the event has arrived since. So each of the `others` groups gets a *note* of
+    /// the row's place among its own rows.
     pub(super) fn attach(
         self,
         view: ViewId,

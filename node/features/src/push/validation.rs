@@ -9,13 +9,13 @@ use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::rows::checks::row_error;
 use covey_state::{GroupId, Key, Timestamp};
-
-use super::{Prepared, ViewWrite, entity_key};
-
 use futures::future::try_join_all;
 
+use super::view_write::ViewWrite;
+use super::{Prepared, entity_key};
+
 impl Prepared {
-    /// Whether a view may have the event of a row already. The push must not be a bulk push.
+    /// Whether a row may correct a stored event. True if in doubt, such as during a split. The rows of a bulk push cannot be inspected.
     pub async fn may_correct(&self, ctx: &Context, caller: &Caller) -> Result<bool, Failure> {
         let catalog = ctx.control.current();
         let mut keys = BTreeMap::<GroupId, Vec<Key>>::new();

@@ -8,6 +8,7 @@ use covey_files::{BadCell, ColumnSelection};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::metrics::Account;
 use covey_runtime::rows::TableRows;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
@@ -17,24 +18,29 @@ use futures::stream::{self, StreamExt};
 
 use super::commands::{RowMetadata, ViewRows, split_into_parts};
 use super::routing::{self, Part};
+use super::trace::Trace;
 use super::warnings::{AffectedRows, PendingWarnings, SUPPRESSED, Warnings};
-use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout, fragments, partial, suppression};
-use crate::stream::outbox;
+use super::{Copies, PushId, PushSummary, ViewCounts, fanout, fragments, partial, suppression};
+use crate::completeness;
+use crate::schema::Destination;
+use crate::stream::derive_written;
 
 /// The maximum number of in-flight commands per request and view.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
 
 /// Rows of one view that are ready to be proposed.
-pub struct ViewWrite {
+pub(super) struct ViewWrite {
     pub(super) view: Arc<InstalledView>,
     pub(super) parts: Vec<Part>,
     pub(super) metadata: RowMetadata,
-    /// For a view of a stream with an event key, whether each row lacks its join key. `None` if it takes nothing from a partial push.
+    /// For a view of a stream with an event key, whether each row lacks its join key. `None` for other views, and for one that a
+    /// partial push does not concern. Used for [`fanout::warn_about_missed_corrections`].
     pub(super) lacks_key: Option<Vec<bool>>,
     /// Whether the cluster has a suppression list.
     may_be_suppressed: bool,
+    /// The warnings that are reported unless their rows are rejected.
     warnings: PendingWarnings,
-    /// The choices of the conversion. They are reported even if all rows are rejected, because they may concern earlier batches.
+    /// The notes of the conversion. They are reported even if all rows are rejected, because they may concern earlier batches.
     notes: Warnings,
     /// Why values of a row could not be converted, by row number.
     reasons: BTreeMap<usize, String>,
@@ -42,16 +48,25 @@ pub struct ViewWrite {
     skipped: Option<u64>,
     /// For a stored stream, the IDs of the events.
     events: Option<Vec<EntityKey>>,
+    /// The size of the values that the view is charged for.
+    usage_bytes: u64,
 }
 
 impl ViewWrite {
-    /// Checks the columns, and splits the rows into commands. Omitted columns are null.
-    pub fn new(
+    /// Checks the columns, and cuts the rows into parts.
+    pub(super) fn new(
         ctx: &Context,
         view: Arc<InstalledView>,
         input: ViewRows<'_>,
         trace: Option<Trace<'_>>,
     ) -> Result<Self, Failure> {
+        if input.partial {
+            let omitted = partial::omitted(&view, input.rows);
+            let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
+            write.metadata.omitted = omitted;
+            write.metadata.partial = true;
+            return Ok(write);
+        }
         let mut write = Self::split(ctx, view, input, trace)?;
         if let Some(message) = partial::omission_warning(&write.view, input.rows) {
             let is_skipped = |row: usize| input.skipped.is_some_and(|skipped| skipped[row]);
@@ -60,24 +75,6 @@ impl ViewWrite {
                 .warnings
                 .add(message, (0..input.rows.len()).filter(has_values));
         }
-        Ok(write)
-    }
-
-    /// Like [`Self::new`], for a push that may be partial.
-    pub(super) fn for_push(
-        ctx: &Context,
-        view: Arc<InstalledView>,
-        push: &Push,
-        input: ViewRows<'_>,
-        trace: Option<Trace<'_>>,
-    ) -> Result<Self, Failure> {
-        if !push.partial {
-            return Self::new(ctx, view, input, trace);
-        }
-        let omitted = partial::omitted(&view, input.rows);
-        let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
-        write.metadata.omitted = omitted;
-        write.metadata.partial = true;
         Ok(write)
     }
 
@@ -107,7 +104,12 @@ impl ViewWrite {
         } else {
             input.skipped.map(<[bool]>::to_vec)
         };
+        let usage_bytes = match input.skipped {
+            Some(_) => own_bytes(&view, input.rows),
+            None => Account::value_bytes(input.rows.columns().iter().flatten()),
+        };
         Ok(Self {
+            usage_bytes,
             events,
             reasons: BTreeMap::new(),
             warnings: PendingWarnings::padded_keys(&view.join_keys, input.rows),
@@ -123,34 +125,40 @@ impl ViewWrite {
         })
     }
 
+    /// The writes for all views of a stream, which take their columns from one table.
     pub(super) fn for_stream(
         ctx: &Context,
-        views: Vec<Arc<InstalledView>>,
-        push: &Push,
+        stream: Destination,
+        input: ViewRows<'_>,
+        copies: &Copies,
     ) -> Result<Vec<Self>, Failure> {
-        let rows = &push.rows;
+        let rows = input.rows;
+        let views = stream.members;
+        // If the table has the join keys of no view, none skips it, and the first one reports the missing column.
         let has_keys = views.iter().any(|view| fanout::has_keys(view, rows));
         let skipped = fanout::skipped_rows(&views, rows.len(), |name| rows.column(name));
         let mut writes = Vec::with_capacity(views.len());
         for (view, skipped) in views.into_iter().zip(skipped) {
-            let is_concerned = !push.partial || partial::concerns(&view, rows);
+            let is_concerned = !input.partial || partial::concerns(&view, rows);
             if has_keys && !fanout::has_keys(&view, rows) || !is_concerned {
-                writes.push(Self::skipping(ctx, view, rows.len(), is_concerned));
+                writes.push(Self::skipping(ctx, view, rows, is_concerned));
                 continue;
             }
             let input = ViewRows {
-                copies: fanout::copies(push, &view)?,
+                copies: fanout::copies(copies, &stream.schema.definition.name, &view)?,
                 skipped: Some(&skipped),
-                ..ViewRows::of(push)
+                ..input
             };
-            writes.push(Self::for_push(ctx, view, push, input, None)?);
+            writes.push(Self::new(ctx, view, input, None)?);
         }
         Ok(writes)
     }
 
-    /// A write that skips all its rows.
-    fn skipping(ctx: &Context, view: Arc<InstalledView>, rows: usize, is_concerned: bool) -> Self {
+    /// A write that skips all rows: they lack the view's join key, or they are partial and the view is not `is_concerned` by them.
+    fn skipping(ctx: &Context, view: Arc<InstalledView>, table: &TableRows, is_concerned: bool) -> Self {
+        let rows = table.len();
         Self {
+            usage_bytes: own_bytes(&view, table),
             view,
             parts: Vec::new(),
             metadata: RowMetadata::new(ctx.control.current().version()),
@@ -164,10 +172,10 @@ impl ViewWrite {
         }
     }
 
-    /// Reports the choices of the conversion for all rows.
-    pub(super) fn add_notes(&mut self, push: &Push) {
-        for note in &push.notes {
-            let count = push.rows.len() as u64;
+    /// Reports each note of the conversion as a warning about all `rows`.
+    pub(super) fn add_notes(&mut self, notes: &[String], rows: usize) {
+        for note in notes {
+            let count = rows as u64;
             self.notes.insert(note.clone(), AffectedRows { count, first: 0 });
         }
     }
@@ -185,21 +193,49 @@ impl ViewWrite {
         }
     }
 
-    /// Charges the view for the request and for its columns of `rows`.
-    pub fn record_usage(&self, ctx: &Context, rows: &TableRows) {
-        let keys = &self.view.join_keys;
-        let view = &self.view.definition;
-        let account = ctx
-            .metrics
-            .usage
-            .pushes
-            .open(&view.name, self.view.id.get().into());
+    /// Charges the view for the request and its values.
+    pub(super) fn record_usage(&self, ctx: &Context) {
+        let accounts = &ctx.metrics.usage.pushes;
+        let account = accounts.open(&self.view.definition.name, self.view.id.get().into());
         account.record_request();
-        let own = self.skipped.map(|_| view.event_field_names(keys));
-        let is_own = |name: &str| own.as_ref().is_none_or(|own| own.contains(&name));
-        let columns = rows.names().iter().zip(rows.columns());
-        let columns = columns.filter(|(name, _)| is_own(name));
-        account.record_values(columns.flat_map(|(_, values)| values));
+        account.record_bytes(self.usage_bytes);
+    }
+
+    /// Waits until a stored stream is complete in the groups of these rows. After a recovery, a group may have an outdated version of an
+    /// event until it is rebuilt from the views, and a partial row would keep that version's values.
+    pub(super) async fn wait_for_recovery(&self, ctx: &Context, caller: &Caller) -> Result<(), Failure> {
+        let name = self.view.definition.name.as_str();
+        if !ctx.control.is_caught_up() {
+            // A node that has just started may not know of a recovery.
+            ctx.groups.sync_catalog(caller).await?;
+        }
+        let catalog = ctx.control.current();
+        let Some(incomplete) = catalog.incomplete_views().get(name) else {
+            return Ok(());
+        };
+        let mut groups = self
+            .parts
+            .iter()
+            .flat_map(|part| catalog.slots.family(part.group));
+        if groups.any(|group| incomplete.contains_key(&group)) {
+            completeness::wait(ctx, caller, &[name]).await?;
+        }
+        Ok(())
+    }
+
+    /// The result if nothing is written, because the request's sequence number was used before. Its rows count as present.
+    pub(super) fn ignored(&self) -> PushSummary {
+        let mut summary = empty_summary(&self.metadata);
+        summary.present = self.parts.iter().map(|part| part.origins.len() as u64).sum();
+        if let Some(skipped) = self.skipped {
+            let counts = ViewCounts {
+                present: summary.present,
+                skipped,
+                ..ViewCounts::default()
+            };
+            summary.views.insert(self.view.definition.name.clone(), counts);
+        }
+        summary
     }
 
     /// Proposes the commands, and derives the views of a stored stream. Returns what was written, and the first failure.
@@ -222,7 +258,10 @@ impl ViewWrite {
         } else {
             None
         };
-        let events = self.events.take();
+        let mut events = self
+            .events
+            .take()
+            .map(|ids| (ids, ctx.outbox.begin(self.view.id)));
         let view = &*self.view;
         let metadata = &self.metadata;
         let name = &view.definition.name;
@@ -238,14 +277,17 @@ impl ViewWrite {
             .extend(suppressed.map(|rows| (SUPPRESSED.to_owned(), rows)));
         let mut first_error = None;
         while let Some((written, failure)) = results.next().await {
+            if let Some((_, entries)) = &mut events {
+                entries.add(&written.entries);
+            }
             summary.add(written, 0);
             first_error = first_error.or(failure);
         }
-        let entries = std::mem::take(&mut summary.entries);
-        if let Some(ids) = events
+        summary.entries.clear();
+        if let Some((ids, entries)) = events
             && first_error.is_none()
         {
-            match Box::pin(outbox::derive_written(ctx, caller, view.id, &ids, &entries)).await {
+            match Box::pin(derive_written(ctx, caller, entries, &ids)).await {
                 Ok(positions) => summary.add(
                     PushSummary {
                         positions,
@@ -280,7 +322,15 @@ impl ViewWrite {
     }
 }
 
-/// The distinct valid join keys of the parts' rows, which in a stored stream are the IDs of their events.
+/// The size of the columns that a view takes from the events of its stream.
+fn own_bytes(view: &InstalledView, table: &TableRows) -> u64 {
+    let own = view.definition.event_field_names(&view.join_keys);
+    let columns = table.names().iter().zip(table.columns());
+    let columns = columns.filter(|(name, _)| own.contains(&name.as_str()));
+    Account::value_bytes(columns.flat_map(|(_, values)| values))
+}
+
+/// The IDs of the events that the parts write to a stored stream. An event's ID is its join key there.
 fn event_ids(stream: &InstalledView, table: &TableRows, parts: &[Part]) -> Vec<EntityKey> {
     let data_types = || stream.join_keys.iter().map(|key| key.data_type);
     let columns: Vec<&[Value]> = stream
@@ -296,7 +346,7 @@ fn event_ids(stream: &InstalledView, table: &TableRows, parts: &[Part]) -> Vec<E
         if part.packed.is_none() {
             continue;
         }
-        // Packed rows have the table's values unchanged.
+        // A packed part has no rows to read the keys from, but its values are those of the table.
         for row in &part.origins {
             ids.extend(routing::entity_key(
                 columns.iter().map(|column| &column[*row]),

@@ -21,6 +21,10 @@ pub(super) const TIED: &str = "already stored, and followed by another row with 
 pub(super) const SUPPRESSED: &str = "suppressed: the entity was erased after the row's event time, so the row is not stored; \
                                      `covey feature suppression remove` accepts such rows again";
 
+/// The message for a request whose producer has used its sequence number before.
+pub(super) const REUSED_SEQUENCE: &str = "ignored: the producer has used this sequence number for other rows; push new rows under a \
+                                          new number, and retry a failed push with its original rows";
+
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AffectedRows {

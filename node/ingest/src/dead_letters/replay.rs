@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_features::push::{self, CREATED_TIME, EVENT_TIME, NamedColumns, Push, PushId, Trace};
+use covey_features::push::{
+    self, CREATED_TIME, EVENT_TIME, NamedColumns, Push, PushSummary, ReplayedLetters,
+};
 use covey_files::Batch;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -294,22 +296,16 @@ impl Replay<'_> {
             decoded.columns.add_required(&page.view);
         }
         let copy = |letter: &usize| detail(page, *letter).map_or(0, |detail| detail.copy);
-        let push = Push {
+        let letters = ReplayedLetters {
+            id: Uuid::new_v4().as_u128(),
             view: page.view.definition.name.clone(),
             copies: decoded.letters.iter().map(copy).collect(),
             rows: decoded.columns.into_table()?,
-            load: None,
-            view_copies: BTreeMap::new(),
-            bulk: false,
+            letters: replayed,
             partial,
-            bad_cells: Vec::new(),
-            notes: Vec::new(),
-            id: PushId::Unique(Uuid::new_v4().as_u128()),
-            timed: Vec::new(),
-            is_recorded: false,
-            upload: None,
         };
-        let summary = push::push_traced(self.ctx, self.caller, push, Trace::Replay(replayed)).await?;
+        let prepared = push::prepare(self.ctx, self.caller, Push::Replay(letters)).await?;
+        let summary = PushSummary::total(push::commit(self.ctx, self.caller, prepared).await?);
         self.superseded += summary.superseded();
         for (row, reason) in summary.rejected {
             let reason = decoded

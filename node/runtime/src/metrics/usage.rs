@@ -149,13 +149,18 @@ impl Account {
 
     /// Records values received or sent.
     pub fn record_values<'a>(&self, values: impl Iterator<Item = &'a Value>) {
+        self.record_bytes(Self::value_bytes(values));
+    }
+
+    /// The bytes that values are charged as.
+    pub fn value_bytes<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
         let bytes = |value: &Value| match value.content() {
             Content::Null => 0,
             Content::Bits(_) => Self::NUMBER_BYTES,
             Content::Text(text) => text.len() as u64,
             Content::Bytes(bytes) => bytes.len() as u64,
         };
-        self.record_bytes(values.map(bytes).sum());
+        values.map(bytes).sum()
     }
 
     /// Attributes the latest usage to the current generation.

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
-use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushId, PushSummary};
+use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushSummary, RecordedEvents};
 use covey_proto::v1;
 use covey_registry::{readers, registry};
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
@@ -83,11 +83,12 @@ pub(crate) async fn predict(
     };
     let (mut query, is_simultaneous) = scoring_query(query, &request_id)?;
     let id = digest(&(destination, &request_id));
-    let events = Push {
-        is_recorded: true,
-        ..Push::new(destination.to_owned(), query.rows.clone(), PushId::Unique(id))
+    let events = RecordedEvents {
+        id,
+        destination: destination.to_owned(),
+        rows: query.rows.clone(),
     };
-    let prepared = push::prepare(context, caller, &events).await?;
+    let prepared = push::prepare(context, caller, Push::Recorded(events)).await?;
     prepared.reject_invalid_rows(context.clock.now())?;
     let columns: BTreeMap<&String, &Vec<Value>> =
         query.rows.names().iter().zip(query.rows.columns()).collect();
@@ -379,7 +380,7 @@ impl Attempt {
     }
 
     async fn write(&self, events: Prepared) -> Result<PushSummary, Failure> {
-        let written = push::commit(&self.context, &self.caller, events).await?;
+        let written = PushSummary::total(push::commit(&self.context, &self.caller, events).await?);
         match written.rejected.first() {
             None => Ok(written),
             // The view has changed since the events were validated.

@@ -388,7 +388,7 @@ async fn read_file(
         counts.merge(&written.counts);
         present += written.present;
         for conclusion in written.conclusions {
-            covey_features::push::reserve(&session.context, &caller, &conclusion.rows)?;
+            covey_features::push::reserve(&session.context, &caller, &conclusion.push.rows)?;
             conclusions.push(conclusion);
         }
     }

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use covey_features::push::{
-    self, CREATED_TIME, EVENT_TIME, NamedColumns, Push, PushId, PushSummary, SourceTrace, Trace, ViewRows,
-    ViewWrite,
+    self, CREATED_TIME, Conclusion, EVENT_TIME, NamedColumns, Push, PushId, PushSummary, Redelivery,
+    SourceBatch, SourceRows, SourceTrace,
 };
 use covey_features::schema;
 use covey_files::{Batch, ColumnSelection, DuplicateCounter, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::InstalledView;
 use covey_state::producer::SOURCE_PREFIX;
@@ -60,7 +59,7 @@ pub(in crate::sources) struct Written {
     /// The rows that became dead letters.
     pub(in crate::sources) rejected: Vec<RowLocation>,
     /// For [`Delivery::Events`], the pushes for [`IngestSession::conclude`].
-    pub(in crate::sources) conclusions: Vec<Push>,
+    pub(in crate::sources) conclusions: Vec<Conclusion>,
 }
 
 /// What is needed to interpret the response of one view.
@@ -68,8 +67,6 @@ struct SentRows {
     locations: Vec<RowLocation>,
     /// The rows that delete their event.
     deletions: BTreeSet<u64>,
-    /// The view's name and rows, if deletions may be deferred.
-    deferrable: Option<(String, TableRows, Upload)>,
 }
 
 /// A row of a push, by its position among the batch's rows or its unreadable rows.
@@ -110,7 +107,7 @@ impl IngestSession {
             written.rejected = unreadable;
         }
         let caller = Caller::internal(READER);
-        let mut writes = Vec::new();
+        let mut tables = Vec::new();
         let mut sent = Vec::new();
         for mut part in self.view_batches(&caller, batch).await? {
             // With an event key, leaving a message out would let an earlier one win, and a replay cannot duplicate it.
@@ -121,8 +118,8 @@ impl IngestSession {
                 let removed = self.remove_lettered(&part.view, self.unit(origin), messages, &mut part.batch);
                 written.rejected.extend(removed.await?);
             }
-            if let Some((write, rows)) = self.prepare(&caller, origin, part, &mut delivery)? {
-                writes.push(write);
+            if let Some((table, rows)) = self.table(origin, part, &mut delivery)? {
+                tables.push(table);
                 sent.push(rows);
             }
         }
@@ -132,20 +129,12 @@ impl IngestSession {
                 PushId::Unique(Uuid::new_v4().as_u128())
             }
         };
-        push::admit_within_quotas(&self.context, &caller, &id, &writes).await?;
-        let (summaries, failure) = push::commit_each(&self.context, &caller, &id, writes).await;
-        if let Some(failure) = failure {
-            return Err(failure);
-        }
-        for (summary, mut rows) in summaries.iter().zip(sent) {
-            if let Some((view, rows, upload)) = rows.deferrable.take() {
-                let push = Push {
-                    upload: Some(upload),
-                    ..Push::new(view, rows, id.clone())
-                };
-                written.conclusions.extend(push.conclusion(summary));
-            }
-            self.count(summary, rows, &mut written);
+        let prepared =
+            push::prepare(&self.context, &caller, Push::Source(SourceBatch { id, tables })).await?;
+        let summaries = push::commit(&self.context, &caller, prepared).await?;
+        for (summary, rows) in summaries.into_iter().zip(sent) {
+            self.count(&summary, rows, &mut written);
+            written.conclusions.extend(summary.conclusions);
         }
         written.counts.stored = written.accepted + written.present;
         written.counts.dead_lettered = written.rejected.len() as u64;
@@ -153,12 +142,12 @@ impl IngestSession {
     }
 
     /// Ends an upload, and returns the number of deferred deletions that applied. They were counted as present.
-    pub(in crate::sources) async fn conclude(&self, conclusions: Vec<Push>) -> Result<u64, Failure> {
+    pub(in crate::sources) async fn conclude(&self, conclusions: Vec<Conclusion>) -> Result<u64, Failure> {
         let mut applied = 0;
         for conclusion in conclusions {
             self.check_owner()?;
             self.heartbeat().await?;
-            applied += push::push(&self.context, &Caller::internal(READER), conclusion)
+            applied += push::push(&self.context, &Caller::internal(READER), conclusion.push)
                 .await?
                 .accepted;
         }
@@ -180,18 +169,17 @@ impl IngestSession {
         Ok(parts)
     }
 
-    /// Checks the rows of one view and splits them into commands; `None` if there are no rows.
-    fn prepare(
+    /// The rows to push to one view; `None` if there are none.
+    fn table<'a>(
         &self,
-        caller: &Caller,
-        origin: Origin<'_>,
+        origin: Origin<'a>,
         ViewBatch {
             view,
             mut batch,
             skipped,
         }: ViewBatch,
         delivery: &mut Delivery<'_>,
-    ) -> Result<Option<(ViewWrite, SentRows)>, Failure> {
+    ) -> Result<Option<(SourceRows<'a>, SentRows)>, Failure> {
         let inputs = interleave(&batch);
         if inputs.is_empty() {
             return Ok(None);
@@ -201,21 +189,20 @@ impl IngestSession {
             locations.iter().map(|it| skipped.contains(&it.row)).collect()
         };
         let skipped = skipped.map(flags);
-        // Such a batch has a new id in every attempt, so it may be split in any way.
-        let bulk = matches!(
-            (origin, &*delivery),
-            (Origin::File { .. }, Delivery::Missing(_) | Delivery::Distinct)
-        ) && self.has_details();
-        let copies = match delivery {
-            Delivery::Once(_) | Delivery::Events(_) | Delivery::Distinct => Vec::new(),
+        // Only for batches that have a new id in every attempt, and may therefore be split in any way.
+        let bulk = matches!(origin, Origin::File { .. }) && self.has_details();
+        let redelivery = match delivery {
+            Delivery::Once(_) => Redelivery::SameId,
             Delivery::Missing(counter) => {
-                number_copies(counter, &view.definition.name, origin, &inputs, &batch)
+                let copies = number_copies(counter, &view.definition.name, origin, &inputs, &batch);
+                Redelivery::Copies { copies, bulk }
             }
+            Delivery::Events(upload) => Redelivery::Upload(*upload),
+            Delivery::Distinct => Redelivery::DistinctEvents { bulk },
         };
         let columns = to_columns(&view, skipped.as_deref(), origin, &inputs, &mut batch);
         let timed = columns.timed_rows();
         let rows = columns.into_table()?;
-        push::reserve(&self.context, caller, &rows)?;
         let has_events = !view.definition.event_key.is_empty();
         let is_deletion = |(row, value): (u64, &Value)| {
             let is_skipped = skipped.as_ref().is_some_and(|skipped| skipped[row as usize]);
@@ -223,38 +210,18 @@ impl IngestSession {
         };
         let deleted = if has_events { rows.column(DELETED).unwrap_or_default() } else { &[] };
         let deletions: BTreeSet<u64> = (0..).zip(deleted).filter_map(is_deletion).collect();
-        let raw = |row: usize| raw_content(origin, &batch, inputs[row]);
         let trace = self
             .has_details()
-            .then(|| trace(self.unit(origin), origin, &inputs, &batch, &raw));
-        let input = ViewRows {
-            rows: &rows,
-            copies: &copies,
-            bulk,
-            timed: &timed,
-            is_recorded: false,
-            upload: match delivery {
-                Delivery::Events(upload) => Some(*upload),
-                Delivery::Once(_) | Delivery::Missing(_) | Delivery::Distinct => None,
-            },
-            skipped: skipped.as_deref(),
+            .then(|| trace(self.unit(origin), origin, inputs, batch));
+        let table = SourceRows {
+            view,
+            rows,
+            timed,
+            skipped,
+            redelivery,
+            trace,
         };
-        let name = view.definition.name.clone();
-        let upload = input.upload;
-        let write = ViewWrite::new(&self.context, view, input, trace)?;
-        write.record_usage(&self.context, &rows);
-        let deferrable = match upload {
-            Some(upload) if !deletions.is_empty() => Some((name, rows, upload)),
-            _ => None,
-        };
-        Ok(Some((
-            write,
-            SentRows {
-                locations,
-                deletions,
-                deferrable,
-            },
-        )))
+        Ok(Some((table, SentRows { locations, deletions })))
     }
 
     /// Adds the response of one view.
@@ -464,14 +431,8 @@ fn raw_content(origin: Origin<'_>, batch: &Batch, input: Input) -> RawContent {
     }
 }
 
-fn trace<'a>(
-    unit: SourceUnit,
-    origin: Origin<'_>,
-    inputs: &[Input],
-    batch: &Batch,
-    raw: &'a (dyn Fn(usize) -> RawContent + Sync),
-) -> Trace<'a> {
-    let locations = inputs.iter().map(|input| input.location(batch));
+fn trace(unit: SourceUnit, origin: Origin<'_>, inputs: Vec<Input>, batch: Batch) -> SourceTrace<'_> {
+    let locations = inputs.iter().map(|input| input.location(&batch));
     let message_sizes = match origin {
         Origin::Partition { messages, .. } => {
             let size = |location: RowLocation| messages[location.row as usize].size();
@@ -479,16 +440,16 @@ fn trace<'a>(
         }
         Origin::File { .. } => Vec::new(),
     };
-    let mut errors = push::cell_errors(batch);
+    let mut errors = push::cell_errors(&batch);
     let reason = |(number, input): (usize, &Input)| match input {
         Input::Row(row) => Some((number, errors.remove(row)?)),
         Input::Unreadable(row) => Some((number, batch.bad_rows[*row].reason.clone())),
     };
-    Trace::Source(Box::new(SourceTrace {
+    SourceTrace {
         unit,
         positions: locations.map(|location| origin.position(location)).collect(),
         message_sizes,
         reasons: inputs.iter().enumerate().filter_map(reason).collect(),
-        raw,
-    }))
+        raw: Box::new(move |row| raw_content(origin, &batch, inputs[row])),
+    }
 }
