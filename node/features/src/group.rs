@@ -9,7 +9,6 @@ pub mod column_pool;
 mod current;
 mod dead_letters;
 pub(crate) mod direct;
-mod events;
 mod hosted;
 mod nearest;
 mod new_rows;
@@ -25,13 +24,16 @@ pub mod unsettled;
 mod usage;
 mod vectors;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
 use covey_state::row::RowVersion;
 use covey_state::rows::history;
+use covey_state::rows::last_copies::{EventCopy, LostEvent};
 use covey_state::{Fault, GroupId, Row, StateReader, ViewId};
+use covey_streams::events::{self, StoredEvents};
 use serde::{Deserialize, Serialize};
 
 pub use batch::serve_batch;
@@ -41,7 +43,6 @@ pub use covey_runtime::nearest::{
 pub use covey_runtime::read_bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
-pub use events::{StoredEvents, StoredVersion};
 pub use nearest::{SCANNED_ROWS_MAX, TopK};
 pub use new_rows::{NewRows, NewRowsQuery};
 pub use pages::Pages;
@@ -103,6 +104,8 @@ pub enum Query {
     FilteredNearest(Box<FilteredQuery>),
     /// Since cluster version 4: all versions of these events in a stored stream.
     Events(ViewId, Vec<EntityKey>),
+    /// Since cluster version 5: a derived view's copies of these events, each named by its entity and its event key.
+    Copies(ViewId, Vec<(EntityKey, EntityKey)>),
 }
 
 /// A group's reply. The variant matches the query.
@@ -138,6 +141,10 @@ pub enum Reply {
     Moved,
     /// See [`Query::Events`].
     Events(StoredEvents),
+    /// Since cluster version 5, to [`Query::Events`] if there are any [`StoredEvents::lost`].
+    LostEvents(StoredEvents, BTreeMap<usize, LostEvent>),
+    /// See [`Query::Copies`].
+    Copies(Vec<Option<EventCopy>>),
 }
 
 impl Query {
@@ -164,6 +171,7 @@ impl Query {
             | Self::Traces(_)
             | Self::Rows(..)
             | Self::Events(..)
+            | Self::Copies(..)
             | Self::Current(_) => 0,
             Self::Bulk(query) => query.reply_bytes(),
             Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
@@ -176,7 +184,9 @@ impl Query {
         match self {
             Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
             Self::Spine(page) | Self::History(page, _) | Self::Newest(page) => vec![page.view],
-            Self::Current(view) | Self::Rows(view, _) | Self::Events(view, _) => vec![*view],
+            Self::Current(view) | Self::Rows(view, _) | Self::Events(view, _) | Self::Copies(view, _) => {
+                vec![*view]
+            }
             Self::Bulk(query) => vec![query.view()],
             Self::Nearest(nearest) => vec![nearest.view],
             Self::FilteredNearest(query) => vec![query.nearest.view],
@@ -194,6 +204,7 @@ impl Query {
             Self::Point => Some(0),
             Self::Rows(_, rows) => Some(rows.len()),
             Self::Events(_, ids) => Some(ids.len()),
+            Self::Copies(_, events) => Some(events.len()),
             Self::Vectors(reads) => Some(reads.iter().map(|read| read.rows.len()).sum()),
             Self::Spine(_)
             | Self::History(..)
@@ -251,7 +262,16 @@ fn execute_query(
                 |(entity, version): &(EntityKey, RowVersion)| history::find(view, (entity, *id), *version);
             Reply::Rows(rows.iter().map(find).collect::<Result<_, _>>()?)
         }
-        Query::Events(stream, ids) => Reply::Events(events::read(view, *stream, ids)?),
+        Query::Events(stream, ids) => {
+            let mut read = events::read(view, *stream, ids)?;
+            let lost = std::mem::take(&mut read.lost);
+            if lost.is_empty() {
+                Reply::Events(read)
+            } else {
+                Reply::LostEvents(read, lost)
+            }
+        }
+        Query::Copies(id, keys) => Reply::Copies(events::read_copies(view, *id, keys)?),
         Query::Bulk(query) => Reply::Bulk(query.execute(view, through, reserve)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),

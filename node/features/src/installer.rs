@@ -31,7 +31,7 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
 
 struct Installer {
     ctx: Context,
-    /// The derived views whose schemas are in their groups. Their [backfill](crate::stream::backfill) activates them.
+    /// The derived views whose schemas are in their groups. Their [backfill](covey_streams::backfill) activates them.
     backfilling: BTreeSet<(ViewId, u32)>,
 }
 

@@ -3,7 +3,6 @@
 mod background;
 mod column_uses;
 mod compute;
-mod derived_entries;
 mod results;
 mod slot;
 mod traffic_ledger;
@@ -16,7 +15,6 @@ use std::sync::Arc;
 pub use background::Background;
 pub use column_uses::{ColumnUse, ColumnUses};
 pub use compute::ComputePool;
-pub use derived_entries::DerivedEntries;
 pub use results::ResultCache;
 pub use slot::Overdue;
 pub use traffic_ledger::TrafficLedger;
@@ -73,8 +71,8 @@ pub struct NodeComponents {
     pub results: ResultCache,
     /// The vector indexes over this node's replicas.
     pub vector_indexes: Box<dyn VectorIndexes>,
-    /// The outbox entries of stored streams that this node has derived and not acknowledged yet.
-    pub derived_entries: DerivedEntries,
+    /// The outbox entries of stored streams that this node's pushes write and derive.
+    pub outbox: covey_streams::outbox::Handle,
     /// This node's traffic for each deployment, including that before its last start.
     pub traffic_history: tokio::sync::Mutex<TrafficLedger>,
     /// Connections to the other nodes.

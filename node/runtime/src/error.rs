@@ -2,6 +2,7 @@
 
 mod consensus;
 mod retry;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod timestamps;

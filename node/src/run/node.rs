@@ -109,6 +109,10 @@ impl RunningNode {
         }
         let (catalog_tx, catalog) = ControlWatch::channel();
         let context = build_context(config, metrics, &identity, (host, stores, catalog), clock)?;
+        let membership = Membership::new(context.clone());
+        if identity.founding.is_none() {
+            membership.require_lease();
+        }
         let root = RootSupervisor::start(context.groups.node()).await?;
         spawn_catalog_watch(&context, &root, catalog_tx);
         let quorum = spawn_quorum_monitor(&context, &root);
@@ -117,7 +121,6 @@ impl RunningNode {
         let (failure_tx, failures) = mpsc::channel(4);
         watch_stores(&context, &root, raftdb, statedb, failure_tx.clone());
         let listeners = Listeners::new(failure_tx);
-        let membership = Membership::new(context.clone());
         let tls = context.config.tls.clone();
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
@@ -304,7 +307,7 @@ fn build_context(
         plans: PlanCache::default(),
         results: context::ResultCache::default(),
         vector_indexes: Box::new(covey_vectors::Indexes::default()),
-        derived_entries: context::DerivedEntries::default(),
+        outbox: covey_streams::outbox::Handle::default(),
         traffic_history: Mutex::default(),
         peers,
         artifacts,

@@ -5,11 +5,13 @@
 //!
 //! Invariant: an event leaves the views before it leaves the stream, because a repeated erasure finds it only there.
 
+mod lost;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_datasets::dataset;
 use covey_features::group::{EventScan, Search, TraceMatches, key_text};
-use covey_features::stream::{Projection, StreamEvent, outbox, read_some, stored};
+use covey_features::stream::{self, Projection, StreamEvent, read_some, stored};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;
@@ -23,6 +25,7 @@ use covey_state::rows::derivation::StreamCommand;
 use covey_state::value::Value;
 use covey_state::{Command, GroupId, Key, Timestamp};
 
+pub(super) use self::lost::LostEvents;
 use super::Run;
 use super::datasets;
 use super::qualifier::refers;
@@ -42,7 +45,7 @@ struct Found {
     /// The replaced versions that do, by event.
     replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
     /// Those events that do not survive, by the entity's join keys in the order of the request.
-    by_entity: BTreeMap<Vec<String>, Vec<EntityKey>>,
+    by_entity: lost::EventsByEntity,
     /// For each derived view, what it has of all those events.
     derived: Vec<Events>,
 }
@@ -50,9 +53,10 @@ struct Found {
 impl Found {
     /// Whether the erasure keeps the event's last version that has values.
     fn survives(&self, event: &StreamEvent) -> bool {
-        let last = event.versions.iter().rfind(|(_, values)| values.is_some());
+        let stored = event.versions.iter().rfind(|(_, values)| values.is_some());
+        let last = event.kept_row().or(stored.map(|(version, _)| version.row));
         last.zip(self.replaced.get(&event.id))
-            .is_some_and(|((version, _), erased)| !erased.contains(&version.row))
+            .is_some_and(|(last, erased)| !erased.contains(&last))
     }
 }
 
@@ -85,6 +89,7 @@ pub(super) fn covered<'a>(run: &Run<'a>) -> (Vec<&'a InstalledView>, Vec<&'a Ins
 pub(super) async fn erase(
     run: &Run<'_>,
     streams: Vec<&InstalledView>,
+    lost: &LostEvents,
     report: &mut Report,
 ) -> Result<(), Failure> {
     for stream in streams {
@@ -94,7 +99,7 @@ pub(super) async fn erase(
         let views: Vec<&InstalledView> =
             derived(run.catalog.views.values(), &stream.definition.name).collect();
         drain(run, stream).await?;
-        let found = search(run, stream, &views).await?;
+        let found = search(run, stream, &views, lost).await?;
         erase_letters(run, stream, fields, &views, &found, report).await?;
         let ids: BTreeSet<&EntityKey> = found.current.iter().chain(found.replaced.keys()).collect();
         report.record(
@@ -194,18 +199,24 @@ async fn erase_found(
 async fn drain(run: &Run<'_>, stream: &InstalledView) -> Result<(), Failure> {
     if !run.options.dry_run && run.caller.skipped().is_empty() {
         for group in run.ctx.control.current().slots.groups(stream.span) {
-            outbox::drain(run.ctx, stream.id, group).await?;
+            stream::drain(run.ctx, stream.id, group).await?;
         }
     }
     Ok(())
 }
 
-async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView]) -> Result<Found, Failure> {
+async fn search(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    views: &[&InstalledView],
+    lost: &LostEvents,
+) -> Result<Found, Failure> {
     let projections: Vec<Projection<'_>> = views
         .iter()
         .map(|view| Projection::new(stream, view))
         .collect::<Result<_, _>>()?;
     let mut found = Found {
+        current: lost.reachable(run, stream).cloned().collect(),
         derived: vec![Events::new(); views.len()],
         ..Found::default()
     };
@@ -250,11 +261,15 @@ async fn search(run: &Run<'_>, stream: &InstalledView, views: &[&InstalledView])
     let mut survivors = BTreeSet::new();
     while !pending.is_empty() {
         for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
-            for values in event.versions.iter().filter_map(|(_, values)| values.as_ref()) {
+            for values in event.rows() {
                 add_version(&mut found.derived, &event.id, values);
             }
             if found.survives(&event) {
                 survivors.insert(event.id);
+            } else if event.kept_row().is_some() {
+                // Its current version is a lost one, which the search finds among the replaced rows.
+                found.replaced.remove(&event.id);
+                found.current.insert(event.id);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Handles the commands that derive views from a stored stream, and that erase single events; see [`covey_state::rows::derivation`].
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -10,31 +11,29 @@ use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::ERASURE_BATCH_MAX;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
-use covey_state::machine::output::{CommandOutput, RefusedRow};
+use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::RequestId;
 use covey_state::machine::state_reader::Fault;
-use covey_state::machine::validation::{ROWS_MAX, check_limit, conflict, ensure, invalid};
+use covey_state::machine::validation::{ROWS_MAX, check_limit, conflict, ensure};
 use covey_state::machine::version::ClusterFeature;
-use covey_state::row::{IncomingRow, Row, RowVersion};
-use covey_state::rows::checks::RowChecker;
-use covey_state::rows::derivation::{DerivedRows, LogTime, OutboxEntry, StreamCommand};
+use covey_state::row::{Row, RowVersion};
+use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
 use covey_state::rows::event::{Event, EventVersion};
-use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::event_of;
 use covey_state::topology::split::ShardState;
 use covey_state::value::Value;
 
 use super::events::{EventChanges, derived, rebuild, ties};
-use super::{Batch, PushInput, ValidRow, last_copies, letters, load, put_rows};
+use super::write::{Derivation, Rows, Write};
+use super::{Batch, Schemas, ValidRow, check, last_copies, letters, load, packed, put_rows};
 use crate::catalog::newest_schema;
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::topology::split;
 
 pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &StreamCommand) -> PlanResult {
     match command {
-        StreamCommand::Derive(rows) => derive(draft, request, rows)?,
+        StreamCommand::Derive(rows) => return super::store(draft, &Write::derived(request, rows)),
         StreamCommand::Acknowledge {
             stream,
             entries,
@@ -241,113 +240,48 @@ pub(crate) fn erase_versions(
     Ok(count)
 }
 
-fn derive(draft: &mut Draft<'_>, request: &RequestId, derived: &DerivedRows) -> Result<(), PlanError> {
-    let head = require_head(draft, derived.view)?;
-    let unpacked = derived.rows.unpack();
-    let (rows, _) = unpacked.map_err(|_| invalid("rows", "the columns are malformed or too large"))?;
+/// Gives events of a derived view the versions that they have in the stream.
+///
+/// The whole write is rejected if the node's catalog is outdated, because the node may have missed a column or an erasure.
+pub(super) fn store(draft: &mut Draft<'_>, write: &Write<'_>, derivation: Derivation<'_>) -> PlanResult {
+    let head = require_head(draft, write.view)?;
+    let rows = match write.rows {
+        Rows::Listed(rows) => Cow::Borrowed(rows),
+        Rows::Packed(rows) => Cow::Owned(packed::unpack(rows)?.0),
+    };
     ensure(
-        head.is_derived() && derived.states.len() == rows.len(),
+        head.is_derived() && derivation.states.len() == rows.len(),
         "rows",
         || "they are not those of a derived view".to_owned(),
     )?;
     split::check_owned(draft, &head, &rows)?;
     load::check_open(draft, &head)?;
-    if head.schema_version != derived.schema_version || derived.catalog < floor(draft, head.id)? {
-        return Err(conflict(
-            "feature view",
-            &head.definition.name,
-            "the catalog that the node saw",
-            "another",
-        )
-        .into());
+    if head.schema_version != write.schema_version || derivation.catalog < floor(draft, head.id)? {
+        let name = &head.definition.name;
+        return Err(conflict("feature view", name, "the catalog that the node saw", "another").into());
     }
-    let (mut batch, rejected) = check_rows(draft, &head, &rows, &derived.deleted);
-    let incoming = PushInput {
-        request,
-        rows: &rows,
-        faults: &BTreeMap::new(),
-        copies: &[],
-        deleted: &derived.deleted,
-        omitted: &BTreeSet::new(),
-        is_partial: false,
-        marks: &RowMarks::default(),
-    };
-    if letters::put(draft, &head, &incoming, None, &rejected)?.0 {
-        draft.schedule_deletion(
-            DEAD_LETTER_RETENTION_MICROS,
-            Expiry::DeadLetters(head.id, draft.position.index),
-        );
+
+    let schemas = Schemas::new(&head, None);
+    let (mut batch, rejected) = check::listed(draft, schemas, write, &rows, &BTreeSet::new());
+    for ValidRow { row, .. } in &mut batch.rows {
+        head.narrow(&mut row.values);
     }
-    let deleted = derived
-        .deleted
-        .iter()
-        .copied()
-        .chain(rejected.iter().map(|it| it.ordinal))
-        .collect();
-    let keys: Vec<Key> = batch
-        .entities
-        .iter()
-        .map(|it| Key::Latest(it.clone(), head.id))
-        .collect();
-    let current = draft.get_many::<Row>(&keys)?;
+    if letters::put(draft, &head, write, &rows, &rejected)?.has_new {
+        letters::schedule_expiry(draft, head.id);
+    }
+    // A version that this view rejects counts as a deletion.
+    let rejected = rejected.iter().map(|it| it.ordinal);
+    let deleted = write.deleted.iter().copied().chain(rejected).collect();
     let target = derived::Target {
         deleted: &deleted,
-        deletions: derived.deletions.as_ref(),
-        states: &derived.states,
+        deletions: derivation.deletions,
+        states: derivation.states,
     };
+    let keys = batch.current_keys(head.id);
+    let current = draft.get_many::<Row>(&keys)?;
     let changes = derived::resolve(draft, &head, &mut batch, &current, &target)?;
-    put_rows(draft, &head, keys, current, batch, &changes)
-}
-
-/// The rows as the view stores them, and those that exceed a limit of its keys or aggregates. Such a version counts as a deletion.
-fn check_rows(
-    draft: &Draft<'_>,
-    head: &InstalledView,
-    rows: &[IncomingRow],
-    deleted: &BTreeSet<u32>,
-) -> (Batch, Vec<RefusedRow>) {
-    let checker = RowChecker::new(head, head.stored(), draft.now, draft.version).at_any_time();
-    let mut batch = Batch::default();
-    let mut rejected = Vec::new();
-    let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
-    batch.rows.reserve(rows.len());
-    for (ordinal, row) in (0u32..).zip(rows) {
-        let is_deletion = deleted.contains(&ordinal);
-        // The rows are sorted by entity, so most need no key check and no lookup.
-        let has_same_key = |valid: &&ValidRow| rows[valid.row.ordinal as usize].has_same_key(row);
-        let previous = batch.rows.last().filter(has_same_key).map(|valid| valid.entity);
-        let mut check = |is_deletion: bool| match previous {
-            Some(entity) => checker.values(row, is_deletion).map(|values| (entity, values)),
-            None => checker.check(row, is_deletion).map(|(key, values)| {
-                let entity = *indexes.entry(key).or_insert_with_key(|key| {
-                    batch.entities.push(key.clone());
-                    batch.entities.len() - 1
-                });
-                (entity, values)
-            }),
-        };
-        let checked = check(is_deletion).or_else(|reason| {
-            if !is_deletion {
-                rejected.push(RefusedRow { ordinal, reason });
-            }
-            check(true)
-        });
-        let Ok((entity, mut values)) = checked else {
-            continue;
-        };
-        head.narrow(&mut values);
-        let row = Row {
-            schema_version: head.schema_version,
-            event_time: row.event_time,
-            created_time: row.created_time,
-            log_index: draft.position.index,
-            ordinal,
-            values,
-            ..Row::default()
-        };
-        batch.rows.push(ValidRow { entity, row });
-    }
-    (batch, rejected)
+    put_rows(draft, &head, keys, current, batch, &changes)?;
+    Ok(CommandOutput::Done)
 }
 
 /// Each event of a stream is its entity's current row, which compactions never drop.

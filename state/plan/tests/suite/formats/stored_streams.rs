@@ -37,6 +37,7 @@ fn cursor() -> DerivationCursor {
 pub(super) fn commands() -> Vec<(&'static str, Command)> {
     let rows = [samples::payment("c1", 0, 1.0)];
     let derived = DerivedRows {
+        deletions: None,
         view: VIEW,
         schema_version: 2,
         catalog: LogTime { index: 4, ..STATE },
@@ -109,6 +110,7 @@ pub(super) fn commands() -> Vec<(&'static str, Command)> {
 pub(super) fn records() -> Vec<(&'static str, Record)> {
     let id = EntityKey::integer(9);
     let entry = OutboxEntry {
+        claimed: None,
         at: START,
         events: vec![id.clone()],
         dropped: vec![(id, vec![Value::Float64(1.0)])],

@@ -5,57 +5,43 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_cluster::Consistency;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::group_client::same_kind;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
-use futures::future::BoxFuture;
 
-use super::{internal_caller, propose, stored};
+use crate::groups::propose;
+use crate::{Error, Groups, Scan, stored};
 
 /// How often a node checks for groups that are due.
-const INTERVAL: Duration = Duration::from_secs(60);
+pub const INTERVAL: Duration = Duration::from_secs(60);
 /// A group is scanned this many times within the shortest retention, and at least every [`SCAN_MICROS_MAX`].
 const SCANS_PER_RETENTION: i64 = 4;
 const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
 
-/// Runs as long as the node does.
-pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
-    let task = ctx.periodic("stream expiry", INTERVAL);
-    let expiry = Expiry {
-        ctx,
-        scanned: BTreeMap::new(),
-    };
-    task.run(expiry, |expiry| Box::pin(expiry.pass()))
-}
-
-struct Expiry {
-    ctx: Context,
+/// The progress of one node.
+#[derive(Default)]
+pub struct Expiry {
     /// The time of each group's last complete scan.
     scanned: BTreeMap<GroupId, Timestamp>,
 }
 
 impl Expiry {
-    async fn pass(&mut self) -> Result<(), Failure> {
-        let ctx = &self.ctx;
-        let catalog = ctx.control.current();
-        if catalog.is_fenced {
+    /// Scans the groups that are due at `now`, the time on this node's clock. Call it every [`INTERVAL`].
+    pub async fn pass(&mut self, groups: &dyn Groups, now: Timestamp) -> Result<(), Error> {
+        let catalog = groups.catalog();
+        if catalog.is_fenced() {
             return Ok(());
         }
-        let now = ctx.clock.now();
         let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Timestamp>>::new();
         let mut pause = SCAN_MICROS_MAX;
-        for stream in stored(&catalog) {
+        for stream in stored(&*catalog) {
             let Some(retention) = stream.definition.retention_micros else {
                 continue;
             };
             pause = pause.min(retention / SCANS_PER_RETENTION);
-            for group in catalog.slots.groups(stream.span) {
-                if ctx.groups.leads(group) {
+            for group in catalog.slots().groups(stream.span) {
+                if groups.leads(group) {
                     due.entry(group)
                         .or_default()
                         .insert(stream.id, stream.stored_since(now));
@@ -69,7 +55,7 @@ impl Expiry {
         });
         let mut result = Ok(());
         for (group, oldest) in due {
-            match expire(ctx, group, &oldest).await {
+            match expire(groups, group, &oldest).await {
                 Ok(()) => drop(self.scanned.insert(group, now)),
                 Err(failure) => {
                     tracing::warn!(%group, %failure, "cannot delete expired events yet");
@@ -82,14 +68,17 @@ impl Expiry {
 }
 
 /// `oldest` has the time of each stream's oldest retained event.
-async fn expire(ctx: &Context, group: GroupId, oldest: &BTreeMap<ViewId, Timestamp>) -> Result<(), Failure> {
+async fn expire(
+    groups: &dyn Groups,
+    group: GroupId,
+    oldest: &BTreeMap<ViewId, Timestamp>,
+) -> Result<(), Error> {
     for first in [Key::Latest, Key::Replacement] {
         let mut next = Some(first(EntityKey(Vec::new()), ViewId::new(0)));
         while let Some(from) = next {
-            let caller = &internal_caller();
-            let mut page = ctx
-                .groups
-                .scan(caller, group, from, same_kind, ROWS_MAX + 1, Consistency::Local)
+            let groups = &*groups.renewed();
+            let mut page = groups
+                .scan_local(group, Scan::of_kind(from, ROWS_MAX + 1))
                 .await?;
             next = page.split_off(page.len().min(ROWS_MAX)).pop().map(|(key, _)| key);
             let mut expired = BTreeMap::<ViewId, Vec<EntityKey>>::new();
@@ -104,7 +93,7 @@ async fn expire(ctx: &Context, group: GroupId, oldest: &BTreeMap<ViewId, Timesta
                 }
             }
             for (stream, ids) in expired {
-                propose(ctx, caller, group, StreamCommand::Expire(stream, ids)).await?;
+                propose(groups, group, StreamCommand::Expire(stream, ids)).await?;
             }
         }
     }

@@ -2,20 +2,21 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use covey_runtime::control::ControlState;
-use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
+use covey_state::partial::ColumnSet;
 use covey_state::rows::columnar_push::{PackedRows, RowSource};
 use covey_state::rows::derivation::{DerivedRows, LogTime};
 use covey_state::value::Value;
-use covey_state::{GroupId, Timestamp};
+use covey_state::{ClusterFeature, GroupId, Timestamp};
 
-use super::StreamEvent;
-use crate::push::COMMAND_BYTES_MAX;
+use crate::events::StoredVersion;
+use crate::{Catalog, Error, StreamEvent};
 
+/// The size at which a command ends, as in a push.
+pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// The size of a value apart from its content.
 const VALUE_BYTES: usize = 8;
 /// The parameters of the FNV-1a hash.
@@ -30,6 +31,8 @@ pub struct Projection<'a> {
     columns: Vec<Option<Field>>,
     /// The positions of the columns that identify an event.
     event_columns: Vec<usize>,
+    /// The stream's columns that the keys and columns take.
+    sources: ColumnSet,
 }
 
 /// A version of an event as a row of one entity. It borrows the stream's values.
@@ -38,6 +41,8 @@ struct ProjectedRow<'a> {
     id: &'a [Value],
     /// `None` for a deletion.
     values: Option<&'a [Value]>,
+    /// Whether the version is a deletion in the stream too, rather than a row of another entity.
+    is_deletion: bool,
     /// The event time and the created time.
     times: (Timestamp, Timestamp),
     state: LogTime,
@@ -81,12 +86,10 @@ impl RowSource for Projected<'_> {
 }
 
 impl<'a> Projection<'a> {
-    pub fn new(stream: &InstalledView, view: &'a InstalledView) -> Result<Self, Failure> {
-        let lacks = |name: &str| {
-            Failure::internal(
-                "deriving a view",
-                format!("stream `{}` lacks `{name}`", stream.definition.name),
-            )
+    pub fn new(stream: &InstalledView, view: &'a InstalledView) -> Result<Self, Error> {
+        let lacks = |name: &str| Error::MissingField {
+            stream: stream.definition.name.clone(),
+            field: name.to_owned(),
         };
         let keys = view.join_keys.iter().map(|key| {
             stream
@@ -104,16 +107,24 @@ impl<'a> Projection<'a> {
             );
         }
         let event_columns = view.stored().event_positions().unwrap_or_default();
+        let keys: Vec<Field> = keys.collect::<Result<_, _>>()?;
+        let mut sources = ColumnSet::default();
+        for field in keys.iter().chain(columns.iter().flatten()) {
+            if let Field::Column(position) = field {
+                sources.insert(*position);
+            }
+        }
         Ok(Self {
             view,
-            keys: keys.collect::<Result<_, _>>()?,
+            keys,
+            sources,
             columns,
             event_columns,
         })
     }
 
     /// A hash of the fields that the view's columns take. It is stored, so it must not change.
-    pub(super) fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         let number = |field: &Option<Field>| match field {
             None => 0,
             Some(Field::Key(position)) => 2 * *position as u64 + 1,
@@ -147,27 +158,30 @@ impl<'a> Projection<'a> {
     /// The commands that give the view these events, with their groups.
     ///
     /// `route` returns the group of an entity, or `None` to leave it out.
-    pub(super) fn commands(
+    pub(crate) fn commands(
         &self,
-        catalog: &ControlState,
+        catalog: &dyn Catalog,
         route: impl Fn(&InstalledView, &EntityKey) -> Option<GroupId>,
         events: &[StreamEvent],
         dropped: &[(EntityKey, Vec<Value>)],
-    ) -> Result<Vec<(GroupId, DerivedRows)>, Failure> {
+    ) -> Result<Vec<(GroupId, DerivedRows)>, Error> {
         let mut former = BTreeMap::<&EntityKey, Vec<&Vec<Value>>>::new();
         for (id, values) in dropped {
             former.entry(id).or_default().push(values);
         }
-        let mut by_entity = HashMap::<EntityKey, Vec<&StreamEvent>>::new();
-        for event in events.iter().filter(|it| !it.versions.is_empty()) {
-            let versions = event.versions.iter().filter_map(|(_, values)| values.as_ref());
-            for values in versions.chain(former.get(&event.id).into_iter().flatten().copied()) {
+        let versions: Vec<_> = events.iter().map(|it| it.versions_for(&self.sources)).collect();
+        let mut by_entity = HashMap::<EntityKey, Vec<(&StreamEvent, &[StoredVersion])>>::new();
+        for (event, versions) in events.iter().zip(&versions).filter(|(_, it)| !it.is_empty()) {
+            for values in event
+                .rows()
+                .chain(former.get(&event.id).into_iter().flatten().copied())
+            {
                 if let Some(events) = self
                     .entity(&event.id_values, values)
                     .map(|entity| by_entity.entry(entity).or_default())
-                    && events.last().is_none_or(|last| last.id != event.id)
+                    && events.last().is_none_or(|(last, _)| last.id != event.id)
                 {
-                    events.push(event);
+                    events.push((event, versions));
                 }
             }
         }
@@ -185,11 +199,11 @@ impl<'a> Projection<'a> {
                 continue;
             };
             let rows = open.entry(group).or_default();
-            for event in events {
-                if rows.bytes >= COMMAND_BYTES_MAX || rows.rows.len() + event.versions.len() > ROWS_MAX {
+            for (event, versions) in events {
+                if rows.bytes >= COMMAND_BYTES_MAX || rows.rows.len() + versions.len() > ROWS_MAX {
                     commands.push((group, self.command(catalog, &std::mem::take(rows).rows)?));
                 }
-                self.add(rows, key, event);
+                self.add(rows, key, event, versions);
             }
         }
         for (group, rows) in open {
@@ -199,10 +213,15 @@ impl<'a> Projection<'a> {
     }
 
     /// Adds the last version of each created time. It is a deletion unless it belongs to the entity with this key.
-    fn add<'r>(&self, rows: &mut Rows<'r>, key: &'r [Value], event: &'r StreamEvent) {
+    fn add<'r>(
+        &self,
+        rows: &mut Rows<'r>,
+        key: &'r [Value],
+        event: &'r StreamEvent,
+        versions: &'r [StoredVersion],
+    ) {
         let id = event.id_values.as_slice();
-        let index = event
-            .versions
+        let index = versions
             .iter()
             .map(|(it, _)| it.row.log_index)
             .max()
@@ -213,14 +232,14 @@ impl<'a> Projection<'a> {
                 .zip(key)
                 .all(|(field, part)| field.value(id, values) == part)
         };
-        let same_time = event
-            .versions
-            .chunk_by(|(one, _), (other, _)| one.row.created_time == other.row.created_time);
+        let same_time =
+            versions.chunk_by(|(one, _), (other, _)| one.row.created_time == other.row.created_time);
         for (version, values) in same_time.filter_map(<[_]>::last) {
             let row = ProjectedRow {
                 key,
                 id,
                 values: values.as_deref().filter(has_key),
+                is_deletion: version.deleted,
                 times: (version.row.event_time, version.row.created_time),
                 state: LogTime {
                     time: event.time,
@@ -235,16 +254,15 @@ impl<'a> Projection<'a> {
         }
     }
 
-    fn command(&self, catalog: &ControlState, rows: &[ProjectedRow<'_>]) -> Result<DerivedRows, Failure> {
+    fn command(&self, catalog: &dyn Catalog, rows: &[ProjectedRow<'_>]) -> Result<DerivedRows, Error> {
         let deleted = (0u32..).zip(rows).filter(|(_, row)| row.values.is_none());
-        let too_large = || {
-            Failure::invalid(
-                "rows",
-                format!(
-                    "the versions of an event are too large for view `{}`",
-                    self.view.definition.name
-                ),
-            )
+        let mut deletions = None;
+        if catalog.version().supports(ClusterFeature::StreamRecovery) {
+            let rows = (0u32..).zip(rows).filter(|(_, row)| row.is_deletion);
+            deletions = Some(rows.map(|(ordinal, _)| ordinal).collect());
+        }
+        let too_large = || Error::TooLarge {
+            view: self.view.definition.name.clone(),
         };
         Ok(DerivedRows {
             view: self.view.id,
@@ -253,6 +271,7 @@ impl<'a> Projection<'a> {
             rows: PackedRows::encode(&Projected(self, rows), &[]).ok_or_else(too_large)?,
             deleted: deleted.map(|(ordinal, _)| ordinal).collect(),
             states: rows.iter().map(|row| row.state).collect(),
+            deletions,
         })
     }
 }

@@ -1,0 +1,143 @@
+//! One derivation: reads events from a stream, and sends their versions to its views.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use covey_proto::retry::RetryPolicy;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::rows::derivation::{LogTime, StreamCommand};
+use covey_state::value::Value;
+use covey_state::{GroupId, Position, Rejection, ViewId};
+use futures::stream::{StreamExt as _, TryStreamExt as _};
+use tokio::time::Instant;
+
+use crate::groups::{propose, unless_moved};
+use crate::{Catalog, Error, Groups, Projection, StreamEvent, read_some};
+
+/// The maximum number of commands in flight for one derivation.
+const COMMANDS_IN_FLIGHT_MAX: usize = 16;
+/// The retries while a schema reaches the groups.
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_millis(250));
+
+/// What to derive.
+pub(crate) struct Work<'a> {
+    pub(crate) stream: ViewId,
+    pub(crate) ids: &'a [EntityKey],
+    /// See [`covey_state::rows::derivation::OutboxEntry::dropped`].
+    pub(crate) dropped: &'a [(EntityKey, Vec<Value>)],
+    /// The view to write to; `None` for all.
+    pub(crate) view: Option<ViewId>,
+}
+
+/// A finished derivation.
+pub(crate) struct Derived {
+    /// The catalog whose views have the events.
+    pub(crate) catalog: LogTime,
+    /// The last log index that it wrote in each group.
+    pub(crate) positions: BTreeMap<GroupId, u64>,
+}
+
+/// Gives views the versions that events have in the stream now.
+pub(crate) async fn derive(groups: &dyn Groups, work: &Work<'_>) -> Result<Derived, Error> {
+    let mut catalog = groups.catalog();
+    let mut retries = 0;
+    loop {
+        let delay = RETRY.delay(retries);
+        retries += 1;
+        match derive_with(groups, &*catalog, work).await {
+            Err(Error::Rejected(
+                Rejection::NotFound { .. } | Rejection::Conflict { .. } | Rejection::WrongState { .. },
+            )) => {
+                if Instant::now() + delay >= groups.deadline() {
+                    return Err(Error::ViewChanging);
+                }
+            }
+            result => return result,
+        }
+        // sleep: a group sends no event when it installs a schema.
+        tokio::time::sleep(delay).await;
+        catalog = groups.sync_catalog().await?;
+    }
+}
+
+async fn derive_with(groups: &dyn Groups, catalog: &dyn Catalog, work: &Work<'_>) -> Result<Derived, Error> {
+    let mut derived = Derived {
+        catalog: catalog.log_time(),
+        positions: BTreeMap::new(),
+    };
+    let Some(stream) = catalog
+        .view_by_id(work.stream)
+        .filter(|it| it.definition.stores_stream())
+    else {
+        return Ok(derived);
+    };
+    let views = catalog
+        .derived_from(stream)
+        .into_iter()
+        .filter(|it| work.view.is_none_or(|id| id == it.id));
+    let projections: Vec<Projection<'_>> = views
+        .map(|view| Projection::new(stream, view))
+        .collect::<Result<_, _>>()?;
+    let mut pending = if projections.is_empty() { Vec::new() } else { work.ids.to_vec() };
+    while !pending.is_empty() {
+        let events = read_some(groups, stream, &mut pending).await?;
+        send(groups, catalog, &projections, &events, work.dropped, &mut derived).await?;
+    }
+    Ok(derived)
+}
+
+/// Sends events to the groups of the views. After a split, only the rejected rows are sent again, because starting over could fail
+/// for as long as any group splits.
+async fn send(
+    groups: &dyn Groups,
+    catalog: &dyn Catalog,
+    projections: &[Projection<'_>],
+    events: &[StreamEvent],
+    dropped: &[(EntityKey, Vec<Value>)],
+    derived: &mut Derived,
+) -> Result<(), Error> {
+    // The groups that rejected rows in the last round, and the catalog that routed those rows.
+    let mut rejected: Option<(BTreeSet<GroupId>, Arc<dyn Catalog>)> = None;
+    loop {
+        let routing = groups.catalog();
+        let route = |view: &InstalledView, entity: &EntityKey| {
+            let group_in = |catalog: &dyn Catalog| catalog.slots().group_of_entity(view.span, entity);
+            let is_due = rejected
+                .as_ref()
+                .is_none_or(|(moved, earlier)| moved.contains(&group_in(&**earlier)));
+            is_due.then(|| group_in(&*routing))
+        };
+        let mut commands = Vec::new();
+        for projection in projections {
+            commands.extend(projection.commands(catalog, route, events, dropped)?);
+        }
+        // Adjacent proposals to a group share a replication round, and so a sync.
+        for concurrent in commands.chunks_mut(COMMANDS_IN_FLIGHT_MAX) {
+            concurrent.sort_by_key(|(group, _)| *group);
+        }
+        let slots = routing.slots();
+        let mut proposals = Vec::new();
+        for (group, rows) in commands {
+            proposals.push(async move {
+                let result = propose(groups, group, StreamCommand::Derive(Box::new(rows))).await;
+                Ok::<_, Error>((group, unless_moved(groups, slots, result).await?))
+            });
+        }
+        let mut results = futures::stream::iter(proposals).buffer_unordered(COMMANDS_IN_FLIGHT_MAX);
+        let mut moved = BTreeSet::new();
+        while let Some((addressed, position)) = results.try_next().await? {
+            let Some(Position { group, index }) = position else {
+                moved.insert(addressed);
+                continue;
+            };
+            let newest = derived.positions.entry(group).or_default();
+            *newest = index.max(*newest);
+        }
+        if moved.is_empty() {
+            return Ok(());
+        }
+        rejected = Some((moved, Arc::clone(&routing)));
+    }
+}
