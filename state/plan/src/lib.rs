@@ -37,7 +37,7 @@ use self::governance::{audit, erase, lifecycle, residency, skip, upgrade};
 use self::jobs::{dataset, job, pipeline};
 use self::monitoring::{alerting, drift};
 use self::registry::{notes, protection, tracking};
-use self::rows::PushInput;
+use self::rows::write::{PushFields, Rows, Write};
 use self::rows::{load, source, stored_rows, suppression_list};
 use self::serving::{comparison, deployment};
 use self::topology::{backup, fence, namespace, placement, recovery, split};
@@ -160,9 +160,9 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Remove(kind, name) => remove(draft, *kind, name),
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
         Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted, partial, marks } =>
-            rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted, is_partial: *partial, marks }),
-        Command::PushColumns(push) => rows::push_columns(draft, &request.id, push),
-        Command::PushTraced(push) => rows::push_traced(draft, &request.id, push),
+            rows::store(draft, &Write::pushed(&request.id, &PushFields { view: *view, schema_version: *schema_version, rows: Rows::Listed(rows), faults, copies, deleted, omitted, partial: *partial, marks })),
+        Command::PushColumns(push) => rows::store(draft, &Write::columnar(&request.id, push)),
+        Command::PushTraced(push) => rows::store(draft, &Write::traced(&request.id, push)?),
         Command::UpdateLetters(update) => rows::update_letters(draft, update),
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),

@@ -1,19 +1,32 @@
-//! Handles pushes: valid rows update the current row, history and tiles; invalid rows become dead letters.
+//! Stores rows: valid ones update the current row, history and tiles, and invalid ones become dead letters.
 //!
-//! This is the hot path. The rows are checked first. Then every current row and tile that they touch is read once, in two
-//! batches, updated in memory, and written once. So a row sees the effect of earlier rows of its own command.
+//! Every command that carries rows is decoded into a [`Write`], which takes three steps:
+//!
+//! 1. [`check`] validates each row against the schema.
+//! 2. [`decision`] says whether a valid row is new, a repeat, a replacement or deferred. [`events`] applies that in a view with an event
+//!    key, [`dedup`] in one without, and [`replay`] to dead letters. Only the rows that belong in history stay in the [`Batch`].
+//! 3. [`put_rows`] writes the batch.
+//!
+//! For example, a file has three payments. One has no amount, and becomes a dead letter. One is stored already, and is counted as
+//! present. The third corrects an amount, so it takes the place of the earlier version in history and in the tiles.
+//!
+//! This is the hot path. Every current row and tile that a write touches is read once, in two batches, updated in memory, and written
+//! once. So a row sees the effect of earlier rows of its own command.
 //!
 //! Invariants: the current row is the newest of history by [`covey_state::row::RowVersion`], with the values that it keeps; a tile
 //! counts each row of its range once.
 
 pub(crate) mod backfill;
+mod check;
 pub(crate) mod clearing;
+mod decision;
 mod dedup;
 mod dense_tiles;
 pub(crate) mod derivation;
 mod events;
 mod identity;
 pub(crate) mod key_ranges;
+pub(crate) mod last_copies;
 mod letters;
 pub(crate) mod load;
 mod packed;
@@ -26,6 +39,7 @@ mod suppression;
 pub(crate) mod suppression_list;
 pub(crate) mod tile_builder;
 mod tiles;
+pub(crate) mod write;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,66 +49,49 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::machine::rejection::Rejection;
-use covey_state::machine::request::RequestId;
-use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure};
+use covey_state::machine::validation::{ROWS_MAX, check_limit};
 use covey_state::machine::version::ClusterFeature;
-use covey_state::producer::ProducerId;
 use covey_state::row::{IncomingRow, Row, RowVersion};
-use covey_state::rows::checks::RowChecker;
-use covey_state::rows::dead_letter::{Provenance, TracedPush};
 use covey_state::rows::event::Replacement;
-use covey_state::rows::marks::RowMarks;
 
 use self::events::EventChanges;
+use self::identity::RowIdentity;
+use self::write::{Origin, Rows, Supplied, Write};
 use crate::draft::{Draft, PlanError, PlanResult};
-
 use crate::rows::sealing::Sealer;
 use crate::topology::split;
 
 pub(crate) use self::letters::{expire_letters, expire_receipts, remove_letters, update_letters};
-pub(crate) use self::packed::push_columns;
 
-/// The rows of a command.
-pub(crate) struct PushInput<'a> {
-    /// The id of the request, which may name a producer.
-    pub(crate) request: &'a RequestId,
-    /// See [`covey_state::Command::PushRows`]. Once the rows are checked, only dead letters need them, so they may be left out if all are valid.
-    pub(crate) rows: &'a [IncomingRow],
-    /// See [`covey_state::Command::PushRows`].
-    pub(crate) faults: &'a BTreeMap<u32, String>,
-    /// Likewise.
-    pub(crate) copies: &'a [u32],
-    /// Likewise.
-    pub(crate) deleted: &'a BTreeSet<u32>,
-    /// Likewise.
-    pub(crate) omitted: &'a BTreeSet<usize>,
-    /// Whether the omitted columns keep their values.
-    pub(crate) is_partial: bool,
-    pub(crate) marks: &'a RowMarks,
+/// The two schemas of a write. They differ if the view has changed since the writer read it.
+#[derive(Clone, Copy)]
+struct Schemas<'a> {
+    /// The one that the values follow.
+    written: &'a InstalledView,
+    /// The group's newest, which determines the tiles and the retention.
+    head: &'a InstalledView,
 }
 
-impl PushInput<'_> {
-    /// The producer that the rows are stored with.
-    fn producer(&self, draft: &Draft<'_>) -> Option<ProducerId> {
-        if self.marks.is_recorded {
-            Some(ProducerId::RECORDED)
-        } else if draft.version.supports(ClusterFeature::ProducerRows) {
-            self.request.producer()
-        } else {
-            None
+impl<'a> Schemas<'a> {
+    fn new(written: &'a InstalledView, newer: Option<&'a InstalledView>) -> Self {
+        Self {
+            written,
+            head: newer.unwrap_or(written),
         }
     }
 }
 
-/// A command's rows after their checks.
-struct CheckedRows {
+/// The rows of a push after their checks.
+struct CheckedRows<'a> {
     /// The number of all rows.
     count: usize,
+    /// The rows as they were sent. Only dead letters need them, so they are left out if none can be rejected.
+    sent: &'a [IncomingRow],
     batch: Batch,
     rejected: Vec<RefusedRow>,
+    /// The ordinals of the rows that the suppression list covers. They are neither valid nor rejected.
     suppressed: BTreeSet<u32>,
 }
 
@@ -112,6 +109,24 @@ struct Batch {
     rows: Vec<ValidRow>,
 }
 
+impl Batch {
+    /// The key of each entity's current row.
+    fn current_keys(&self, view: ViewId) -> Vec<Key> {
+        let key = |entity: &EntityKey| Key::Latest(entity.clone(), view);
+        self.entities.iter().map(key).collect()
+    }
+}
+
+/// What is needed to compare the rows of a push with stored ones.
+#[derive(Clone, Copy)]
+struct Comparison<'a> {
+    write: &'a Write<'a>,
+    schemas: Schemas<'a>,
+    identity: &'a RowIdentity,
+    /// The current row of each entity of the batch, before the command.
+    current: &'a [Option<Row>],
+}
+
 /// What a command changes in one entity's history.
 struct EntityChanges<'a> {
     entity: &'a EntityKey,
@@ -125,124 +140,96 @@ struct EntityChanges<'a> {
 }
 
 /// Stores rows of one view; each is accepted or rejected individually.
-pub(crate) fn push(draft: &mut Draft<'_>, schema: (ViewId, u32), incoming: &PushInput<'_>) -> PlanResult {
-    store(draft, schema, incoming, None)
+pub(crate) fn store(draft: &mut Draft<'_>, write: &Write<'_>) -> PlanResult {
+    match (write.origin, write.rows) {
+        (Origin::Derivation(derivation), _) => derivation::store(draft, write, derivation),
+        (_, Rows::Packed(packed)) => packed::store(draft, write, packed),
+        (_, Rows::Listed(rows)) => store_listed(draft, write, rows),
+    }
 }
 
-/// Like [`push`], for rows of a source or of replayed dead letters.
-pub(crate) fn push_traced(draft: &mut Draft<'_>, request: &RequestId, traced: &TracedPush) -> PlanResult {
-    let described = match &traced.provenance {
-        Provenance::Source(read) => read.positions.len(),
-        Provenance::Replay(replayed) => replayed.len(),
-    };
-    ensure(described == traced.rows.len(), "provenance", || {
-        format!("{described} entries for {} rows", traced.rows.len())
-    })?;
-    let incoming = PushInput {
-        request,
-        rows: &traced.rows,
-        faults: &traced.faults,
-        copies: &traced.copies,
-        deleted: &traced.deleted,
-        omitted: &traced.omitted,
-        is_partial: traced.partial,
-        marks: &traced.marks,
-    };
-    let schema = (traced.view, traced.schema_version);
-    store(draft, schema, &incoming, Some(&traced.provenance))
-}
-
-fn store(
-    draft: &mut Draft<'_>,
-    (view, schema_version): (ViewId, u32),
-    incoming: &PushInput<'_>,
-    provenance: Option<&Provenance>,
-) -> PlanResult {
-    check_limit(incoming.rows.len(), ROWS_MAX, "rows of one command")?;
-    let schema = require_schema(draft, view, schema_version)?;
-    let shard = split::check_owned(draft, &schema, incoming.rows)?;
-    load::check_open(draft, &schema)?;
-    let head = newer_schema(draft, view, schema_version)?;
-    let head = head.as_ref().unwrap_or(&schema);
-    head.check_writable()?;
-    let suppressed = suppression::find(draft, &schema, incoming, provenance)?;
-    let (batch, rejected) = partition_rows(draft, &schema, head, incoming, &suppressed);
+/// Checks that the group may take a push, and then its rows, and stores them.
+fn store_listed(draft: &mut Draft<'_>, write: &Write<'_>, rows: &[IncomingRow]) -> PlanResult {
+    check_limit(rows.len(), ROWS_MAX, "rows of one command")?;
+    let written = require_schema(draft, write.view, write.schema_version)?;
+    let shard = split::check_owned(draft, &written, rows)?;
+    load::check_open(draft, &written)?;
+    let newer = newer_schema(draft, write.view, write.schema_version)?;
+    let schemas = Schemas::new(&written, newer.as_ref());
+    schemas.head.check_writable()?;
+    let suppressed = suppression::find(draft, &written, write, rows)?;
+    let (batch, rejected) = check::listed(draft, schemas, write, rows, &suppressed);
     let checked = CheckedRows {
-        count: incoming.rows.len(),
+        count: rows.len(),
+        sent: rows,
         batch,
         rejected,
         suppressed,
     };
-    Ok(store_checked(draft, view, (&schema, head), incoming, provenance, checked)?.within(shard))
+    Ok(store_checked(draft, schemas, write, checked)?.within(shard))
 }
 
+/// Decides and writes the checked rows of a push, and builds the response.
 fn store_checked(
     draft: &mut Draft<'_>,
-    view: ViewId,
-    (schema, head): (&InstalledView, &InstalledView),
-    incoming: &PushInput<'_>,
-    provenance: Option<&Provenance>,
-    CheckedRows {
-        count,
-        mut batch,
-        mut rejected,
-        suppressed,
-    }: CheckedRows,
+    schemas: Schemas<'_>,
+    write: &Write<'_>,
+    checked: CheckedRows<'_>,
 ) -> PlanResult {
-    let latest = |entity: &EntityKey| Key::Latest(entity.clone(), view);
-    let keys: Vec<Key> = batch.entities.iter().map(latest).collect();
+    let mut batch = checked.batch;
+    let mut rejected = checked.rejected;
+    let keys = batch.current_keys(write.view);
     let current = draft.get_many::<Row>(&keys)?;
-    if incoming.is_partial {
-        let stored = (current.as_slice(), events::oldest(draft, head));
-        partial::mark(draft, schema, incoming, &mut batch, &mut rejected, stored)?;
+    if let Supplied::Partial { kept } = write.supplied() {
+        partial::mark(draft, schemas, write, kept, &current, &mut batch, &mut rejected)?;
     }
-    let (has_new_letters, receipts) = letters::put(draft, schema, incoming, provenance, &rejected)?;
-    let identity = identity::RowIdentity::new(draft, schema, incoming)?;
+    let letters = letters::put(draft, schemas.written, write, checked.sent, &rejected)?;
+
+    let identity = RowIdentity::new(draft, schemas.written, write.supplied())?;
     for ValidRow { row, .. } in &mut batch.rows {
-        schema.narrow(&mut row.values);
+        schemas.written.narrow(&mut row.values);
         identity.trim(&mut row.values);
     }
-    let mut skipped = replay::Skipped::default();
-    if let Some(Provenance::Replay(replayed)) = provenance {
-        let origins = (replayed.as_slice(), incoming.copies);
-        skipped = replay::filter(draft, schema, head, &identity, &mut batch, origins)?;
-    }
+    let comparison = Comparison {
+        write,
+        schemas,
+        identity: &identity,
+        current: &current,
+    };
+    let skipped = replay::filter(draft, comparison, &mut batch)?;
     let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
-    let order = (incoming, provenance.is_some_and(Provenance::is_ordered));
-    let schemas = (schema, head, &identity);
-    let mut event_changes = events::resolve_versions(draft, schemas, &mut batch, &current, order, count)?;
-    if let Some(Provenance::Source(_)) = provenance {
-        letters::put_read_receipts(draft, receipts, &event_changes.confirmed);
+    let mut changes = match schemas.written.stored().event_positions() {
+        Some(positions) => {
+            events::resolve_versions(draft, comparison, &positions, &mut batch, checked.count)?
+        }
+        None => EventChanges::default(),
+    };
+    letters::put_read_receipts(draft, write, letters.receipts, &changes.confirmed);
+    if schemas.written.definition.event_key.is_empty() {
+        dedup::remove_duplicates(draft, comparison, &mut batch, &mut changes)?;
     }
-    if !incoming.copies.is_empty() || incoming.marks.is_recorded {
-        let stored = (current.as_slice(), incoming.copies);
-        dedup::remove_duplicates(draft, schemas, &mut batch, &mut event_changes, stored)?;
+
+    if schemas.head.definition.stores_stream() {
+        let dropped = std::mem::take(&mut changes.dropped);
+        derivation::enqueue(draft, write.view, batch.entities.clone(), dropped);
     }
+    put_rows(draft, schemas.head, keys, current, batch, &changes)?;
+    if letters.has_new {
+        letters::schedule_expiry(draft, write.view);
+    }
+
+    let accepted = valid - changes.duplicates;
     if draft.version.lacks(ClusterFeature::DeadLetterDetails) {
-        event_changes.warnings.clear();
+        changes.warnings.clear();
     }
-    if head.definition.stores_stream() {
-        derivation::enqueue(
-            draft,
-            view,
-            batch.entities.clone(),
-            std::mem::take(&mut event_changes.dropped),
-        );
-    }
-    put_rows(draft, head, keys, current, batch, &event_changes)?;
-    if has_new_letters {
-        let letters = Expiry::DeadLetters(view, draft.position.index);
-        draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
-    }
-    let accepted = valid - event_changes.duplicates;
-    skipped.report(&mut event_changes, &mut rejected);
-    suppression::report(&suppressed, &mut event_changes.warnings);
+    skipped.report(&mut changes, &mut rejected);
+    suppression::report(&checked.suppressed, &mut changes.warnings);
     Ok(CommandOutput::Rows {
         accepted,
         refused: rejected,
-        present: event_changes.duplicates,
-        warnings: event_changes.warnings,
-        known: event_changes.known,
+        present: changes.duplicates,
+        warnings: changes.warnings,
+        known: changes.known,
     })
 }
 
@@ -303,7 +290,8 @@ fn put_history(
         .iter_mut()
         .for_each(|changes| changes.added.sort_by_key(Row::version));
     let sealer = Sealer::new(head, draft.now);
-    tiles::put(draft, head, sealer.oldest, &changes)?;
+    let replaced_entities = events.replaced_entities.as_deref();
+    tiles::put(draft, head, sealer.oldest, &changes, replaced_entities)?;
     for changes in changes {
         sealer.put(
             draft,
@@ -316,71 +304,6 @@ fn put_history(
     Ok(())
 }
 
-/// Splits the command into valid and rejected rows, leaving out the `suppressed` ones.
-fn partition_rows(
-    draft: &Draft<'_>,
-    schema: &InstalledView,
-    head: &InstalledView,
-    incoming: &PushInput<'_>,
-    suppressed: &BTreeSet<u32>,
-) -> (Batch, Vec<RefusedRow>) {
-    let relaxed = incoming
-        .is_partial
-        .then(|| schema.with_optional(incoming.omitted));
-    let checker = RowChecker::new(
-        relaxed.as_ref().unwrap_or(schema),
-        head.stored(),
-        draft.now,
-        draft.version,
-    );
-    let producer = incoming.producer(draft);
-    let mut batch = Batch {
-        entities: Vec::new(),
-        rows: Vec::with_capacity(incoming.rows.len()),
-    };
-    let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
-    let mut rejected = Vec::new();
-    for (ordinal, row) in (0u32..).zip(incoming.rows) {
-        if suppressed.contains(&ordinal) {
-            continue;
-        }
-        let is_deletion = incoming.deleted.contains(&ordinal);
-        // The rows of a bulk push are sorted by entity, so most need no key check and no lookup.
-        let has_same_key = |valid: &&ValidRow| incoming.rows[valid.row.ordinal as usize].has_same_key(row);
-        let previous = batch.rows.last().filter(has_same_key).map(|valid| valid.entity);
-        let checked = match (incoming.faults.get(&ordinal), previous) {
-            (Some(reason), _) => Err(reason.clone()),
-            (None, Some(entity)) if !is_deletion => {
-                checker.values(row, is_deletion).map(|values| (entity, values))
-            }
-            (None, _) => checker.check(row, is_deletion).map(|(key, values)| {
-                let entity = *indexes.entry(key).or_insert_with_key(|key| {
-                    batch.entities.push(key.clone());
-                    batch.entities.len() - 1
-                });
-                (entity, values)
-            }),
-        };
-        match checked {
-            Ok((entity, values)) => {
-                let row = Row {
-                    schema_version: schema.schema_version,
-                    event_time: row.event_time,
-                    created_time: row.created_time,
-                    log_index: draft.position.index,
-                    ordinal,
-                    values,
-                    producer,
-                    partial: None,
-                };
-                batch.rows.push(ValidRow { entity, row });
-            }
-            Err(reason) => rejected.push(RefusedRow { ordinal, reason }),
-        }
-    }
-    (batch, rejected)
-}
-
 /// Writes the current row of every entity for which it has changed: the newest by row version.
 fn put_current(
     draft: &mut Draft<'_>,
@@ -390,6 +313,7 @@ fn put_current(
     batch: &Batch,
     event_changes: &EventChanges,
 ) -> Result<(), PlanError> {
+    // A sparse row changes some of the current values even if it is not the newest.
     if let Some(merged) = partial::merge_current(batch, &current) {
         for ((key, merged), current) in keys.into_iter().zip(merged).zip(current) {
             if let Some(row) = merged.filter(|row| Some(row) != current.as_ref()) {
@@ -412,6 +336,7 @@ fn put_current(
                 .is_some_and(|row| removed.contains(&row.version()))
         };
         let removed = removed.filter(was_removed);
+        // The current row was corrected or deleted. The next one in history competes with the new rows in its place.
         if let Some(removed) = removed {
             remaining = None;
             let scope = (&batch.entities[entity], schema);

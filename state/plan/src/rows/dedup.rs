@@ -1,4 +1,4 @@
-//! Skips rows that are stored already, for a command that adds only missing rows.
+//! Skips the rows that are stored already, in a view without an event key.
 //!
 //! Equal rows may be different events, so they are counted: of three equal rows in an upload, the third is stored unless three
 //! are stored already. So an upload can be sent again after it was stored in whole or in part.
@@ -13,7 +13,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
@@ -25,39 +24,46 @@ use covey_state::rows::event::{Event, EventVersion, Replacement};
 use covey_state::rows::history;
 use covey_state::rows::read::event_of;
 
+use super::decision::{Peers, Repeat, Rule, Verdict, decide};
 use super::events::{self, EventChanges};
 use super::identity::{Relation, RowIdentity, fill};
-use super::{Batch, ValidRow};
+use super::write::Counting;
+use super::{Batch, Comparison, ValidRow};
 use crate::draft::Draft;
 
 /// A search for stored rows seeks again after skipping this many.
 const SKIPPED_ROWS_MAX: usize = 64;
 
-/// An event time and a created time.
-type Times = (Timestamp, Timestamp);
+/// The times of a row, in the order of history.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Times {
+    event: Timestamp,
+    created: Timestamp,
+}
 
 /// The stored and pushed rows of an entity that have the same event time and created time.
 struct Simultaneous {
     /// Oldest first.
     stored: Vec<Row>,
-    /// The pushed rows that fill stored ones, by index in `stored`.
-    fills: BTreeMap<usize, Row>,
+    /// The pushed rows that fill stored ones, by the version of those.
+    fills: BTreeMap<RowVersion, Row>,
     /// The pushed rows that are new events.
     new: Vec<Row>,
 }
 
-/// Removes the rows that are stored already from the batch. `current` has the newest row of each entity.
+/// Removes the rows that are stored already from the batch, unless the write counts every row.
 pub(super) fn remove_duplicates(
     draft: &mut Draft<'_>,
-    (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
+    comparison: Comparison<'_>,
     batch: &mut Batch,
     changes: &mut EventChanges,
-    (current, copies): (&[Option<Row>], &[u32]),
 ) -> Result<(), Fault> {
-    if !schema.definition.event_key.is_empty() {
+    if let Counting::EveryRow = comparison.write.counting() {
         return Ok(());
     }
-    let oldest = events::oldest(draft, head);
+    let schema = comparison.schemas.written;
+    let current = comparison.current;
+    let oldest = events::oldest(draft, comparison.schemas.head);
     // Most rows are newer than every stored row of their entity and need no search.
     let may_exist = |ValidRow { entity, row }: &mut ValidRow| {
         current[*entity]
@@ -79,8 +85,7 @@ pub(super) fn remove_duplicates(
             &mut stored,
         )?;
     }
-    for (place @ (entity, (event_time, _)), pushed) in groups {
-        let scope = (&batch.entities[entity], schema.id);
+    for (place @ (entity, times), pushed) in groups {
         let mut stored: Vec<Row> = stored.remove(&place).unwrap_or_default();
         stored.reverse();
         let mut rows = Simultaneous {
@@ -88,15 +93,16 @@ pub(super) fn remove_duplicates(
             fills: BTreeMap::new(),
             new: Vec::new(),
         };
-        rows.classify(identity, pushed, copies, changes);
-        if let Some(first) = rows.fills.keys().next().copied() {
+        rows.classify(comparison, pushed, changes);
+        if let Some(filled) = rows.fills.keys().next() {
+            let first = rows.stored.partition_point(|row| row.version() < *filled);
             changes
                 .removed
                 .entry(entity)
                 .or_default()
                 .extend(rows.stored[first..].iter().map(Row::version));
-            changes.changed.push((entity, event_time, replacement(draft)));
-            rows.replace_from(first, draft, scope);
+            changes.changed.push((entity, times.event, replacement(draft)));
+            rows.replace_from(first, draft, &batch.entities[entity], schema.id);
             replaced.insert(entity);
         }
         batch
@@ -115,56 +121,49 @@ pub(super) fn remove_duplicates(
 }
 
 impl Simultaneous {
-    /// Sorts the pushed rows into duplicates, fills and new events. Each stored row accounts for one pushed row.
-    fn classify(
-        &mut self,
-        identity: &RowIdentity,
-        pushed: Vec<Row>,
-        copies: &[u32],
-        changes: &mut EventChanges,
-    ) {
-        let copy =
-            |row: &Row| (copies.get(row.ordinal as usize).copied().unwrap_or(0) as usize).checked_sub(1);
-        let relation = |index: usize, row: &Row| match self.stored[index].producer.zip(row.producer) {
-            Some((left, right)) if left.is_distinct_from(right) => Relation::Different,
-            _ => identity.compare(&self.stored[index], row),
+    /// Sorts the pushed rows into repeats, fills and new events. Each stored row accounts for one pushed row.
+    ///
+    /// Repeats are matched first, so that no row fills a stored row that a later one repeats.
+    fn classify(&mut self, comparison: Comparison<'_>, pushed: Vec<Row>, changes: &mut EventChanges) {
+        let verdict = |row: &Row, matched: &BTreeSet<RowVersion>| {
+            let peers = Peers {
+                identity: comparison.identity,
+                rows: &self.stored,
+                matched,
+            };
+            if row.producer == Some(ProducerId::RECORDED) {
+                decide(row, Rule::Recorded(peers))
+            } else {
+                decide(row, Rule::CopyNumber(peers, comparison.write.copy(row.ordinal)))
+            }
         };
-        let is_recorded = |row: &Row| row.producer == Some(ProducerId::RECORDED);
         let mut matched = BTreeSet::new();
         let mut missing = Vec::new();
-        let mut duplicates = Vec::new();
+        let mut last_repeat = None;
         for row in pushed {
-            let mut same = (0..self.stored.len()).filter(|index| relation(*index, &row) == Relation::Same);
-            let found = if is_recorded(&row) {
-                same.find(|index| !matched.contains(index))
+            if let Verdict::Repeat(Repeat::Of(stored)) = verdict(&row, &matched) {
+                matched.insert(stored);
+                changes.duplicates += 1;
+                last_repeat = Some(row);
             } else {
-                copy(&row).and_then(|copy| same.nth(copy))
-            };
-            match found {
-                Some(index) => {
-                    matched.insert(index);
-                    duplicates.push(row);
-                }
-                None => missing.push(row),
+                missing.push(row);
             }
         }
-        changes.duplicates += u32::try_from(duplicates.len()).unwrap_or(u32::MAX);
-        if let Some(last) = duplicates.last()
+        if let Some(last) = last_repeat
             && missing.is_empty()
-            && !self.is_in_effect(identity, last)
+            && !self.is_in_effect(comparison.identity, &last)
         {
             changes.warn(RowWarning::Superseded, last.ordinal);
         }
         for row in missing {
-            let is_compared = is_recorded(&row) || copy(&row).is_some();
-            let free = (0..self.stored.len()).filter(|index| is_compared && !matched.contains(index));
-            let related = free.map(|index| (relation(index, &row), index));
-            match related.filter(|(relation, _)| *relation != Relation::Same).min() {
-                Some((Relation::Fills, index)) => {
-                    matched.insert(index);
-                    self.fills.insert(index, row);
+            match verdict(&row, &matched) {
+                Verdict::Replacement { fills: Some(stored) } => {
+                    matched.insert(stored);
+                    self.fills.insert(stored, row);
                 }
-                Some((Relation::Ambiguous, _)) => {
+                Verdict::New {
+                    differs_by_null: true,
+                } => {
                     changes.warn(RowWarning::DiffersByNull, row.ordinal);
                     self.new.push(row);
                 }
@@ -191,7 +190,7 @@ impl Simultaneous {
     }
 
     /// Writes new versions of the stored rows from index `first` on. Including the unchanged ones preserves their order.
-    fn replace_from(&mut self, first: usize, draft: &mut Draft<'_>, (entity, view): (&EntityKey, ViewId)) {
+    fn replace_from(&mut self, first: usize, draft: &mut Draft<'_>, entity: &EntityKey, view: ViewId) {
         let mut rows = Vec::new();
         for (ordinal, old) in (0..).zip(self.stored.drain(first..)) {
             let mut row = Row {
@@ -199,7 +198,7 @@ impl Simultaneous {
                 ordinal,
                 ..old.clone()
             };
-            if let Some(pushed) = self.fills.remove(&(first + rows.len())) {
+            if let Some(pushed) = self.fills.remove(&old.version()) {
                 fill(&mut row, pushed);
             }
             let mut event = Event::default();
@@ -229,7 +228,10 @@ const fn replacement(draft: &Draft<'_>) -> Replacement {
 }
 
 const fn times(row: &Row) -> Times {
-    (row.event_time, row.created_time)
+    Times {
+        event: row.event_time,
+        created: row.created_time,
+    }
 }
 
 /// Collects one entity's stored rows with the `wanted` timestamps, which are ascending. Each list is newest first.
@@ -239,10 +241,10 @@ fn find_stored(
     mut wanted: &[(usize, Times)],
     found: &mut BTreeMap<(usize, Times), Vec<Row>>,
 ) -> Result<(), Fault> {
-    while let Some(&(_, (event_time, created_time))) = wanted.last() {
+    while let Some(&(_, latest)) = wanted.last() {
         let newest = RowVersion {
-            created_time,
-            ..RowVersion::newest_at(event_time)
+            created_time: latest.created,
+            ..RowVersion::newest_at(latest.event)
         };
         let mut skipped = 0;
         history::rows(view, scope, newest, Columns::All, &mut |row| {

@@ -1,10 +1,15 @@
 //! Handles rows in a view with an event key: a row replaces its event's earlier version, and a deletion removes the event.
 //!
-//! An event's current version is stored in history, and the others separately (see [`covey_state::rows::event`]). Rows are processed event by
-//! event, then each key is written once.
+//! For example, payment 7 is stored with the amount 10, and a row says 20. That row becomes the event's second *version*, and the current
+//! one. History and tiles hold only current versions, so the row with 10 moves to [`Key::Replaced`], where reads of earlier times find it.
+//! The [`Event`] record lists both.
+//!
+//! A command loads all its events at once, applies its rows to them in memory, and then writes each key once.
 
 pub(super) mod derived;
 mod kept;
+pub(super) mod rebuild;
+pub(super) mod ties;
 mod upload;
 
 use std::cmp::Reverse;
@@ -26,9 +31,11 @@ use covey_state::rows::read::event_of;
 use covey_state::value::Value;
 
 use self::upload::UploadPart;
-use super::identity::{Relation, RowIdentity, fill};
+use super::decision::{Form, Repeat, Rule, Verdict, Versions, decide};
+use super::identity::{RowIdentity, fill};
+use super::write::Origin;
 use crate::draft::{Draft, PlanError};
-use crate::rows::{Batch, PushInput, ValidRow};
+use crate::rows::{Batch, Comparison, ValidRow};
 
 /// A command's changes other than the rows it adds to history.
 #[derive(Default)]
@@ -37,9 +44,10 @@ pub(super) struct EventChanges {
     pub(super) removed: BTreeMap<usize, BTreeSet<RowVersion>>,
     /// Event times of replaced versions: a tile that covers one cannot serve a read from before the replacement.
     pub(super) changed: Vec<(usize, Timestamp, Replacement)>,
-    /// Rows that repeat a known version.
+    /// The number of valid rows that are not stored, because they are repeats or deferred.
     pub(super) duplicates: u32,
-    /// The positions of the versions that an ordered row repeated while they were current, each with the last such row.
+    /// The current versions that an ordered row repeated, by their position in the log, each with the ordinal of the last such row. Such
+    /// a version has arrived again, so the replay of a dead letter from in between must not override it.
     pub(super) confirmed: BTreeMap<LetterPosition, u32>,
     /// See [`covey_state::machine::output::CommandOutput::Rows`].
     pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
@@ -47,9 +55,30 @@ pub(super) struct EventChanges {
     pub(super) known: KnownEvents,
     /// The values of the versions that exceeded [`covey_state::rows::event::VERSIONS_MAX`], with their entities.
     pub(super) dropped: Vec<(EntityKey, Vec<Value>)>,
+    /// Whether each entity had a [`Replacement`] before the command, if that has been read already.
+    pub(super) replaced_entities: Option<Vec<bool>>,
 }
 
 impl EventChanges {
+    /// Counts a row that is not stored, and lists it if it is deferred.
+    fn count(&mut self, verdict: Verdict, ordinal: u32) {
+        if !verdict.is_stored() {
+            self.duplicates += 1;
+        }
+        if let Verdict::Deferred(_) = verdict {
+            self.known.deferred.push(ordinal);
+        }
+    }
+
+    /// Lists a row whose event the view already had.
+    fn report_known(&mut self, verdict: Verdict, ordinal: u32) {
+        if verdict.is_stored() {
+            self.known.corrected.push(ordinal);
+        } else {
+            self.known.repeated.push(ordinal);
+        }
+    }
+
     /// Adds a warning about the row at this position.
     pub(super) fn warn(&mut self, warning: RowWarning, ordinal: u32) {
         let (count, first) = self.warnings.entry(warning).or_insert((0, ordinal));
@@ -86,101 +115,127 @@ pub(super) fn visit_remaining(
 
 /// An event that the command updates.
 struct EventUpdate {
+    /// Its entity's index in the batch.
     entity: usize,
     key: Key,
+    /// Its record, with the versions that the command has added so far.
     event: Event,
-    /// The version that history holds.
+    /// The version that was current before the command.
     previous_current: Option<RowVersion>,
+    /// The rows of its versions before the command, oldest first. Deletions have none.
     stored: Vec<Row>,
+    /// The rows that the command has added, including deletions.
     new: Vec<Row>,
-    /// Its stored rows whose kept values the new ones have changed.
+    /// Stored partial updates that keep other values now, because the command inserted a version before them; see [`kept`].
     refilled: BTreeMap<RowVersion, Row>,
     /// The entity's current row, if it is an expired version of this event. Every replica still has it.
     expired: Option<Row>,
-    /// The position of the command's last row for it, if that row repeats a replaced version.
+    /// The ordinal of the command's last row for this event, if that row repeats a replaced version. The response warns of it, because
+    /// the writer may expect its values to be current.
     superseded: Option<u32>,
-    /// See [`resolve_versions`].
-    is_ordered: bool,
     /// See [`oldest`].
     oldest: Timestamp,
 }
 
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
 ///
-/// `is_ordered` says that each row is known to follow the stored ones. It then restores a replaced version that it repeats, unless
-/// its own created time is older than the current one.
+/// `positions` are those of the event key's columns. The command has `command_rows` rows, including invalid ones.
 pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
-    (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
+    comparison: Comparison<'_>,
+    positions: &[usize],
     batch: &mut Batch,
-    current: &[Option<Row>],
-    (incoming, is_ordered): (&PushInput<'_>, bool),
     command_rows: usize,
 ) -> Result<EventChanges, PlanError> {
-    let Some(positions) = schema.stored().event_positions() else {
-        return Ok(EventChanges::default());
+    let Comparison {
+        write,
+        schemas,
+        identity,
+        current,
+    } = comparison;
+    let has_event_identity = draft.version.supports(ClusterFeature::EventIdentity);
+    let definition = &schemas.head.definition;
+    let reports_known = has_event_identity && definition.stream.is_some() && !definition.stores_stream();
+    let ids: BTreeSet<EventId> = batch.rows.iter().map(|it| event_id(it, positions)).collect();
+    let updates = load_events(draft, schemas.head, batch, current, ids.iter(), positions)?;
+    let mut events: Events = ids.into_iter().zip(updates.into_iter().map(Box::new)).collect();
+    let order = match write.origin {
+        // A replay has dropped the rows that are older than their event's current version.
+        Origin::Partition(..) | Origin::Replay(..) | Origin::Derivation(_) => Order::Known,
+        Origin::Client(_) | Origin::File(..) if has_event_identity => {
+            Order::Upload(UploadPart::new(&events, batch, write, identity, positions))
+        }
+        Origin::Client(_) | Origin::File(..) => Order::Unknown,
     };
-    let reports_known = head.definition.stream.is_some()
-        && !head.definition.stores_stream()
-        && draft.version.supports(ClusterFeature::EventIdentity);
+
     let mut changes = EventChanges::default();
-    let ids: BTreeSet<EventId> = batch.rows.iter().map(|it| event_id(it, &positions)).collect();
-    let updates = load_events(draft, head, batch, current, ids.iter(), &positions, is_ordered)?;
-    let mut pending: Events = ids.into_iter().zip(updates.into_iter().map(Box::new)).collect();
-    let mut upload = (!is_ordered && draft.version.supports(ClusterFeature::EventIdentity))
-        .then(|| UploadPart::new(&pending, batch, incoming, identity, &positions));
     for valid in std::mem::take(&mut batch.rows) {
-        let id = event_id(&valid, &positions);
+        let id = event_id(&valid, positions);
+        let update = events.get_mut(&id).expect("every row's event was looked up");
         let row = valid.row;
-        let pending = pending.get_mut(&id).expect("every row's event was looked up");
-        let is_deletion = incoming.deleted.contains(&row.ordinal);
         let ordinal = row.ordinal;
         let created_time = row.created_time;
-        let has_created_time = incoming.marks.has_created_time(&row);
-        let is_reported = reports_known && pending.event.current().is_some();
-        let is_added = match upload.as_mut() {
-            Some(upload) if has_created_time => {
-                upload.before_timed(pending, &row);
-                pending.add_version(identity, row, has_created_time, is_deletion)
-            }
-            Some(upload) if is_deletion => upload.delete(pending, row),
-            Some(upload) => upload.write(pending, row),
-            None => pending.add_version(identity, row, has_created_time, is_deletion),
-        };
-        if is_added {
-            if is_reported {
-                changes.known.corrected.push(ordinal);
-            }
-            continue;
+        let form = write.form(&row);
+        let is_known = update.event.current().is_some();
+        let verdict = order.apply(update, identity, row, form);
+        changes.count(verdict, ordinal);
+        if reports_known && is_known {
+            changes.report_known(verdict, ordinal);
         }
-        if is_reported {
-            changes.known.repeated.push(ordinal);
-        }
-        changes.duplicates += 1;
-        if let Some(current) = pending.event.current().map(|version| version.row)
-            && is_ordered
-            && (!has_created_time || created_time == current.created_time)
+        if let (Order::Known, Verdict::Repeat(_)) = (&order, verdict)
+            && let Some(current) = update.event.current().map(|version| version.row)
+            && (!form.has_created_time || created_time == current.created_time)
         {
             changes
                 .confirmed
                 .insert((current.log_index, current.ordinal), ordinal);
         }
     }
-    changes.known.deferred = upload.map(|it| it.deferred).unwrap_or_default();
-    for ordinal in pending.values().filter_map(|pending| pending.superseded) {
-        changes.warn(RowWarning::Superseded, ordinal);
-    }
-    // Repeats move cursors too.
-    for update in pending
-        .values()
-        .filter(|it| !it.is_changed() && it.event.uploads.is_some())
-    {
-        draft.put(update.key.clone(), update.event.clone());
+
+    for update in events.values() {
+        if let Some(ordinal) = update.superseded {
+            changes.warn(RowWarning::Superseded, ordinal);
+        }
+        // A repeat adds no version, but it moves its upload's cursor, which the upload's next command needs.
+        if !update.is_changed() && update.event.uploads.is_some() {
+            draft.put(update.key.clone(), update.event.clone());
+        }
     }
     let unused_ordinal = u32::try_from(command_rows).unwrap_or(u32::MAX);
-    let updates = pending.into_values().map(|it| *it);
-    write_events(draft, schema.id, updates, unused_ordinal, batch, &mut changes)?;
+    let updates = events.into_values().map(|it| *it);
+    write_events(
+        draft,
+        schemas.written.id,
+        updates,
+        unused_ordinal,
+        batch,
+        &mut changes,
+    )?;
     Ok(changes)
+}
+
+/// What is known about the order of a command's rows relative to the stored versions.
+enum Order<'a> {
+    /// Each row follows them.
+    Known,
+    /// The rows may repeat them, and are in order among themselves.
+    Upload(UploadPart<'a>),
+    /// Before cluster version 4, uploads are not tracked.
+    Unknown,
+}
+
+impl Order<'_> {
+    /// Decides a row by the rule for this order, and applies the verdict to its event.
+    fn apply(&self, update: &mut EventUpdate, identity: &RowIdentity, row: Row, form: Form) -> Verdict {
+        let rule = match self {
+            Self::Upload(upload) => return upload.apply(update, row, form),
+            Self::Known => Rule::Ordered(update.versions(identity), form),
+            Self::Unknown => Rule::CreatedTime(update.versions(identity), form),
+        };
+        let verdict = decide(&row, rule);
+        update.apply(verdict, row, form);
+        verdict
+    }
 }
 
 /// Writes the events that have new versions. `unused_ordinal` is the first one that no row of the log entry has.
@@ -231,7 +286,6 @@ fn load_events<'a>(
     current: &[Option<Row>],
     ids: impl Iterator<Item = &'a EventId> + Clone,
     positions: &[usize],
-    is_ordered: bool,
 ) -> Result<Vec<EventUpdate>, PlanError> {
     let view = head.id;
     let oldest = oldest(draft, head);
@@ -255,7 +309,6 @@ fn load_events<'a>(
             refilled: BTreeMap::new(),
             expired: current[entity].as_ref().filter(is_expired).cloned(),
             superseded: None,
-            is_ordered,
             oldest,
         };
         updates.push(pending);
@@ -292,121 +345,64 @@ fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) 
     }
 }
 
-/// Whether `row` repeats `old`, which is among the `versions` with its times.
-fn repeats(identity: &RowIdentity, versions: &[&Row], old: &Row, row: &Row) -> bool {
-    match identity.compare(old, row) {
-        Relation::Same => true,
-        // Filling a replaced version must not undo the correction. If it was only filled itself, the row is a new correction.
-        Relation::Fills => !versions
-            .iter()
-            .any(|it| it.log_index > old.log_index && identity.compare(old, it) == Relation::Fills),
-        Relation::Ambiguous | Relation::Different => false,
-    }
-}
-
 impl EventUpdate {
-    /// Whether it has a new version. A deferred deletion has no row.
+    /// Whether it has a new version. A deletion that was deferred adds no row, and shows only as another current version.
     fn is_changed(&self) -> bool {
         !self.new.is_empty() || self.event.current().map(|it| it.row) != self.previous_current
     }
 
-    /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
-    fn add_version(
-        &mut self,
-        identity: &RowIdentity,
-        mut row: Row,
-        has_created_time: bool,
-        is_deletion: bool,
-    ) -> bool {
-        let current = self.event.current().copied();
-        let repeated = if is_deletion {
-            None
-        } else {
-            self.repeated_version(identity, &mut row, has_created_time)
-        };
-        let takes_over = self.is_ordered
-            && current.is_some_and(|current| {
-                let is_current = if is_deletion { current.deleted } else { repeated == Some(current.row) };
-                !is_current && (!has_created_time || row.created_time >= current.row.created_time)
-            });
-        let is_superseded = !has_created_time
-            && !takes_over
-            && repeated
-                .zip(current)
-                .is_some_and(|(repeated, current)| repeated != current.row)
-            && !self.is_in_effect(&row);
-        self.superseded = is_superseded.then_some(row.ordinal);
-        let is_duplicate = match is_deletion {
-            true if has_created_time => {
-                let mut deletions = self.event.versions().iter().filter(|existing| existing.deleted);
-                deletions.any(|existing| existing.row.created_time == row.created_time)
-            }
-            true => current.is_some_and(|existing| existing.deleted),
-            false => repeated.is_some(),
-        };
-        if is_duplicate && !takes_over {
-            return false;
+    /// The versions that a row is compared with.
+    fn versions<'a>(&'a self, identity: &'a RowIdentity) -> Versions<'a> {
+        Versions {
+            identity,
+            event: &self.event,
+            stored: &self.stored,
+            new: &self.new,
+            oldest: self.oldest,
         }
-        if has_created_time {
-            self.insert(row, is_deletion);
-        } else {
-            self.add_newest(row, is_deletion);
-        }
-        true
     }
 
-    /// Adds a row without its own created time, which is treated as no older than the version it corrects.
-    fn add_newest(&mut self, mut row: Row, is_deletion: bool) -> EventVersion {
-        if let Some(current) = self.event.current() {
+    /// Carries out the verdict on a row that moves no cursor.
+    fn apply(&mut self, verdict: Verdict, row: Row, form: Form) {
+        if verdict.is_stored() {
+            self.add_version(verdict, row, form);
+            return;
+        }
+        let current = self.event.current().map(|it| it.row);
+        let repeats_replaced = matches!(verdict, Verdict::Repeat(Repeat::Of(it)) if Some(it) != current);
+        // With a created time, the writer has said where the row belongs, and needs no warning.
+        let is_superseded = repeats_replaced && !form.has_created_time && !self.is_in_effect(&row);
+        self.superseded = is_superseded.then_some(row.ordinal);
+    }
+
+    /// Adds a row that is new or a replacement, and returns its version.
+    fn add_version(&mut self, verdict: Verdict, mut row: Row, form: Form) -> EventVersion {
+        if let Verdict::Replacement { fills: Some(filled) } = verdict
+            && let Some(filled) = self
+                .stored
+                .iter()
+                .chain(&self.new)
+                .find(|it| it.version() == filled)
+        {
+            let mut merged = filled.clone();
+            fill(&mut merged, row.clone());
+            row.values = merged.values;
+        }
+        // Versions are ordered by created time. A row without one must not sort before the version that it corrects.
+        if !form.has_created_time
+            && let Some(current) = self.event.current()
+        {
             row.created_time = row.created_time.max(current.row.created_time);
         }
-        self.superseded = None;
-        self.insert(row, is_deletion)
-    }
-
-    fn insert(&mut self, mut row: Row, is_deletion: bool) -> EventVersion {
-        self.fill_versions(&mut row, is_deletion);
+        self.fill_versions(&mut row, form.is_deletion);
         let version = EventVersion {
             row: row.version(),
-            deleted: is_deletion,
+            deleted: form.is_deletion,
         };
         self.event.insert(version);
         self.new.push(row);
+        self.superseded = None;
         version
-    }
-
-    /// The stored and new rows that have the times of `row`.
-    fn with_times_of(&self, row: &Row, has_created_time: bool) -> Vec<&Row> {
-        let has_times = |it: &&Row| {
-            it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
-        };
-        let retained = self.stored.iter().filter(|it| it.event_time >= self.oldest);
-        retained.chain(&self.new).filter(has_times).collect()
-    }
-
-    /// The known version that `row` repeats, if any. A row that fills the current version inherits its other values instead.
-    fn repeated_version(
-        &self,
-        identity: &RowIdentity,
-        row: &mut Row,
-        has_created_time: bool,
-    ) -> Option<RowVersion> {
-        let versions = self.with_times_of(row, has_created_time);
-        let current = self.event.current()?.row;
-        if let Some(current) = versions.iter().find(|it| it.version() == current) {
-            match identity.compare(current, row) {
-                Relation::Same => return Some(current.version()),
-                Relation::Fills => {
-                    let mut merged = (*current).clone();
-                    fill(&mut merged, row.clone());
-                    row.values = merged.values;
-                    return None;
-                }
-                Relation::Ambiguous | Relation::Different => {}
-            }
-        }
-        let repeated = versions.iter().find(|old| repeats(identity, &versions, old, row));
-        repeated.map(|old| old.version())
     }
 
     /// Writes the event and its rows, except the new current row, which stays in the batch. Returns the replacement if
@@ -434,6 +430,7 @@ impl EventUpdate {
         {
             changes.removed.entry(index).or_default().insert(expired);
         }
+        // The previous current row leaves history. A row whose version was dropped from a full event is deleted.
         for row in self.stored {
             let was_current = Some(row.version()) == self.previous_current;
             let is_retained = version(&row).is_some();
@@ -450,6 +447,7 @@ impl EventUpdate {
                 draft.delete(row_key(entity, view, row.version(), false));
             }
         }
+        // Of the new rows, only the current one enters history. A deletion needs no row.
         for row in self.new {
             match version(&row) {
                 Some(existing) if existing.row == current && !existing.deleted => {

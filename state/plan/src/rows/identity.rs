@@ -1,4 +1,7 @@
 //! Decides whether a pushed row is the same event as a stored one, independently of their schema versions.
+//!
+//! For example, a view gains a `country` column, and a file that was stored before is uploaded again. Without the column, each row is the
+//! [same](Relation::Same) as its stored one. With it, each row [fills](Relation::Fills) its stored one. Neither doubles a count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -11,7 +14,7 @@ use covey_state::record::Record;
 use covey_state::row::Row;
 use covey_state::value::{DataType, Value};
 
-use super::PushInput;
+use super::write::Supplied;
 use crate::draft::Draft;
 
 /// How a pushed row relates to a stored row with the same entity and timestamps, from closest to most distant.
@@ -44,7 +47,7 @@ impl RowIdentity {
     pub(super) fn new(
         draft: &mut Draft<'_>,
         schema: &InstalledView,
-        incoming: &PushInput<'_>,
+        supplied: Supplied<'_>,
     ) -> Result<Self, Fault> {
         let columns = &schema.stored().columns;
         let mut original_columns = columns.len();
@@ -61,10 +64,9 @@ impl RowIdentity {
         }
         let is_absent =
             |it: &usize| *it >= original_columns || columns.get(*it).is_some_and(|it| it.is_dropped());
-        let absent: BTreeSet<usize> = if incoming.is_partial {
-            BTreeSet::new()
-        } else {
-            incoming.omitted.iter().copied().filter(is_absent).collect()
+        let absent: BTreeSet<usize> = match supplied {
+            Supplied::Complete { unsent } => unsent.iter().copied().filter(is_absent).collect(),
+            Supplied::Partial { .. } => BTreeSet::new(),
         };
         // Trailing values are trimmed instead.
         let last = (0..columns.len()).rfind(|it| !absent.contains(it)).unwrap_or(0);
@@ -82,6 +84,17 @@ impl RowIdentity {
             original_columns,
             absent,
         })
+    }
+
+    /// For a write that sends every column, to a view that was created with this many.
+    #[cfg(test)]
+    pub(super) const fn with_original_columns(original_columns: usize) -> Self {
+        Self {
+            version: ClusterVersion::CURRENT,
+            omissions: BTreeMap::new(),
+            original_columns,
+            absent: BTreeSet::new(),
+        }
     }
 
     /// Removes trailing absent values, so that a later push can tell them from nulls.

@@ -9,39 +9,58 @@ use std::ops::ControlFlow;
 use covey_state::catalog::InstalledView;
 use covey_state::id::{Digest, Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::machine::expiry::Expiry;
+use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{check_limit, check_text};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::record::{DeadLetter, Record};
+use covey_state::row::IncomingRow;
 use covey_state::rows::dead_letter::{
     Arrival, LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts, LetterDetail, LetterOrigin, LetterPosition,
-    LetterUpdate, Provenance, RECEIPT_BUCKET_MICROS, Receipt, SourcePositions, version_receipt_id,
+    LetterUpdate, RECEIPT_BUCKET_MICROS, Receipt, SourcePositions, version_receipt_id,
 };
 
-use super::{PushInput, ROWS_MAX};
+use super::ROWS_MAX;
+use super::write::{Origin, Supplied, Write};
 use crate::draft::{Draft, PlanResult};
 
-/// Stores the rejected rows of a command. Returns whether any is new, and the receipts for [`put_read_receipts`].
+/// What remains to be done after a write's dead letters are stored.
+pub(super) struct StoredLetters {
+    /// Whether the write added any, which needs [`schedule_expiry`].
+    pub(super) has_new: bool,
+    /// For [`put_read_receipts`].
+    pub(super) receipts: BTreeMap<Digest, Receipt>,
+}
+
+/// Stores the `rejected` ones of a write's `rows` as dead letters.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    incoming: &PushInput<'_>,
-    provenance: Option<&Provenance>,
+    write: &Write<'_>,
+    rows: &[IncomingRow],
     rejected: &[RefusedRow],
-) -> Result<(bool, BTreeMap<Digest, Receipt>), Fault> {
+) -> Result<StoredLetters, Fault> {
     let mut receipts = BTreeMap::new();
-    let has_new_letters = match provenance {
-        None => {
-            let letter = |row: &RefusedRow| (row.ordinal, new_letter(draft, schema, incoming, row, None));
+    let has_new = match write.origin {
+        Origin::Client(_) | Origin::Derivation(_) => {
+            let letter = |row: &RefusedRow| (row.ordinal, new_letter(draft, schema, write, rows, row, None));
             let letters = rejected.iter().map(letter).collect();
             put_letters(draft, schema.id, letters)?
         }
-        Some(Provenance::Source(read)) => put_read(draft, schema, incoming, read, rejected, &mut receipts)?,
-        Some(Provenance::Replay(_)) => false,
+        Origin::File(_, read) | Origin::Partition(_, read) => {
+            put_read(draft, schema, write, rows, read, rejected, &mut receipts)?
+        }
+        // These rows are dead letters already.
+        Origin::Replay(..) => false,
     };
-    Ok((has_new_letters, receipts))
+    Ok(StoredLetters { has_new, receipts })
+}
+
+/// Schedules the deletion of the dead letters that this log entry has added.
+pub(super) fn schedule_expiry(draft: &mut Draft<'_>, view: ViewId) {
+    let letters = Expiry::DeadLetters(view, draft.position.index);
+    draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
 }
 
 /// Stores the rejected rows of a source, except those that were stored before. Returns whether any is new.
@@ -50,7 +69,8 @@ pub(super) fn put(
 fn put_read(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    incoming: &PushInput<'_>,
+    write: &Write<'_>,
+    rows: &[IncomingRow],
     read: &SourcePositions,
     rejected: &[RefusedRow],
     receipts: &mut BTreeMap<Digest, Receipt>,
@@ -82,7 +102,7 @@ fn put_read(
         if !has_letter {
             letters.push((
                 row.ordinal,
-                new_letter(draft, schema, incoming, row, Some(origin)),
+                new_letter(draft, schema, write, rows, row, Some(origin)),
             ));
         }
     }
@@ -103,12 +123,16 @@ fn put_read(
     put_letters(draft, view, letters)
 }
 
-/// Stores the receipts of a source's command. A version that a message has `confirmed` counts as having arrived with that message.
+/// Stores the receipts of a write, if a source read it. A version that a message has `confirmed` counts as having arrived with that message.
 pub(super) fn put_read_receipts(
     draft: &mut Draft<'_>,
+    write: &Write<'_>,
     mut receipts: BTreeMap<Digest, Receipt>,
     confirmed: &BTreeMap<LetterPosition, u32>,
 ) {
+    if !matches!(write.origin, Origin::File(..) | Origin::Partition(..)) {
+        return;
+    }
     for (version, ordinal) in confirmed {
         let receipt = Receipt {
             arrival: Arrival::of((draft.position.index, *ordinal)),
@@ -213,22 +237,24 @@ pub(super) fn put_receipts(draft: &mut Draft<'_>, receipts: BTreeMap<Digest, Rec
 fn new_letter(
     draft: &Draft<'_>,
     schema: &InstalledView,
-    incoming: &PushInput<'_>,
+    write: &Write<'_>,
+    rows: &[IncomingRow],
     RefusedRow { ordinal, reason }: &RefusedRow,
     origin: Option<LetterOrigin>,
 ) -> DeadLetter {
     let detail = || LetterDetail {
-        is_deletion: incoming.deleted.contains(ordinal),
-        is_partial: incoming.faults.contains_key(ordinal),
-        copy: incoming.copies.get(*ordinal as usize).copied().unwrap_or(0),
-        producer: incoming.request.producer(),
+        is_deletion: write.deleted.contains(ordinal),
+        is_partial: write.fault(*ordinal).is_some(),
+        copy: write.copy(*ordinal),
+        producer: write.request.producer(),
         origin,
-        written: incoming
-            .is_partial
-            .then(|| schema.partial_marker(incoming.omitted).written),
+        written: match write.supplied() {
+            Supplied::Complete { .. } => None,
+            Supplied::Partial { kept } => Some(schema.partial_marker(kept).written),
+        },
     };
     DeadLetter {
-        row: incoming.rows[*ordinal as usize].clone(),
+        row: rows[*ordinal as usize].clone(),
         reason: reason.clone(),
         at: draft.now,
         detail: (draft.version.supports(ClusterFeature::DeadLetterDetails))

@@ -1,5 +1,8 @@
 //! Handles the rows of a partial push; see [`covey_state::partial`].
 //!
+//! For example, one pipeline pushes a card's `limit` and another its `risk`. A row with only `risk` is marked with the columns that it
+//! writes, and reads take `limit` from an earlier row. If `limit` must not be null and there is no earlier row, the row is rejected.
+//!
 //! Invariant: a row that omits a non-nullable column is stored only if an earlier row has a value for it.
 
 use std::collections::BTreeSet;
@@ -14,31 +17,33 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::rows::event::Event;
 use covey_state::rows::history;
-use covey_state::rows::marks::RowMarks;
 use covey_state::rows::read::event_of;
 
-use super::{Batch, PushInput, ValidRow};
+use super::write::Write;
+use super::{Batch, Schemas, ValidRow, events};
 use crate::draft::Draft;
 
 /// Marks the valid rows as partial, and rejects those that have no value to keep for a non-nullable column.
 ///
-/// `current` has each entity's current row. Rows before the event time `oldest` count as absent.
+/// The rows omit the `kept` columns. `current` has each entity's current row.
 pub(super) fn mark(
     draft: &Draft<'_>,
-    schema: &InstalledView,
-    incoming: &PushInput<'_>,
+    schemas: Schemas<'_>,
+    write: &Write<'_>,
+    kept: &BTreeSet<usize>,
+    current: &[Option<Row>],
     batch: &mut Batch,
     rejected: &mut Vec<RefusedRow>,
-    (current, oldest): (&[Option<Row>], Timestamp),
 ) -> Result<(), Fault> {
-    let marker = schema.partial_marker(incoming.omitted);
+    let schema = schemas.written;
+    let marker = schema.partial_marker(kept);
     let omitted = schema.columns().filter(|(it, _)| !marker.written.contains(*it));
     let required: Vec<_> = omitted.filter(|(_, column)| !column.nullable).collect();
     let mut earlier = EarlierRows {
         draft,
         schema,
-        oldest,
-        marks: incoming.marks,
+        oldest: events::oldest(draft, schemas.head),
+        write,
         event_positions: schema.stored().event_positions(),
         deleted: BTreeSet::new(),
         found: vec![None; batch.entities.len()],
@@ -46,7 +51,7 @@ pub(super) fn mark(
     for mut valid in std::mem::take(&mut batch.rows) {
         let ordinal = valid.row.ordinal;
         let entity = &batch.entities[valid.entity];
-        if incoming.deleted.contains(&ordinal) {
+        if write.deleted.contains(&ordinal) {
             earlier.deleted.insert((valid.entity, earlier.event(&valid.row)));
             batch.rows.push(valid);
             continue;
@@ -85,8 +90,9 @@ pub(super) fn mark(
 struct EarlierRows<'a, 'd> {
     draft: &'a Draft<'d>,
     schema: &'a InstalledView,
+    /// Rows before this event time count as absent.
     oldest: Timestamp,
-    marks: &'a RowMarks,
+    write: &'a Write<'a>,
     event_positions: Option<Vec<usize>>,
     /// The events that the command has deleted so far.
     deleted: BTreeSet<(usize, EntityKey)>,
@@ -139,14 +145,15 @@ impl EarlierRows<'_, '_> {
         let Some(stored) = stored.filter(|event| event.is_retained(self.oldest)) else {
             return Ok(current.is_some_and(|current| current.created_time <= row.created_time));
         };
+        // This row may turn its upload's deferred deletion into a version, which leaves no values to keep.
         if self
-            .marks
-            .upload
+            .write
+            .upload()
             .is_some_and(|upload| stored.has_deferred(upload.id))
         {
             return Ok(false);
         }
-        let has_created_time = self.marks.has_created_time(row);
+        let has_created_time = self.write.form(row).has_created_time;
         let mut newest_first = stored.versions().iter().rev();
         let previous = newest_first.find(|it| !has_created_time || it.row.created_time <= row.created_time);
         Ok(previous.is_some_and(|previous| {

@@ -5,42 +5,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_state::catalog::InstalledView;
 use covey_state::machine::output::RowWarning;
 use covey_state::machine::state_reader::Fault;
-use covey_state::rows::dead_letter::Provenance;
+use covey_state::row::IncomingRow;
 use covey_state::rows::suppression::events::StreamWrite;
 use covey_state::rows::suppression::{SuppressionLevel, suppressed_rows};
 
+use super::write::{Origin, Supplied, Write};
 use crate::draft::Draft;
 
 /// The positions of a command's suppressed rows. They are neither stored nor dead letters.
 pub(super) fn find(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
-    incoming: &super::PushInput<'_>,
-    provenance: Option<&Provenance>,
+    write: &Write<'_>,
+    rows: &[IncomingRow],
 ) -> Result<BTreeSet<u32>, Fault> {
     if !draft.has_suppressions {
         return Ok(BTreeSet::new());
     }
-    let mut suppressed = suppressed_rows(
-        draft.view(),
-        schema,
-        incoming.rows,
-        SuppressionLevel::of(provenance),
-        &incoming.marks.entity_keys,
-        draft.version,
-    )?;
-    if schema.definition.stores_stream() && incoming.marks.upload.is_none_or(|it| !it.is_restore) {
-        let rows = (0u32..).zip(incoming.rows);
-        let write = StreamWrite {
+    let (push, level) = match write.origin {
+        Origin::Client(push) => (push, SuppressionLevel::Pushes),
+        Origin::File(push, _) | Origin::Partition(push, _) | Origin::Replay(push, _) => {
+            (push, SuppressionLevel::Sources)
+        }
+        // The list was applied when the stream stored the rows.
+        Origin::Derivation(_) => return Ok(BTreeSet::new()),
+    };
+    let mut suppressed = suppressed_rows(draft.view(), schema, rows, level, push.entity_keys, draft.version)?;
+    let is_restore = push.upload.is_some_and(|it| it.is_restore);
+    if schema.definition.stores_stream() && !is_restore {
+        let remaining = (0u32..).zip(rows);
+        let remaining = remaining.filter(|(it, _)| !suppressed.contains(it) && !write.deleted.contains(it));
+        let events = StreamWrite {
             stream: schema,
-            rows: rows
-                .filter(|(it, _)| !suppressed.contains(it) && !incoming.deleted.contains(it))
-                .collect(),
-            level: SuppressionLevel::of(provenance),
-            is_partial: incoming.is_partial,
-            entity_keys: &incoming.marks.entity_keys,
+            rows: remaining.collect(),
+            level,
+            is_partial: matches!(push.supplied, Supplied::Partial { .. }),
+            entity_keys: push.entity_keys,
         };
-        suppressed.extend(write.erased_rows(draft.view())?);
+        suppressed.extend(events.erased_rows(draft.view())?);
     }
     // Nodes filter rows before they propose them. These raced with an erasure or have a tombstone, and must be purged from the log.
     if !suppressed.is_empty() {

@@ -18,6 +18,7 @@ use super::ties::Ties;
 use super::{EventChanges, EventId, EventUpdate, event_id, load_events, write_events};
 use crate::draft::{Draft, PlanError};
 use crate::rows::Batch;
+use crate::rows::decision::{Rule, decide};
 
 /// The rows of a command, by their ordinals.
 pub(in crate::rows) struct Target<'a> {
@@ -48,18 +49,19 @@ pub(in crate::rows) fn resolve(
     rows.sort_by(|(one, _), (other, _)| one.cmp(other));
     let events = rows.chunk_by(|(one, _), (other, _)| one == other);
     let (ids, counts): (Vec<&EventId>, Vec<usize>) = events.map(|it| (&it[0].0, it.len())).unzip();
-    let mut pending = load_events(draft, head, batch, current, ids.into_iter(), &positions, false)?;
+    let mut pending = load_events(draft, head, batch, current, ids.into_iter(), &positions)?;
     let mut rows = rows.into_iter().map(|(_, row)| row);
     let mut versions = Vec::<Row>::new();
     for (update, count) in pending.iter_mut().zip(counts) {
         versions.clear();
         versions.extend(rows.by_ref().take(count));
         let state = target.states[versions[0].ordinal as usize];
-        if update
-            .event
-            .derived_from
-            .is_some_and(|known| is_outdated(draft, state, known))
-        {
+        let rule = Rule::Derived {
+            state,
+            known: update.event.derived_from,
+            version: draft.version,
+        };
+        if !decide(&versions[0], rule).is_stored() {
             continue;
         }
         let is_later = update
@@ -84,16 +86,6 @@ pub(in crate::rows) fn resolve(
     }
     write_events(draft, head.id, pending.into_iter(), ordinal, batch, &mut changes)?;
     Ok(changes)
-}
-
-/// Whether a view that follows the `known` state of an event must ignore this `state`.
-fn is_outdated(draft: &Draft<'_>, state: LogTime, known: LogTime) -> bool {
-    if draft.version.supports(ClusterFeature::StreamRecovery) {
-        // A recovered stream has a later time but an earlier write. The view then has the last copy of the later one.
-        (state.index, state.time) < (known.index, known.time)
-    } else {
-        state < known
-    }
 }
 
 impl Target<'_> {

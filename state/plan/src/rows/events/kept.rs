@@ -1,7 +1,8 @@
 //! Fills the partial versions of an event with the values that they keep; see [`covey_state::partial`].
 //!
-//! A late version changes the partial versions after it. A stored row is never changed in place, because earlier training sets
-//! must rebuild. It gets a copy with the same timestamps instead.
+//! For example, a payment has the amount 10, and a partial update adds a label. That version is stored with the amount 10. Then a
+//! correction to 20 arrives late, with a created time between the two, so the labeled version must have 20. A stored row is never changed
+//! in place, because earlier training sets must rebuild. It is *refilled*: it gets a copy with the same timestamps and the new values.
 //!
 //! Invariant: of the versions with one created time, the last has the values of all versions up to it.
 

@@ -295,7 +295,6 @@ impl<'a> Ties<'a> {
             self.current,
             ids,
             &self.positions,
-            false,
         )
     }
 }
