@@ -48,8 +48,8 @@ def last(client: covey.Client, view: str, cards: list[str] = CARDS) -> list[int]
     return list(client.features(view, {"tied_card": cards}, time=READ_TIME)[f"{view}__tied_id"].to_pylist())
 
 
-def repair(client: covey.Client) -> int:
-    return int(cli(client, "feature", "repair-order", "tied")["changed_events"])
+def repair(endpoint: str) -> int:
+    return int(cli(endpoint, "feature", "repair-order", "tied")["changed_events"])
 
 
 @contextmanager
@@ -70,6 +70,7 @@ def test_order_survives_a_restore(tmp_path: Path) -> None:
         push(cluster.client, COLLIDING[:1], ["colliding"])
         cluster.back_up_and_restore()
         client = cluster.client
+        endpoint = cluster.nodes[0].endpoint
         push(client, ids_from(100))
         assert last(client, "original") == ids_from(200)
         push(client, ids_from(400))
@@ -80,32 +81,35 @@ def test_order_survives_a_restore(tmp_path: Path) -> None:
         for view in ("original", "added"):
             assert last(client, view) == ids_from(400)
             assert last(client, view, ["colliding"]) == [max(COLLIDING)]
-        assert repair(client) == 0
-        rejected = run("feature", "repair-order", "original", on=client, code=None)
+        assert repair(endpoint) == 0
+        rejected = run("feature", "repair-order", "original", on=endpoint, code=None)
         assert "`original` is not a stored stream" in rejected.stderr
 
 
 def test_repair_orders_the_events_of_a_cluster_restored_at_version_4(tmp_path: Path) -> None:
     extract(RELEASE_0_4, "data", tmp_path)
-    with started(Node(tmp_path / "data")) as client:
+    original = Node(tmp_path / "data")
+    with started(original) as client:
         declare(client)
         push(client, ids_from(100))
-        run("backup", "create", tmp_path / "backup", on=client)
+        run("backup", "create", tmp_path / "backup", on=original.endpoint)
     restored = Node(tmp_path / "restored")
     run("restore", tmp_path / "backup", *restored.location)
+    endpoint = restored.endpoint
     with started(restored) as client:
         push(client, ids_from(300))
         push(client, ids_from(200))
         # Version 4 gives these rows no rank, so they precede the restored ones.
         assert last(client, "original") == ids_from(100)
-        assert "covey upgrade finalize" in run("feature", "repair-order", "tied", on=client, code=None).stderr
+        rejected = run("feature", "repair-order", "tied", on=endpoint, code=None)
+        assert "covey upgrade finalize" in rejected.stderr
         examples = {"tied_card": CARDS, "event_time": READ_TIME}
         client.build_dataset("before_repair", examples, service="original")
 
-        cli(client, "upgrade", "finalize")
+        cli(endpoint, "upgrade", "finalize")
         assert last(client, "original") == ids_from(100)
-        assert repair(client) == 2 * len(CARDS)
+        assert repair(endpoint) == 2 * len(CARDS)
         assert last(client, "original") == ids_from(300)
-        assert repair(client) == 0
-        assert cli(client, "dataset", "verify", "before_repair")["identical"]
-        wait_until(lambda: "repair event order" in run("audit", "list", on=client).stdout)
+        assert repair(endpoint) == 0
+        assert cli(endpoint, "dataset", "verify", "before_repair")["identical"]
+        wait_until(lambda: "repair event order" in run("audit", "list", on=endpoint).stdout)
