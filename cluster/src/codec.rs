@@ -55,6 +55,8 @@ pub(crate) fn entry(entry: Entry) -> wire::Entry {
         EntryPayload::Blank => wire::entry::Payload::Blank(wire::Blank {}),
         EntryPayload::Normal(Request::Entry(bytes)) => wire::entry::Payload::Request(bytes),
         EntryPayload::Normal(Request::Mark) => wire::entry::Payload::Mark(wire::Mark {}),
+        EntryPayload::Normal(Request::Held(bytes)) => wire::entry::Payload::Held(bytes),
+        EntryPayload::Normal(Request::Skipped(bytes)) => wire::entry::Payload::Skipped(bytes),
         EntryPayload::Membership(members) => {
             wire::entry::Payload::Membership(membership::membership(&members))
         }
@@ -72,6 +74,8 @@ pub(crate) fn entry_from(entry: wire::Entry) -> Result<Entry, Error> {
         wire::entry::Payload::Blank(wire::Blank {}) => EntryPayload::Blank,
         wire::entry::Payload::Request(bytes) => EntryPayload::Normal(Request::Entry(bytes)),
         wire::entry::Payload::Mark(wire::Mark {}) => EntryPayload::Normal(Request::Mark),
+        wire::entry::Payload::Held(bytes) => EntryPayload::Normal(Request::Held(bytes)),
+        wire::entry::Payload::Skipped(bytes) => EntryPayload::Normal(Request::Skipped(bytes)),
         wire::entry::Payload::Membership(members) => {
             EntryPayload::Membership(membership::membership_from(members)?)
         }
@@ -196,6 +200,8 @@ mod tests {
             EntryPayload::Blank,
             EntryPayload::Normal(Request::Entry(Bytes::from_static(b"row"))),
             EntryPayload::Normal(Request::Mark),
+            EntryPayload::Normal(Request::Held(Bytes::from_static(b"row"))),
+            EntryPayload::Normal(Request::Skipped(Bytes::from_static(b"row"))),
             EntryPayload::Membership(members()),
         ] {
             let entry = Entry {

@@ -17,13 +17,17 @@ pub(crate) enum Request {
     Entry(Bytes),
     /// A mark in the log at which the replicas are compared; it changes nothing.
     Mark,
+    /// An entry that an operator is skipping. It stops the replica; see [`crate::skip`].
+    Held(Bytes),
+    /// An entry that is kept instead of applied.
+    Skipped(Bytes),
 }
 
 impl Request {
     /// The size of the application's entry in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Entry(bytes) => bytes.len(),
+            Self::Entry(bytes) | Self::Held(bytes) | Self::Skipped(bytes) => bytes.len(),
             Self::Mark => 0,
         }
     }
@@ -40,6 +44,8 @@ impl fmt::Display for Request {
         match self {
             Self::Entry(bytes) => write!(f, "{} bytes", bytes.len()),
             Self::Mark => f.write_str("mark"),
+            Self::Held(bytes) => write!(f, "{} held bytes", bytes.len()),
+            Self::Skipped(bytes) => write!(f, "{} skipped bytes", bytes.len()),
         }
     }
 }

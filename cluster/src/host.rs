@@ -10,6 +10,7 @@ mod idle_heartbeats;
 mod inner;
 mod proposal;
 mod recovery;
+mod skip;
 mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,7 @@ pub(crate) use idle_heartbeats::respond as respond_to_idle_heartbeat;
 pub(crate) use inner::Inner;
 use proposal::Proposal;
 pub use recovery::RecoverySource;
+pub(crate) use skip::respond as respond_to_entry_survey;
 
 /// The service that the peer port mounts.
 pub type PeerServer = PeerServiceServer<PeerEndpoint>;
@@ -275,17 +277,17 @@ impl Host {
         };
         let fence = &self.inner.transport.fence;
         let deadline = deadline.into();
-        fence.check(group, deadline).await?;
+        fence.check(group, "write", deadline).await?;
         let committed = call_leader(&self.inner, group, &proposal, deadline).await?;
         // The process may have been paused since.
-        fence.check(group, deadline).await.map(|()| committed)
+        fence.check(group, "write", deadline).await.map(|()| committed)
     }
 
     /// Waits until the replica on this node satisfies `consistency`. Take a view of the state afterwards, then call
     /// [`Self::is_read_valid`].
     ///
     /// # Errors
-    /// [`Error::NotHosted`] when there is no replica here, [`Error::Deadline`] on timeout.
+    /// [`Error::NotHosted`] when there is no replica here, [`Error::Stopped`] when this node is fenced, [`Error::Deadline`] on timeout.
     pub async fn read(
         &self,
         group: GroupId,

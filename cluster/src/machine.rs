@@ -24,6 +24,24 @@ pub trait StateMachine: Send + Sync + 'static {
         batch: &mut storage::GroupBatch,
     ) -> Result<Bytes, storage::Error>;
 
+    /// Runs in place of [`Self::apply`] for an entry that an operator has skipped. It stores a record under
+    /// [`covey_state::Key::Skipped`], by which a replica that was down learns of the skip. The default supports no skips.
+    ///
+    /// # Errors
+    /// As [`Self::apply`].
+    fn skip(
+        &self,
+        position: LogPosition,
+        _entry: &[u8],
+        _batch: &mut storage::GroupBatch,
+    ) -> Result<Bytes, storage::Error> {
+        let LogPosition { group, index, .. } = position;
+        Err(storage::Error::Newer {
+            location: storage::DataLocation::LogEntry { group, index },
+            reason: "this state machine cannot skip entries".to_owned(),
+        })
+    }
+
     /// Checks whether the leader accepts the entry into the log. It is called before anything is replicated, and only the
     /// leader's decision counts, so it may read a clock, which [`Self::apply`] must not.
     ///

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use covey_state::machine::output::encode_outcome;
 use covey_state::machine::request::DecodeError;
 use covey_state::machine::version::TooNew;
-use covey_state::{Fault, PlanFn, Position, Request};
+use covey_state::{Decision, Fault, PlanFn, Position, Request};
 use covey_storage::{DataLocation, Error, GroupBatch};
 
 use crate::machine::{LogPosition, StateMachine};
@@ -22,22 +22,48 @@ impl PlanMachine {
     pub const fn new(plan: PlanFn) -> Self {
         Self { plan }
     }
-}
 
-impl StateMachine for PlanMachine {
-    fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
-        let request = Request::decode(entry).map_err(|error| decode_error(position, &error))?;
+    fn decide(
+        &self,
+        position: LogPosition,
+        request: &Request,
+        batch: &mut GroupBatch,
+    ) -> Result<Bytes, Error> {
         let plan_position = Position {
             group: position.group,
             index: position.index,
         };
         let decision =
-            (self.plan)(batch, plan_position, &request).map_err(|fault| storage_error(position, fault))?;
+            (self.plan)(batch, plan_position, request).map_err(|fault| storage_error(position, fault))?;
+        injected_panic(request, &decision);
         for change in decision.changes {
             batch.stage(change);
         }
         Ok(Bytes::from(encode_outcome(&decision.outcome, request.version)))
     }
+}
+
+impl StateMachine for PlanMachine {
+    fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
+        let request = Request::decode(entry).map_err(|error| decode_error(position, &error))?;
+        self.decide(position, &request, batch)
+    }
+
+    fn skip(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
+        let request = Request::skipping(entry).map_err(|error| decode_error(position, &error))?;
+        self.decide(position, &request, batch)
+    }
+}
+
+/// Panics at a request that contains the fail point's argument. Like a bug in a command's handler, it spares duplicates.
+#[allow(unused_variables, reason = "only builds with fail points use them")]
+fn injected_panic(request: &Request, decision: &Decision) {
+    fail::fail_point!("apply::entry", |marker: Option<String>| {
+        let is_marked = String::from_utf8_lossy(&request.encode()).contains(&marker.unwrap_or_default());
+        let is_spared =
+            decision.changes.is_empty() || matches!(request.command, covey_state::Command::Skip(_));
+        assert!(!is_marked || is_spared, "a test has marked this entry");
+    });
 }
 
 /// An entry that a newer binary wrote stops the group on this node, because guessing its meaning would make the replicas differ.

@@ -5,4 +5,5 @@ pub mod probation;
 pub mod replay;
 pub mod restore;
 pub mod salvage;
+pub mod skip;
 pub mod survey;

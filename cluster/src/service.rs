@@ -18,8 +18,9 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::error::chain;
 use crate::forward::Outcome;
-use crate::host::Inner;
+use crate::host::{Inner, respond_to_entry_survey};
 use crate::members;
 use crate::replica::Replica;
 
@@ -135,5 +136,15 @@ impl PeerService for PeerEndpoint {
     async fn sum(&self, request: Request<wire::SumRequest>) -> Result<Response<wire::SumReply>, Status> {
         self.admit(&request)?;
         Ok(Response::new(sum(&self.inner, request.into_inner()).await))
+    }
+
+    async fn survey_entry(
+        &self,
+        request: Request<wire::SurveyEntryRequest>,
+    ) -> Result<Response<wire::SurveyEntryReply>, Status> {
+        self.admit(&request)?;
+        let reply = respond_to_entry_survey(&self.inner, request.into_inner()).await;
+        let reply = reply.map_err(|error| Status::unavailable(chain(&error)))?;
+        Ok(Response::new(reply))
     }
 }

@@ -59,6 +59,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
             machine: Arc::new(NoopMachine),
             snapshots: Arc::new(snapshots),
             flush: flush.clone(),
+            stops: crate::stores::entry_stops::EntryStops::default(),
             activity: crate::stores::activity::Activity::default(),
             applies: crate::stores::apply_queue::ApplyQueue::default(),
             pinned: Arc::default(),

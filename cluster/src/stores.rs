@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod apply_queue;
 pub(crate) mod corruption;
+pub(crate) mod entry_stops;
 pub(crate) mod flush;
 pub(crate) mod log_check;
 pub(crate) mod log_store;

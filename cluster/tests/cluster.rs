@@ -18,6 +18,7 @@ mod proxy;
 mod quiescence;
 mod readmission;
 mod reads;
+mod skips;
 mod slow_link;
 mod snapshots;
 mod splits;

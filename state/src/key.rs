@@ -219,6 +219,8 @@ pub enum Key {
     CatalogFloor(ViewId),
     /// Data: the position of a pass for a derived view (first ID) over its stream's events or its own (second ID).
     Derivation(ViewId, ViewId),
+    /// A log entry that was skipped, by its index. See [`crate::topology::skip`].
+    Skipped(u64),
 }
 
 impl Key {
@@ -247,7 +249,7 @@ impl Key {
             | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_) | Self::Usage(_)
             | Self::Omissions(_) | Self::LastNumber(_) | Self::DeletedVersions(_) | Self::ProtectedAlias(..)
             | Self::Outbox(..) | Self::CatalogFloor(_) | Self::Derivation(..)
-            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
+            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) | Self::Skipped(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History
@@ -316,7 +318,7 @@ impl Key {
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
             | Self::SuppressionList | Self::Suppression(_)
             | Self::Outbox(..) | Self::CatalogFloor(_) | Self::Derivation(..)
-            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => None,
+            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) | Self::Skipped(_) => None,
         }
     }
 

@@ -43,6 +43,7 @@ use crate::rows::tile::Tile;
 use crate::serving::comparison::{PairSet, ScorePair};
 use crate::serving::deployment::DeploymentRecord;
 use crate::topology::namespace::Namespace;
+use crate::topology::skip::SkippedEntry;
 use crate::topology::split::{ShardState, SlotTable};
 use crate::topology::{Cluster, Node, Placement};
 
@@ -303,6 +304,9 @@ pub enum Record {
     /// See [`crate::Key::Derivation`].
     #[n(177)]
     Derivation(#[n(0)] Box<DerivationCursor>),
+    /// See [`crate::Key::Skipped`].
+    #[n(178)]
+    Skipped(#[n(0)] Box<SkippedEntry>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -420,6 +424,7 @@ kinds! {
     Project(Project);
     Share(Share);
     Derivation(DerivationCursor);
+    Skipped(SkippedEntry);
     SuppressionList(SuppressionList);
 }
 

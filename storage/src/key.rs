@@ -117,6 +117,7 @@ mod tag {
     pub(super) const OUTBOX: u8 = 140;
     pub(super) const CATALOG_FLOOR: u8 = 141;
     pub(super) const DERIVATION: u8 = 142;
+    pub(super) const SKIPPED: u8 = 143;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -245,6 +246,7 @@ mod tests {
             Key::Outbox(covey_state::ViewId::new(3), 7),
             Key::CatalogFloor(covey_state::ViewId::new(3)),
             Key::Derivation(covey_state::ViewId::new(4), covey_state::ViewId::new(3)),
+            Key::Skipped(17),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -1,5 +1,7 @@
 //! `covey group`: shows the placement and the log positions of the groups, splits groups, and moves replicas and leaders.
 
+mod skip;
+
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice};
 use covey_cli_core::waiting::{PollOutcome, wait_for};
@@ -76,6 +78,11 @@ pub enum Group {
         #[arg(value_parser = group_number)]
         group: u64,
     },
+    /// Skip a log entry that has stopped a group, on all replicas, and keep it for inspection
+    SkipEntry(skip::SkipEntry),
+    /// List, show or delete skipped log entries
+    #[command(subcommand)]
+    Skipped(skip::Skipped),
 }
 
 impl Group {
@@ -109,6 +116,8 @@ impl Group {
                 print(&show(&client, group).await?, access.output);
             }
             Self::Split { group, wait } => print(&split(&client, group, wait).await?, access.output),
+            Self::SkipEntry(command) => command.run(&client, access.output).await?,
+            Self::Skipped(command) => command.run(&client, access.output).await?,
             Self::Snapshot { group } => {
                 let request = with_long_timeout(v1::TakeSnapshotRequest { group });
                 let reply = client.admin().take_snapshot(request).await?.into_inner();

@@ -200,6 +200,7 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
         (Some(Slot::Failed(_) | Slot::Corrupt(_)), _) | (None, Wipe::Erase) => {}
     }
     inner.pinned.remove_group(group);
+    inner.stops.clear(group);
     match wipe {
         Wipe::Keep => Ok(()),
         Wipe::Erase => {

@@ -21,6 +21,7 @@ use crate::replica::Replica;
 use crate::replication::admission::Admission;
 use crate::stores::activity::Activity;
 use crate::stores::apply_queue::ApplyQueue;
+use crate::stores::entry_stops::EntryStops;
 use crate::stores::flush::StateFlush;
 use crate::stores::pinned_views::PinnedViews;
 use crate::stores::split_watch::GroupQueue;
@@ -42,6 +43,7 @@ pub(crate) struct Inner {
     pub(crate) admission: Admission,
     pub(crate) applies: ApplyQueue,
     pub(crate) activity: Activity,
+    pub(crate) stops: EntryStops,
     /// Flushes of the state, shared by all groups.
     pub(crate) flush: StateFlush,
     /// When local replicas may start voting: one lease after startup, or immediately if the node had no groups.
@@ -98,6 +100,7 @@ impl Inner {
             metrics,
             applies: ApplyQueue::default(),
             activity: Activity::default(),
+            stops: EntryStops::default(),
             admission: Admission::new(&config),
             flush,
             votes_from: if is_restart && !is_planted(Bug::LeaseAfterRestart) {

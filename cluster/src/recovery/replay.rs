@@ -54,8 +54,11 @@ impl Host {
 /// When the entry cannot be decoded.
 pub fn request_of(stored: &Bytes) -> Result<Option<Request>, Error> {
     let entry = codec::load_entry(stored)?;
-    let request = content(&entry).map(|bytes| Request::decode(bytes)).transpose();
-    request.map_err(|error| Error::decode("entry", error))
+    let request = content(&entry)?.map(|content| match content {
+        Content::Applied(bytes) => Request::decode(bytes),
+        Content::Skipped(bytes) => Request::skipping(bytes),
+    });
+    request.transpose().map_err(|error| Error::decode("entry", error))
 }
 
 /// The index of the entry that a state needs next; `None` if it is empty.
@@ -99,7 +102,8 @@ pub fn replay(plan: PlanFn, state: &GroupState, entries: &[Bytes], until: Timest
                 format!("entry {next} of {group} is missing"),
             ));
         }
-        if let Some(request) = content(&entry) {
+        if let Some(content) = content(&entry)? {
+            let (Content::Applied(request) | Content::Skipped(request)) = content;
             if Request::time_of(request).map_err(|error| Error::decode("entry", error))? > until {
                 is_complete = false;
                 break;
@@ -109,7 +113,11 @@ pub fn replay(plan: PlanFn, state: &GroupState, entries: &[Bytes], until: Timest
                 term: id.leader_id.term,
                 index: id.index,
             };
-            let result = PlanMachine::new(plan).apply(position, request, &mut batch);
+            let machine = PlanMachine::new(plan);
+            let result = match content {
+                Content::Applied(_) => machine.apply(position, request, &mut batch),
+                Content::Skipped(_) => machine.skip(position, request, &mut batch),
+            };
             result.map_err(Error::storage("apply an entry", group))?;
         }
         last = Some(id);
@@ -128,11 +136,23 @@ pub fn replay(plan: PlanFn, state: &GroupState, entries: &[Bytes], until: Timest
     Ok(is_complete)
 }
 
-fn content(entry: &Entry) -> Option<&Bytes> {
+/// The request in an entry, and what the replicas have done with it.
+#[derive(Clone, Copy)]
+enum Content<'a> {
+    Applied(&'a Bytes),
+    Skipped(&'a Bytes),
+}
+
+fn content(entry: &Entry) -> Result<Option<Content<'_>>, Error> {
     match &entry.payload {
-        EntryPayload::Normal(consensus::Request::Entry(bytes)) => Some(bytes),
+        EntryPayload::Normal(consensus::Request::Entry(bytes)) => Ok(Some(Content::Applied(bytes))),
+        EntryPayload::Normal(consensus::Request::Skipped(bytes)) => Ok(Some(Content::Skipped(bytes))),
+        EntryPayload::Normal(consensus::Request::Held(_)) => Err(Error::decode(
+            "entry",
+            "it is held for a skip that is not decided",
+        )),
         EntryPayload::Normal(consensus::Request::Mark)
         | EntryPayload::Blank
-        | EntryPayload::Membership(_) => None,
+        | EntryPayload::Membership(_) => Ok(None),
     }
 }

@@ -137,6 +137,11 @@ fn apply(
                 let applied = machine.apply(position, &entry, &mut batch);
                 applied.map_err(Error::storage("apply the log", group))?;
             }
+            // An operator has ordered the skip, and no other replica remains that could disagree.
+            EntryPayload::Normal(Request::Held(entry) | Request::Skipped(entry)) => {
+                let skipped = machine.skip(position, &entry, &mut batch);
+                skipped.map_err(Error::storage("apply the log", group))?;
+            }
             EntryPayload::Membership(members) => {
                 membership = StoredMembership::new(Some(id), members);
             }

@@ -59,6 +59,8 @@ pub(super) async fn open_state(
     let encryption = inner.stores.statedb.encryption().clone();
     let node = inner.identity.node;
     let activity = inner.activity.clone();
+    let stops = inner.stops.clone();
+    stops.clear(group);
     let shard_changes = Arc::clone(&inner.shard_changes);
     let opening = blocking(move || {
         let splits = SplitWatch::open(state.clone(), log.clone(), shard_changes)
@@ -79,6 +81,7 @@ pub(super) async fn open_state(
             flush,
             applies,
             activity,
+            stops,
             pinned,
             corruption,
             config,

@@ -1,22 +1,23 @@
 //! The state of one group for the consensus library, stored in `covey-storage`'s state database.
 //!
 //! Invariant: the effects of entries and the position of the last of them are written in one batch, and proposers are
-//! notified afterwards.
+//! notified afterwards. If an entry panics, those before it are written, and nothing of it or after it.
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::{GroupId, NodeId};
 use covey_storage::planted::{Bug, is_planted};
-use covey_storage::{Error as StorageError, GroupState, GroupView};
+use covey_storage::{Error as StorageError, GroupBatch, GroupState, GroupView};
 use futures::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::blocking::blocking;
+use crate::blocking::{blocking, panic_message};
 use crate::codec;
 use crate::config::HostConfig;
 use crate::consensus::{Entry, LogId, Request, SnapshotMeta, StoredMembership, TypeConfig};
@@ -27,6 +28,7 @@ use crate::snapshot::{GroupSnapshot, SnapshotData, SnapshotStore};
 use crate::stores::activity::Activity;
 use crate::stores::apply_queue::ApplyQueue;
 use crate::stores::corruption::CorruptionTracker;
+use crate::stores::entry_stops::{EntryStops, StopCause};
 use crate::stores::flush::StateFlush;
 use crate::stores::pinned_views::PinnedViews;
 use crate::stores::split_watch::SplitWatch;
@@ -47,6 +49,7 @@ pub(crate) struct StateStore {
     flush: StateFlush,
     applies: ApplyQueue,
     activity: Activity,
+    stops: EntryStops,
     position: Position,
     /// The index of the last entry applied; also 0 before the first one, which only holds the first membership.
     applied: watch::Sender<u64>,
@@ -76,6 +79,7 @@ pub(crate) struct StateParts {
     pub(crate) flush: StateFlush,
     pub(crate) applies: ApplyQueue,
     pub(crate) activity: Activity,
+    pub(crate) stops: EntryStops,
     pub(crate) pinned: Arc<PinnedViews>,
     pub(crate) corruption: CorruptionTracker,
     pub(crate) config: Arc<HostConfig>,
@@ -103,6 +107,7 @@ impl StateStore {
             flush: parts.flush,
             applies: parts.applies,
             activity: parts.activity,
+            stops: parts.stops,
             position,
             applied,
             pinned: parts.pinned,
@@ -160,7 +165,6 @@ impl StateStore {
     }
 
     async fn apply_batch(&mut self, batch: Batch) -> io::Result<()> {
-        let count = batch.entries.len() as u64;
         let work = ApplyTask {
             node: self.node,
             splits: self.splits.clone(),
@@ -172,12 +176,14 @@ impl StateStore {
         let corruption = self.corruption.clone();
         let is_small = batch.entries.len() <= SMALL_BATCH_ENTRIES && batch.bytes <= SMALL_BATCH_BYTES;
         let entries = batch.entries;
-        let apply = move || work.apply(entries).map_err(|error| corruption.io_error(&error));
+        let apply = move || work.apply(&entries).map_err(|error| corruption.io_error(&error));
         let applied = if is_small { self.applies.run(apply).await? } else { on_disk(apply).await? };
         if let Some((position, view)) = applied.mark {
             self.pinned.pin(position, view, Instant::now());
         }
-        self.metrics.entries_applied.inc_by(count);
+        self.metrics
+            .entries_applied
+            .inc_by(applied.responses.len() as u64);
         self.metrics.batches_applied.inc();
         self.advance_to(applied.position);
         for (responder, response) in batch.responders.into_iter().zip(applied.responses) {
@@ -185,7 +191,10 @@ impl StateStore {
                 responder.send(response);
             }
         }
-        Ok(())
+        match applied.stop {
+            Some((index, cause)) => Err(self.stops.record(self.group, index, &cause)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -212,55 +221,83 @@ struct AppliedBatch {
     responses: Vec<Bytes>,
     /// The state at the mark that was the last entry.
     mark: Option<(LogPosition, GroupView)>,
+    /// The index of the entry that has ended the batch early, and why.
+    stop: Option<(u64, StopCause)>,
 }
 
 impl ApplyTask {
-    fn commit(&self, batch: covey_storage::GroupBatch) -> Result<(), StorageError> {
+    fn commit(&self, batch: GroupBatch) -> Result<(), StorageError> {
         let applied = codec::store_applied(self.position.last.as_ref(), &self.position.membership);
         let is_member = self.position.member_at(self.node).is_some();
         self.splits.commit(batch, applied, is_member)
     }
 
-    fn apply(mut self, entries: Vec<Entry>) -> Result<AppliedBatch, StorageError> {
+    fn apply(mut self, entries: &[Entry]) -> Result<AppliedBatch, StorageError> {
         let mut batch = self.state.batch();
         let mut responses = Vec::with_capacity(entries.len());
-        let mut marked = None;
-        for entry in entries {
-            let id = entry.log_id;
-            let position = LogPosition {
-                group: self.group,
-                term: id.leader_id.term,
-                index: id.index,
+        let mut written = 0;
+        let mut stop = None;
+        for (offset, entry) in entries.iter().enumerate() {
+            let staged = match &entry.payload {
+                EntryPayload::Normal(Request::Held(_)) => Err(StopCause::Held),
+                _ => catch_unwind(AssertUnwindSafe(|| self.stage(entry, &mut batch)))
+                    .map_err(|panic| StopCause::Panic(panic_message(&*panic))),
             };
-            let response = match entry.payload {
-                EntryPayload::Blank => Bytes::new(),
-                EntryPayload::Normal(Request::Entry(entry)) => {
-                    self.machine.apply(position, &entry, &mut batch)?
+            match staged {
+                Ok(response) => responses.push(response?),
+                Err(cause) => {
+                    stop = Some((entry.log_id.index, cause));
+                    // The batch may hold some changes of this entry, so the earlier ones are staged in a new batch.
+                    batch = self.state.batch();
+                    for earlier in &entries[written..offset] {
+                        self.stage(earlier, &mut batch)?;
+                    }
+                    break;
                 }
-                EntryPayload::Normal(Request::Mark) => {
-                    marked = Some(position);
-                    Bytes::new()
-                }
-                EntryPayload::Membership(membership) => {
-                    self.position.membership = StoredMembership::new(Some(id), membership);
-                    Bytes::new()
-                }
-            };
-            self.position.last = Some(id);
-            responses.push(response);
+            }
             // The child of a split starts with the state and the membership at the cut.
             if batch.cut().is_some() {
                 self.commit(batch)?;
                 batch = self.state.batch();
+                written = offset + 1;
             }
         }
         self.commit(batch)?;
+        let last = entries[..responses.len()].last();
+        let marked = last.filter(|entry| matches!(entry.payload, EntryPayload::Normal(Request::Mark)));
         // No other task writes to this group, so a view taken now shows its state at the last entry.
+        let mark = marked.map(|entry| (self.position_of(entry), self.state.read()));
         Ok(AppliedBatch {
             position: self.position,
             responses,
-            mark: marked.map(|position| (position, self.state.read())),
+            mark,
+            stop,
         })
+    }
+
+    /// Stages an entry that is not held, and returns its response.
+    fn stage(&mut self, entry: &Entry, batch: &mut GroupBatch) -> Result<Bytes, StorageError> {
+        let position = self.position_of(entry);
+        let response = match &entry.payload {
+            EntryPayload::Blank | EntryPayload::Normal(Request::Mark) => Bytes::new(),
+            EntryPayload::Normal(Request::Entry(bytes)) => self.machine.apply(position, bytes, batch)?,
+            EntryPayload::Normal(Request::Skipped(bytes)) => self.machine.skip(position, bytes, batch)?,
+            EntryPayload::Normal(Request::Held(_)) => unreachable!("a held entry ends the batch"),
+            EntryPayload::Membership(membership) => {
+                self.position.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                Bytes::new()
+            }
+        };
+        self.position.last = Some(entry.log_id);
+        Ok(response)
+    }
+
+    const fn position_of(&self, entry: &Entry) -> LogPosition {
+        LogPosition {
+            group: self.group,
+            term: entry.log_id.leader_id.term,
+            index: entry.log_id.index,
+        }
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) const TOMORROW: Duration = Duration::from_secs(86_400);
 pub(crate) static HOLD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Entries are `name=number`; the state is a map from names to numbers, and the response is the old number. `held` waits for
-/// [`HOLD`].
+/// [`HOLD`], `count` adds to `count at INDEX`, and `panic on n1 n2` panics on those nodes after it has staged its change.
 pub(crate) struct Numbers {
     pub(crate) node: NodeId,
 }
@@ -31,9 +31,18 @@ impl StateMachine for Numbers {
         if name == format!("fault on {}", self.node) {
             return Err(storage::Error::Injected("a test's fault"));
         }
-        let number = number.parse().unwrap();
+        let number: u64 = number.parse().unwrap();
         if name == "held" {
             drop(HOLD.blocking_lock());
+        }
+        if name == "count" {
+            let key = Key::ProducerFloor(format!("count at {}", at.index));
+            let count = batch
+                .get(&key)
+                .unwrap()
+                .map_or(0, |it| u64::try_from(it).unwrap());
+            batch.stage(Change::Put(key, Record::Number(count + number)));
+            return Ok(Bytes::new());
         }
         let key = Key::ProducerFloor(name.to_owned());
         let before = match batch.get(&key).unwrap() {
@@ -41,7 +50,14 @@ impl StateMachine for Numbers {
             _ => "none".to_owned(),
         };
         batch.stage(Change::Put(key, Record::Number(number)));
+        let panics = name.starts_with("panic on") && name.contains(&self.node.to_string());
+        assert!(!panics, "a test's panic");
         Ok(Bytes::from(before))
+    }
+
+    fn skip(&self, at: LogPosition, _: &[u8], batch: &mut GroupBatch) -> Result<Bytes, storage::Error> {
+        batch.stage(Change::Put(Key::Skipped(at.index), Record::Marker));
+        Ok(Bytes::new())
     }
 
     fn admit(&self, entry: &[u8]) -> Result<(), ClockAhead> {

@@ -13,10 +13,11 @@ use super::credentials::{Credentials, parse_credentials};
 use super::{Authorizer, ConnectionInfo};
 
 /// The calls that hand out stored data in bulk, other than files.
-const BULK_READS: [(&str, BulkRead); 9] = [
+const BULK_READS: [(&str, BulkRead); 10] = [
     ("covey.v1.Cluster/BackupGroup", BulkRead::Backup),
     ("covey.v1.Cluster/ReadLog", BulkRead::Log),
     ("covey.v1.Cluster/GetEvidence", BulkRead::Export),
+    ("covey.v1.Cluster/GetSkippedEntry", BulkRead::Export),
     ("covey.v1.Audit/ListAudit", BulkRead::ExportOf(ObjectKind::Audit)),
     ("covey.v1.Features/ExportSuppressionList", BulkRead::Export),
     ("covey.v1.Features/ReadRows", BulkRead::Export),

@@ -7,6 +7,7 @@
 
 pub mod activity;
 pub mod admin;
+mod admission;
 pub mod backup;
 mod calls;
 mod clocks;
@@ -25,6 +26,7 @@ mod removal;
 pub mod replication;
 pub mod report;
 mod residency;
+pub mod skip;
 pub mod splits;
 pub mod upgrade;
 pub mod verify;
@@ -41,9 +43,10 @@ use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, NodeId};
 use tokio::sync::watch::Sender;
 
+pub use admission::admit;
 pub use calls::request_dismissal;
 pub use discovery::PeerDiscovery;
-pub use join::{join, node_spec, persist_seeds, split_addresses};
+pub use join::{IfTaken, join, node_spec, persist_seeds, split_addresses};
 
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -89,7 +92,6 @@ impl Membership {
 
     /// Starts the membership reconciliation tasks. `seeds` are used to discover the other nodes if their addresses have changed.
     pub fn spawn(&self, root: &RootSupervisor, seeds: Vec<String>) {
-        self.require_write_lease();
         let this = self.clone();
         root.run("addresses", move || this.clone().sync_addresses());
         let this = self.clone();
@@ -100,6 +102,8 @@ impl Membership {
         root.run("disk", move || this.clone().monitor_disk());
         let this = self.clone();
         root.run("reclaim", move || reclaim::run(this.context.clone()));
+        let this = self.clone();
+        root.run("skips", move || skip::run(this.context.clone()));
         let this = self.clone();
         root.run("liveness", move || this.clone().monitor_liveness());
         let this = self.clone();
@@ -179,7 +183,8 @@ impl Membership {
             .nodes
             .get(&node)
             .is_some_and(|entry| entry.state == NodeState::Removed);
-        (removed || self.expelled.load(Ordering::Relaxed)).then_some(node)
+        let is_fenced = self.context.groups.host().is_lease_revoked();
+        (removed || is_fenced || self.expelled.load(Ordering::Relaxed)).then_some(node)
     }
 
     /// Updates the gauges of the groups on this node.

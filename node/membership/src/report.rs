@@ -97,6 +97,21 @@ impl Reports {
         (desired, caught_up)
     }
 
+    /// The log entries at which replicas have stopped, unless another replica has got past them.
+    pub fn stopped_entries(&self) -> Vec<v1::StoppedEntry> {
+        let mut stopped: BTreeMap<(u64, u64), Vec<String>> = BTreeMap::new();
+        for (node, replica) in self.replicas().filter(|(_, it)| it.stopped_at > 0) {
+            let nodes = stopped.entry((replica.group, replica.stopped_at)).or_default();
+            nodes.push(node.to_string());
+        }
+        stopped.retain(|(group, index), _| {
+            let mut replicas = self.replicas();
+            !replicas.any(|(_, it)| it.group == *group && it.applied_index >= *index)
+        });
+        let entry = |((group, index), nodes)| v1::StoppedEntry { group, index, nodes };
+        stopped.into_iter().map(entry).collect()
+    }
+
     /// Whether the node responded.
     pub fn has_responded(&self, node: NodeId) -> bool {
         self.by_node.contains_key(&node)
@@ -258,6 +273,7 @@ pub fn local_replicas(context: &Context) -> Vec<Replica> {
             reads: context.groups.reads(status.group),
             copied_child: copied.map_or(0, GroupId::get),
             has_leftovers: is_parent && state.has_leftovers().unwrap_or(true),
+            stopped_at: host.stopped_at(status.group).unwrap_or(0),
             ..replica(node, status)
         }
     });
@@ -303,6 +319,7 @@ fn replica(node: NodeId, status: &GroupStatus) -> Replica {
         reads: 0,
         copied_child: 0,
         has_leftovers: false,
+        stopped_at: 0,
         caught_up: match status.role {
             Role::Leader => Members::from_status(node, status)
                 .caught_up

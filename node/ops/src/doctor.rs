@@ -114,10 +114,14 @@ pub fn examine_with<'a>(
         let degraded = context.groups.degraded();
         let is_isolated = degraded.is_some_and(|it| it.is_isolated);
         let mut found = Vec::new();
+        for entry in reports.stopped_entries() {
+            // The usual advice for a group without a leader does not help it.
+            facts.groups.retain(|group| group.id.get() != entry.group);
+            found.push(groups::stopped_entry(&entry));
+        }
         if is_local_state {
             found.push(quorum::examine(node, is_isolated));
         }
-        found.extend(reports.stopped_entries().iter().map(groups::stopped_entry));
         found.extend(fence::examine(&catalog));
         found.extend(streams::examine(&catalog));
         found.extend(backups::examine(&catalog, context.clock.now()));

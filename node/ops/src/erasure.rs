@@ -29,6 +29,7 @@ mod records;
 mod related;
 mod report;
 mod rewrite;
+mod skipped;
 mod streams;
 pub mod suppression;
 mod target;
@@ -194,9 +195,11 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     related::report(run, &mut report).await?;
     let (own_streams, other_streams) = streams::covered(run);
     let events = event_log::find(run).await?;
-    streams::erase(run, own_streams, &mut report).await?;
+    let lost = streams::LostEvents::suppress(run, &mut report).await?;
+    streams::erase(run, own_streams, &lost, &mut report).await?;
     // Erase rows first, so that no later prediction or training set uses them.
     records::erase_rows(run, &mut report).await?;
+    skipped::erase(run, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
     let deployments = predictions::erase(run, &events, &mut report).await?;
@@ -208,7 +211,7 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     event_log::report_datasets(run, &deployments, &sets, &mut report).await?;
     if !other_streams.is_empty() {
         // The search of a training set reads the events of its spine.
-        streams::erase(run, other_streams, &mut report).await?;
+        streams::erase(run, other_streams, &lost, &mut report).await?;
         jobs::notify_builds(run).await?;
     }
     let batches = batches::erase(run, &sets, &mut report).await?;

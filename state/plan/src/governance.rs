@@ -1,4 +1,4 @@
-//! Plans deletion, erasure, residency, upgrades and the audit log; see [`covey_state::governance`].
+//! Plans deletion, erasure, residency, skipped entries, upgrades and the audit log; see [`covey_state::governance`].
 
 pub(crate) mod audit;
 pub(crate) mod deletion;
@@ -6,4 +6,5 @@ pub(crate) mod erase;
 pub(crate) mod erase_until;
 pub(crate) mod lifecycle;
 pub(crate) mod residency;
+pub(crate) mod skip;
 pub(crate) mod upgrade;

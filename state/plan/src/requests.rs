@@ -140,8 +140,12 @@ pub(crate) fn record_outcome(
     let mut audit = AuditWriter::default();
     audit.record(draft, request, outcome)?;
     // An erasure may modify the records that are expiring, so defer expiry to the next entry.
+    // A skip must not run the deletion that may have stopped the group.
     if clock.now >= clock.next_due
-        && !matches!(request.command, Command::Erase(_) | Command::UpdateLetters(_))
+        && !matches!(
+            request.command,
+            Command::Erase(_) | Command::UpdateLetters(_) | Command::Skip(_)
+        )
     {
         clock = expire::run_due_deletions(draft, clock, &mut producers, &mut audit)?;
     }

@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::entity::EntityKey;
-use crate::id::{Timestamp, ViewId};
+use crate::id::{GroupId, Timestamp, ViewId};
 use crate::jobs::dataset::DatasetManifest;
 use crate::key::Key;
 use crate::row::RowVersion;
@@ -129,6 +129,14 @@ pub enum Erasure {
         /// The projects that an erasure has reached.
         #[n(0)]
         projects: BTreeSet<String>,
+    },
+    /// The contents of a skipped log entry. Its record remains. Needs cluster version 5.
+    #[n(24)]
+    SkippedEntry {
+        #[n(0)]
+        group: GroupId,
+        #[n(1)]
+        index: u64,
     },
 }
 

@@ -200,20 +200,24 @@ impl Request {
         }
     }
 
-    /// Reads only [`Request::at`]: identity and time come first in an entry.
+    /// Reads only [`Request::at`].
     pub fn time_of(bytes: &[u8]) -> Result<Timestamp, DecodeError> {
+        Self::head_of(bytes).map(|(_, at)| at)
+    }
+
+    /// Reads only the ID and the time, which come first in an entry.
+    pub(crate) fn head_of(bytes: &[u8]) -> Result<(RequestId, Timestamp), DecodeError> {
         match body(bytes)? {
             (POSITIONAL, body) => {
-                let first = postcard::take_from_bytes::<(RequestId, Timestamp)>(body);
-                first.map(|((_, at), _)| at).map_err(DecodeError::positional)
+                let first = postcard::take_from_bytes(body);
+                first.map(|(head, _)| head).map_err(DecodeError::positional)
             }
             (_, body) => {
                 let mut fields = minicbor::Decoder::new(body);
-                let at = fields.array().and_then(|_| {
-                    fields.decode::<RequestId>()?;
-                    fields.decode()
-                });
-                at.map_err(DecodeError::numbered)
+                let head = fields
+                    .array()
+                    .and_then(|_| Ok((fields.decode()?, fields.decode()?)));
+                head.map_err(DecodeError::numbered)
             }
         }
     }

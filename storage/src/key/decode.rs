@@ -92,6 +92,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag @ (tag::COLUMNAR | tag::SHARD..=tag::SUPPRESSION | tag::OUTBOX..=tag::DERIVATION) => {
             layout(tag, reader)?
         }
+        tag::SKIPPED => Key::Skipped(reader.u64()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }

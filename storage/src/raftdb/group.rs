@@ -143,6 +143,24 @@ impl GroupLog {
         Ok(())
     }
 
+    /// Replaces the bytes of an entry that the log has. Nothing else may use the log until `done` is called.
+    pub fn replace(&self, entry: LogEntry, done: WriteCallback) -> Result<(), Error> {
+        let mut memory = self.cell.lock_checked()?;
+        self.check_unpurged(&memory, entry.index)?;
+        let group = self.cell.group;
+        if entry.index >= memory.end_index() {
+            return Err(Error::Gap {
+                group,
+                expected: memory.end_index(),
+                found: entry.index,
+            });
+        }
+        let put = Operation::Put(layout::entry_key(group, entry.index), entry.bytes.clone());
+        self.submit(&mut memory, vec![put], done)?;
+        memory.replace(entry);
+        Ok(())
+    }
+
     /// The result of [`GroupLog::read`] if all of it is in memory. The call never waits for the disk.
     pub fn read_memory(&self, range: Range<u64>, bytes_max: usize) -> Result<Option<Vec<LogEntry>>, Error> {
         let plan = self.cell.lock_checked()?.plan_read(range, bytes_max);

@@ -167,6 +167,18 @@ impl LogMemory {
         }
     }
 
+    /// Updates the copies of an entry that is replaced.
+    pub(super) fn replace(&mut self, entry: LogEntry) {
+        if let Some(tail) = self.tail.iter_mut().find(|tail| tail.entry.index == entry.index) {
+            self.tail_bytes -= tail.entry.bytes.len();
+            self.tail_bytes += entry.bytes.len();
+            tail.entry = entry.clone();
+        }
+        if self.last.as_ref().is_some_and(|last| last.index == entry.index) {
+            self.last = Some(entry);
+        }
+    }
+
     /// Removes every entry after `last_retained`.
     pub(super) fn truncate(&mut self, last_retained: Option<LogEntry>) {
         self.removals += 1;

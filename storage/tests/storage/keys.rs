@@ -122,6 +122,7 @@ fn control_key() -> impl Strategy<Value = Key> {
         text().prop_map(Key::Usage),
         (view(), number()).prop_map(|(view, index)| Key::Outbox(view, index)),
         view().prop_map(Key::CatalogFloor),
+        number().prop_map(Key::Skipped),
         (view(), view()).prop_map(|(view, scanned)| Key::Derivation(view, scanned)),
         Just(Key::AccessSettings),
         number().prop_map(Key::Audit),

@@ -1,6 +1,8 @@
 //! Findings about the replicas of the groups. Pure.
 
-use covey_proto::v1::{Finding, NodeState, Severity};
+use covey_proto::v1::{Finding, NodeState, Severity, StoppedEntry};
+use covey_state::GroupId;
+use covey_state::topology::skip::skip_command;
 
 use super::{Facts, Group, finding, summarize_names};
 
@@ -15,6 +17,17 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         too_few_nodes(facts),
     ];
     found.into_iter().flatten().collect()
+}
+
+/// The finding about a log entry that has stopped its group.
+pub(super) fn stopped_entry(entry: &StoppedEntry) -> Finding {
+    let group = GroupId::new(entry.group);
+    let nodes = summarize_names(&entry.nodes);
+    let what = format!("log entry {} has stopped group {group} on {nodes}", entry.index);
+    let command = skip_command(group, entry.index);
+    let next =
+        format!("`{command}` shows the entry, and skips it with --accept-loss; a restart does not help");
+    finding(Severity::Critical, CLUSTER, what, next)
 }
 
 /// The names of the groups with a property; `None` if there are none.
@@ -65,7 +78,6 @@ fn too_few_nodes(facts: &Facts) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use covey_proto::v1::Node;
-    use covey_state::GroupId;
 
     use super::*;
 

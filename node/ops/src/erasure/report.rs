@@ -189,6 +189,7 @@ fn listed(erasure: &Erasure) -> usize {
         Erasure::Receipts { receipts } => receipts.len(),
         Erasure::Events { events, .. } => events.len(),
         Erasure::Notice { .. } => 0,
+        Erasure::SkippedEntry { .. } => 1,
         Erasure::Versions { versions, .. } => versions.len(),
         Erasure::Rewrite { versions, .. } => versions.len(),
         Erasure::Rows { .. } | Erasure::RowsUntil { .. } | Erasure::Dataset { .. } | Erasure::Job { .. } => 1,

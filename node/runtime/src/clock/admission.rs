@@ -29,6 +29,10 @@ impl StateMachine for TimedMachine {
         self.machine.apply(position, entry, batch)
     }
 
+    fn skip(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
+        self.machine.skip(position, entry, batch)
+    }
+
     fn admit(&self, entry: &[u8]) -> Result<(), ClockAhead> {
         // The time of an entry that this version cannot decode is unknown, so the entry is not checked.
         Request::time_of(entry).map_or(Ok(()), |at| self.clock.admit(at))

@@ -35,6 +35,14 @@ pub fn run_updater(
             // A replica stopped by a fault still exists, but no longer applies entries.
             let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
             let Some(mut applied) = host.applied(GroupId::CONTROL).filter(is_running) else {
+                // A replica that stops at an entry while it is opened never runs. Operators still need to log in to skip that entry.
+                if let Some(stop) = host.stopped_at(GroupId::CONTROL)
+                    && stop > newest + 1
+                {
+                    newest = stop - 1;
+                    let updated = update_once(&statedb, &mut copies, newest, &snapshots).await;
+                    tasks.record("catalog", updated);
+                }
                 // sleep: no event reports a new replica.
                 sleep(POLL_INTERVAL).await;
                 continue;

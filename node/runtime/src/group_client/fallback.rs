@@ -2,6 +2,7 @@
 //!
 //! Invariants: no other consistency level falls back, and the caller records every fallback with its staleness.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 
 use super::GroupClient;
 use crate::caller::Caller;
+use crate::control::ControlState;
 use crate::error::Failure;
 
 /// How long a read that may fall back waits for a quorum, unless half of its remaining time is less. It outlasts an election,
@@ -35,6 +37,17 @@ impl GroupClient {
         }
         Box::pin(self.get(caller, group, Key::Clock, consistency)).await?;
         Ok(if caller.has_fallen_back() { Consistency::Local } else { consistency })
+    }
+
+    /// This node's catalog, if a log entry has stopped its replica of the control group and the caller allows stale state.
+    pub fn stopped_catalog(&self, caller: &Caller) -> Option<Arc<ControlState>> {
+        if !caller.allows_stale() {
+            return None;
+        }
+        self.parts.host.stopped_at(GroupId::CONTROL)?;
+        caller.mark_fallen_back();
+        caller.record_staleness(self.control_staleness());
+        Some(self.parts.control.current())
     }
 
     /// Runs a linearizable `read`, and a local one if no quorum responds in time. A request waits for at most one timeout.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition, REWRITES_MAX};
-use covey_state::id::{Timestamp, ViewId};
+use covey_state::id::{GroupId, Timestamp, ViewId};
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite};
 use covey_state::jobs::job::Job;
 use covey_state::key::Key;
@@ -20,6 +20,7 @@ use covey_state::monitoring::monitor::{DriftSummary, Outcome};
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::record::{CachedResponse, Record};
 use covey_state::serving::receipt::Receipt;
+use covey_state::topology::skip::{SkippedEntry, entry_name};
 
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::rows::key_ranges::ranges;
@@ -42,6 +43,7 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Job { id } => job(draft, id)?,
         Erasure::Receipts { receipts } => self::receipts(draft, receipts)?,
         Erasure::Rewrite { name, versions } => rewrite(draft, name, versions)?,
+        Erasure::SkippedEntry { group, index } => skipped_entry(draft, *group, *index)?,
         Erasure::Notice { projects } => {
             let index: u64 = draft.position.index;
             for project in projects {
@@ -239,6 +241,17 @@ fn job(draft: &mut Draft<'_>, id: &str) -> Result<usize, PlanError> {
     }
     let erased_at = Some(draft.now);
     draft.put(key, Job { erased_at, ..job });
+    Ok(1)
+}
+
+fn skipped_entry(draft: &mut Draft<'_>, group: GroupId, index: u64) -> Result<usize, PlanError> {
+    let key = Key::Skipped(index);
+    let mut skipped: SkippedEntry = draft.require(&key, "skipped entry", &entry_name(group, index))?;
+    if skipped.contents.is_empty() {
+        return Ok(0);
+    }
+    skipped.contents.clear();
+    draft.put(key, skipped);
     Ok(1)
 }
 

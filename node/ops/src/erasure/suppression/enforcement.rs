@@ -23,7 +23,7 @@ use covey_state::{ClusterFeature, DataType, Digest, GroupId, Timestamp, Value};
 
 use super::search::{self, Wanted};
 use super::{ENTITIES_MAX, add_entries, complete, created, floors, internal, key_names};
-use crate::erasure::erase_listed;
+use crate::erasure::{erase_listed, skipped};
 
 /// For an import, the latest event time to erase of each entity, by the names and values of its join keys.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +85,7 @@ async fn erase_entries(
     if pending.entries.is_empty() {
         return Ok(reply);
     }
+    skipped::erase_all(ctx, caller, &catalog).await?;
     let listed = listed_entities(&catalog);
     let wanted = Arc::new(Wanted {
         inherited: applied_by_restores(ctx, caller, &catalog, &pending).await?,

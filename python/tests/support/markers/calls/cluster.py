@@ -17,6 +17,8 @@ GROUPS = 2
 _NO_PROVIDER = "the node has no identity provider; test_single_sign_on.py logs in"
 _NO_SCHEDULE = "the node allows no backup destination, so that no backups run in the background"
 _ISSUER = {"issuer": "none"}
+_NO_SKIP = "no entry has stopped a group; test_skip_entry.py skips some"
+_ENTRY = {"group": 1, "index": 1}
 
 
 def peer_calls(routes: Iterable[str]) -> list[Request]:
@@ -73,6 +75,8 @@ READS = [
     Request("Cluster/ReadLog", {"group": 1, "first": 1}, reveals=PII, remains=DRIFT),
     Request("Cluster/ListBackupSchedules"),
     Request("Cluster/PlanRecovery"),
+    Request("Cluster/ListSkippedEntries"),
+    Request("Cluster/GetSkippedEntry", _ENTRY, fails=_NO_SKIP, reveals=PII),
     Request("Admin/GetNode"),
     Request("Access/ListIssuers"),
     Request("Access/StartLogin", _ISSUER, fails=_NO_PROVIDER),
@@ -124,6 +128,8 @@ WRITES = [
     Request("Cluster/RemoveBackupSchedule", {"name": "nightly"}, fails=_NO_SCHEDULE),
     Request("Cluster/SetFence", {"fenced": False}),
     Request("Cluster/RecoverGroups"),
+    Request("Cluster/SkipEntry", _ENTRY, fails=_NO_SKIP),
+    Request("Cluster/DeleteSkippedEntry", _ENTRY, fails=_NO_SKIP),
     Request("Cluster/LoadGroup", {"group": 1}, fails="no group is lost"),
     Request("Cluster/Reclaim", {"dry_run": True}),
     Request("Admin/TakeSnapshot", {"group": 1}),
