@@ -1,4 +1,7 @@
 //! Read consistency levels, and waiting for the local replica to satisfy them.
+//!
+//! Invariant: a quorum's confirmation counts only for a read during which this node holds its membership lease, because the quorum
+//! may consist of fenced nodes (see `recovery/fence.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +9,7 @@ use std::time::Duration;
 use covey_proto::peer::v1 as wire;
 use covey_proto::peer::v1::envelope::Body;
 use covey_state::{GroupId, NodeId};
+use covey_storage::planted::{Bug, is_planted};
 use futures::future::{Either, select};
 use tokio::time::Instant;
 
@@ -14,6 +18,7 @@ use crate::confirmation::round::RoundError;
 use crate::error::Error;
 use crate::forward::{LeaderCall, Outcome, call_leader};
 use crate::host::Inner;
+use crate::recovery::fence::{self, Lease};
 use crate::replica::Replica;
 use crate::service;
 use crate::transport::{Priority, Transport};
@@ -57,14 +62,14 @@ pub(crate) async fn read(
         Consistency::AtLeast(index) => Box::pin(at_least(inner, &replica, index, deadline)).await?,
         Consistency::Linearizable => return Box::pin(linearizable(inner, &replica, deadline)).await,
         Consistency::Bounded(bound) => {
-            let local = point(&replica);
+            let local = point(inner, &replica)?;
             if local.staleness <= bound {
                 return Ok(local);
             }
             return Box::pin(linearizable(inner, &replica, deadline)).await;
         }
     }
-    Ok(point(&replica))
+    point(inner, &replica)
 }
 
 /// Waits for an entry. A follower may not know yet that it is committed, and asks the leader.
@@ -83,14 +88,27 @@ async fn at_least(inner: &Arc<Inner>, replica: &Replica, index: u64, deadline: I
 }
 
 async fn linearizable(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) -> Result<ReadPoint, Error> {
+    // A lease that is held after the read began shows that no recovered group had acknowledged a write by then.
+    check_lease(inner, replica, deadline).await?;
     let index = read_index(inner, replica, deadline).await?;
     wait_applied(replica, index, deadline).await?;
+    // The process may have been paused since, and have received entries that only fenced nodes have.
+    check_lease(inner, replica, deadline).await?;
     // The state includes everything that was acknowledged before the read began; nothing more is guaranteed.
     Ok(ReadPoint {
         group: replica.group,
         index: replica.applied_index(),
         staleness: Duration::ZERO,
     })
+}
+
+/// Waits until this node holds its membership lease.
+async fn check_lease(inner: &Inner, replica: &Replica, deadline: Instant) -> Result<(), Error> {
+    if is_planted(Bug::FenceOmitsReads) {
+        return Ok(());
+    }
+    let fence = &inner.transport.fence;
+    fence.check(replica.group, ReadIndex::NAME, deadline).await
 }
 
 /// The index that a read must wait for. One request to the leader serves all reads that began before it.
@@ -171,14 +189,22 @@ async fn wait_until_stopped(metrics: &mut crate::confirmation::freshness::Metric
     }
 }
 
-fn point(replica: &Replica) -> ReadPoint {
+/// The current state of a replica. Without a lease, its staleness is unknown.
+fn point(inner: &Inner, replica: &Replica) -> Result<ReadPoint, Error> {
+    let group = replica.group;
     let index = replica.applied_index();
-    let staleness = replica.freshness.staleness(index).unwrap_or(Duration::MAX);
-    ReadPoint {
-        group: replica.group,
+    let confirmed = replica.freshness.staleness(index);
+    let staleness = match inner.transport.fence.lease() {
+        _ if is_planted(Bug::FenceOmitsReads) => confirmed,
+        Lease::Held => confirmed,
+        Lease::Expired => None,
+        Lease::Revoked => return Err(fence::revoked(group)),
+    };
+    Ok(ReadPoint {
+        group,
         index,
-        staleness,
-    }
+        staleness: staleness.unwrap_or(Duration::MAX),
+    })
 }
 
 /// Asks the leader for a read index.

@@ -22,6 +22,7 @@ use crate::blocking::blocking;
 use crate::codec;
 use crate::error::Error;
 use crate::identity::Peer;
+use crate::recovery::fence::Lease;
 use crate::recovery::restore::{self, Restart};
 use crate::recovery::salvage;
 use crate::recovery::survey::ReplicaSurvey;
@@ -55,15 +56,31 @@ impl Host {
         self.inner.transport.fence.contains(node)
     }
 
-    /// From the first call on, proposals from this node are sent and acknowledged only before `until`, and otherwise wait for the
-    /// next call. Renew the lease after asking the peers, from the time of asking.
-    pub fn renew_write_lease(&self, until: Instant) {
+    /// From the first call on, this node acknowledges proposals and serves linearizable or bounded reads only before `until`. Later
+    /// ones wait for the next call, and other reads have an unknown staleness. Renew the lease after asking the peers, from the time
+    /// of asking.
+    pub fn renew_lease(&self, until: Instant) {
         self.inner.transport.fence.renew(until);
     }
 
-    /// Rejects all further proposals from this node, because a peer has fenced it.
-    pub fn revoke_write_lease(&self) {
+    /// Rejects all further proposals and reads on this node, because a peer has fenced it.
+    pub fn revoke_lease(&self) {
         self.inner.transport.fence.revoke();
+    }
+
+    /// Whether a peer has fenced this node. It does not read the clock, unlike [`Self::lease`].
+    pub fn is_lease_revoked(&self) -> bool {
+        self.inner.transport.fence.is_revoked()
+    }
+
+    /// The state of this node's membership lease.
+    pub fn lease(&self) -> Lease {
+        self.inner.transport.fence.lease()
+    }
+
+    /// Waits while the lease is expired, at most until `deadline`.
+    pub fn await_lease(&self, deadline: Instant) -> BoxFuture<'_, Lease> {
+        Box::pin(self.inner.transport.fence.await_renewal(deadline))
     }
 
     /// Describes the replica of a group; `None` if none is running here.

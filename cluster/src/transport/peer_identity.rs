@@ -117,7 +117,9 @@ impl PeerVerifier {
             });
         }
         if self.fence.contains(from) {
-            let mut status = disowned(format!("the cluster was recovered without node {from}"));
+            let mut status = disowned(format!(
+                "the cluster was recovered without node {from}, or has replaced it"
+            ));
             let flag = MetadataValue::from_static("true");
             status.metadata_mut().insert(covey_proto::metadata::FENCED, flag);
             return Err(status);

@@ -1,7 +1,7 @@
 //! Nodes compare clocks and exchange disk status. A node transfers leadership if its clock may be wrong, or if its disk is full
 //! while others have free space.
 //!
-//! A poll also shows whether a recovery has fenced this node, so each round renews its write lease.
+//! A poll also shows whether this node is fenced, so each round renews its membership lease.
 //!
 //! Each node polls a bounded number of peers per round, in rotation, so the traffic per node does not grow with the cluster. While
 //! a disk is full, it polls all of them, because admitting a write then needs a recent report from each voter.
@@ -27,8 +27,8 @@ const PEERS_PER_ROUND: usize = 16;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for transferring leadership; remaining groups are retried on the next pass.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long after the start of a round this node may acknowledge writes.
-pub(crate) const WRITE_LEASE: Duration = Duration::from_secs(10);
+/// How long after the start of a round this node may acknowledge writes and serve reads.
+pub(crate) const MEMBERSHIP_LEASE: Duration = Duration::from_secs(10);
 
 /// The state that one round of polls leaves to the next.
 #[derive(Default)]
@@ -39,12 +39,13 @@ struct Rounds {
 }
 
 impl Membership {
-    /// Makes writes wait for the first round. A node without a catalog has no peers to poll, and needs writes to get one.
-    pub(super) fn require_write_lease(&self) {
+    /// Makes reads and writes wait for the first round, which [`Self::spawn`] starts. A node without a catalog has no peers to poll,
+    /// and needs both to get one.
+    pub fn require_lease(&self) {
         let groups = &self.context.groups;
         let cluster = groups.statedb().group(GroupId::CONTROL).read().get(&Key::Cluster);
         if matches!(cluster, Ok(Some(_))) {
-            groups.host().renew_write_lease(Instant::now());
+            groups.host().renew_lease(Instant::now());
         }
     }
 
@@ -76,7 +77,7 @@ impl Membership {
         {
             self.poll_clocks(usize::MAX, 0).await;
         }
-        rounds.leased_until = Some(polled_at + WRITE_LEASE);
+        rounds.leased_until = Some(polled_at + MEMBERSHIP_LEASE);
         if !self.context.disks.is_any_full() {
             self.poll_clocks(PEERS_PER_ROUND, rounds.count).await;
         }
@@ -88,7 +89,7 @@ impl Membership {
         self.context
             .groups
             .host()
-            .renew_write_lease(polled_at + WRITE_LEASE);
+            .renew_lease(polled_at + MEMBERSHIP_LEASE);
         let clock = &self.context.clock;
         clock.mark_compared();
         self.context.groups.mark_peers_polled();
@@ -153,7 +154,7 @@ impl Membership {
         let reply = match timeout(REQUEST_TIMEOUT, peer.tell_time(request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if status.metadata().contains_key(FENCED) => {
-                groups.host().revoke_write_lease();
+                groups.host().revoke_lease();
                 return self.expel();
             }
             // While a quorum confirms this node, another cluster has merely reused the peer's address.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use covey_cluster::ReadPoint;
+use covey_cluster::{Lease, ReadPoint};
 use covey_state::topology::NodeState;
 use covey_state::{ClusterFeature, ClusterVersion, GroupId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
@@ -23,6 +23,8 @@ use crate::error::Failure;
 pub const STALE_AFTER: Duration = Duration::from_secs(2);
 /// How long a starting node waits for a quorum before it reports readiness without one.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for the renewal of the membership lease, which takes at most two polls of the peers.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a node that has stale replicas.
 #[derive(Debug, Clone)]
@@ -109,12 +111,21 @@ impl GroupClient {
             && self.peers_report_quorum()
     }
 
-    /// Checks that this node may serve clients. A starting node first waits until it has caught up or polled its peers, which may
-    /// know that it was removed.
+    /// Checks that this node may serve clients. A node that has just started or was paused first polls its peers, which may know
+    /// that it was removed.
     pub async fn check_serving(&self) -> Result<(), Failure> {
         if !self.parts.control.is_caught_up() {
             // Boxed, so that it does not enlarge the future of every request.
             Box::pin(self.wait_for_start()).await;
+        }
+        let host = &self.parts.host;
+        if host.lease() == Lease::Expired
+            && host.await_lease(Instant::now() + LEASE_TIMEOUT).await == Lease::Expired
+        {
+            return Err(Failure::Unavailable {
+                what: format!("node {}", self.parts.node),
+                source: Some("it has not asked its peers whether it is still a member".into()),
+            });
         }
         match self.exclusion() {
             None => Ok(()),
@@ -217,6 +228,10 @@ impl GroupClient {
 
     /// Why this node must not serve now.
     fn exclusion(&self) -> Option<String> {
+        // Other fenced nodes may still confirm it.
+        if self.parts.host.is_lease_revoked() {
+            return Some("it was removed from the cluster".to_owned());
+        }
         if self.is_confirmed() {
             return None;
         }

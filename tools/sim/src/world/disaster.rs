@@ -2,6 +2,7 @@
 //!
 //! The Raft checkers assume that nothing committed is lost, so this phase checks the acknowledged writes instead.
 
+mod readers;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use covey_cluster::{Peer, RecoverySource};
 use covey_state::{GroupId, Key, NodeId, StateReader as _};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::readers::FencedReaders;
 use self::writers::{Write, Writers};
 use super::{Failure, MEMBERSHIP_PERIOD, RECOVERY_TIMEOUT_MS, STEP_MS, Simulation, digest};
 use crate::node::Node;
@@ -21,7 +23,7 @@ use crate::sim_time::SimTime;
 
 /// How long each of the steady phases lasts.
 const PHASE_MS: u64 = 1_500;
-/// The write lease, and how often it is renewed.
+/// The membership lease, and how often it is renewed.
 const LEASE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the operator waits before repeating the recovery.
@@ -65,9 +67,11 @@ impl Simulation {
         })?;
         let announced = self.recover(&lost, disaster.crash_after_ms, &mut writers)?;
         let fenced_at = self.now;
+        let readers = FencedReaders::new();
         for node in &lost {
             self.start(*node)?;
             self.start_lease(*node);
+            readers.start(self.node(*node));
         }
         writers.await_writes(self.groups.keys());
         self.write_for(PHASE_MS, &mut writers)?;
@@ -84,6 +88,9 @@ impl Simulation {
             .find(|it| lost.contains(&it.node) && it.at > fenced_at)
         {
             return Err(self.violation("no fenced node accepts a write", format!("{write:?}")));
+        }
+        if let Some(read) = readers.first_served() {
+            return Err(self.violation("no fenced node serves a read", read));
         }
         self.check_kept(&writes, &announced, lost_at)
     }
@@ -214,7 +221,7 @@ impl Simulation {
             .map_err(|cause| self.stuck(cause))
     }
 
-    /// Makes a node renew its write lease as in production, by asking each peer whether it is fenced.
+    /// Makes a node renew its membership lease as in production, by asking each peer whether it is fenced.
     fn start_lease(&self, id: NodeId) {
         let hosts = self
             .nodes
@@ -227,17 +234,17 @@ impl Simulation {
         let host = host.clone();
         let network = self.network.clone();
         let _clock = runtime.enter();
-        host.renew_write_lease(Instant::now());
+        host.renew_lease(Instant::now());
         runtime.spawn(async move {
             loop {
                 let asked_at = Instant::now();
                 for (node, peer) in peers.clone() {
                     let call = network.run_remote(id, node, async move { peer.is_fenced(id) });
                     if timeout(POLL_INTERVAL, call).await == Ok(Some(true)) {
-                        host.revoke_write_lease();
+                        host.revoke_lease();
                     }
                 }
-                host.renew_write_lease(asked_at + LEASE);
+                host.renew_lease(asked_at + LEASE);
                 // sleep: this is simulated time, which passes quickly.
                 sleep(POLL_INTERVAL).await;
             }
