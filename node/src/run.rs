@@ -25,6 +25,7 @@ mod telemetry;
 use std::path::Path;
 
 use anyhow::bail;
+use covey_membership::IfTaken;
 use covey_runtime::config::Config;
 use covey_runtime::identity::{BootstrapSettings, DataDir, Identity};
 use covey_state::{ClusterVersion, NodeId};
@@ -60,6 +61,11 @@ pub enum StartMode {
         /// addresses have changed.
         addresses: String,
         /// The API token, if the cluster requires one.
+        token: Option<String>,
+    },
+    /// Like [`Self::Join`], and take the place of the unreachable node that has this peer address, if there is one.
+    Replace {
+        addresses: String,
         token: Option<String>,
     },
     /// Create a new cluster.
@@ -106,9 +112,11 @@ impl StartMode {
     /// The addresses at which other nodes may be found.
     fn seeds(&self) -> Vec<String> {
         match self {
-            Self::Join { addresses, .. } => covey_membership::split_addresses(addresses)
-                .map(str::to_owned)
-                .collect(),
+            Self::Join { addresses, .. } | Self::Replace { addresses, .. } => {
+                covey_membership::split_addresses(addresses)
+                    .map(str::to_owned)
+                    .collect()
+            }
             Self::Bootstrap(_) | Self::Fail => Vec::new(),
         }
     }
@@ -153,9 +161,15 @@ async fn load_or_create_identity(
     if let Some(identity) = data.identity()? {
         return Ok(identity);
     }
+    let if_taken = if matches!(mode, StartMode::Replace { .. }) {
+        IfTaken::Replace
+    } else {
+        IfTaken::Fail
+    };
     match mode {
-        StartMode::Join { addresses, token } => {
-            let identity = covey_membership::join(config, data, &addresses, token.as_deref()).await?;
+        StartMode::Join { addresses, token } | StartMode::Replace { addresses, token } => {
+            let identity =
+                covey_membership::join(config, data, &addresses, token.as_deref(), if_taken).await?;
             data.store(&identity)?;
             tracing::info!(node = %identity.node_id, cluster = %identity.cluster_id, "joined");
             Ok(identity)
@@ -170,7 +184,7 @@ async fn load_or_create_identity(
             let display_path = config.data_dir.display();
             bail!(
                 "data directory `{display_path}` is empty: run `covey init` or start with --init NAME for a new cluster, or start \
-                 with --join HOST:PORT"
+                 with --join HOST:PORT; add --replace if this node has lost its data"
             );
         }
     }

@@ -87,6 +87,10 @@ spec:
             - -ec
             - |
               if [ -n "$INIT" ] && [ "$POD" = {{ .Release.Name }}-0 ]; then set -- --init "$INIT"; else set -- --join "$JOIN"; fi
+              {{- if not .suffix }}
+              # Only this pod has its address, so an empty volume means that the former one is lost.
+              if [ "$1" = --join ]; then export COVEY_REPLACE="${COVEY_REPLACE:-true}"; fi
+              {{- end }}
               exec covey start --zone "${ZONE:-a}" "$@"
           ports:
             - {name: api, containerPort: 7400}

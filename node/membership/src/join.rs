@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use covey_client::{Client, ConnectError, code_of, hangs_up};
 use covey_cluster::Peer;
-use covey_proto::metadata::REQUEST_ID;
+use covey_proto::metadata::{JOIN_BLOCKED, REQUEST_ID};
 use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -33,6 +33,14 @@ const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(200), Duration
 /// How long one member may take to respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// What a join does if a member already has the node's peer address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfTaken {
+    Fail,
+    /// Take the place of that member, which has lost its data directory.
+    Replace,
+}
+
 /// How this node describes itself to the cluster.
 pub fn node_spec(config: &Config) -> NodeSpec {
     let subject = config.tls.as_ref().and_then(covey_tls::Identity::subject);
@@ -53,16 +61,17 @@ pub fn join<'a>(
     data: &'a DataDir,
     addresses: &'a str,
     token: Option<&'a str>,
+    if_taken: IfTaken,
 ) -> BoxFuture<'a, anyhow::Result<Identity>> {
     Box::pin(async move {
         let mut request = data.join_request()?;
         let mut backoff = RETRY.backoff();
         loop {
             for address in split_addresses(addresses) {
-                let mut response = request_join(config, address, token, request).await;
+                let mut response = request_join(config, address, token, request, if_taken).await;
                 if response.as_ref().is_err_and(is_stored_rejection) {
                     request = data.renew_join_request()?;
-                    response = request_join(config, address, token, request).await;
+                    response = request_join(config, address, token, request, if_taken).await;
                 }
                 match response {
                     Ok(reply) => {
@@ -76,6 +85,9 @@ pub fn join<'a>(
                         let hint = match config.tls {
                             None if hangs_up(&status) => {
                                 "; if that node uses TLS, this one needs --tls-ca, --tls-cert and --tls-key"
+                            }
+                            _ if status.code() == Code::DeadlineExceeded => {
+                                "; if most nodes have lost their data, run `covey recover groups`"
                             }
                             _ => "",
                         };
@@ -101,6 +113,7 @@ async fn request_join(
     address: &str,
     token: Option<&str>,
     id: Uuid,
+    if_taken: IfTaken,
 ) -> Result<v1::JoinReply, Status> {
     let mut client = Client::builder(address)
         .timeout(REQUEST_TIMEOUT)
@@ -117,7 +130,10 @@ async fn request_join(
         }
         ConnectError::Unreachable { .. } => Status::unavailable(chain(&error)),
     })?;
-    let mut request = Request::new(v1::JoinRequest::from(node_spec(config)));
+    let mut request = Request::new(v1::JoinRequest {
+        replace: if_taken == IfTaken::Replace,
+        ..node_spec(config).into()
+    });
     let id = id.simple().to_string();
     let id = id.parse().expect("hexadecimal digits are ASCII");
     request.metadata_mut().insert(REQUEST_ID, id);
@@ -131,7 +147,12 @@ async fn request_join(
 /// Whether the control group has rejected the request, possibly in an earlier attempt. It has then added no node for its id.
 fn is_stored_rejection(status: &Status) -> bool {
     let codes = ["exists", "conflict", "invalid", "limit", "too_old", "wrong_state"];
-    codes.iter().any(|code| code_of(status) == *code)
+    !is_blocked(status) && codes.iter().any(|code| code_of(status) == *code)
+}
+
+/// Whether an operator must act first. A single-use token then remains valid, because the request keeps its id.
+fn is_blocked(status: &Status) -> bool {
+    status.metadata().contains_key(JOIN_BLOCKED)
 }
 
 /// Whether a retry cannot help.
@@ -144,6 +165,7 @@ fn is_permanent(status: &Status) -> bool {
             | Code::Unauthenticated
             | Code::PermissionDenied
     ) || (status.code() == Code::FailedPrecondition && code_of(status) == "node_removed")
+        || is_blocked(status)
 }
 
 fn parse_identity(reply: v1::JoinReply) -> anyhow::Result<Identity> {

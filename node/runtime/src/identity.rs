@@ -222,6 +222,18 @@ impl DataDir {
         Ok(id)
     }
 
+    /// Deletes the id of the join request once the node has its identity. Otherwise a directory that loses its other files would
+    /// join under the same node id, without the log.
+    pub fn end_join(&self) -> anyhow::Result<()> {
+        let path = self.path.join(JOIN_REQUEST);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(error).with_context(|| format!("cannot remove `{}`", path.display()))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
     /// The id of this directory's only certificate request, so that a retry after a crash counts as the same use of its token.
     pub fn certificate_request(&self) -> anyhow::Result<Uuid> {
         self.persistent_request_id(CERTIFICATE_REQUEST)

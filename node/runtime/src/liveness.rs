@@ -14,8 +14,8 @@ use covey_state::{GroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A node that has not responded for this long should not lead groups.
-const SILENT_AFTER: Duration = Duration::from_secs(8);
+/// A node that has not responded for this long should not lead groups, and can be replaced.
+pub const SILENT_AFTER: Duration = Duration::from_secs(8);
 /// How long a leader observes the groups before their weights count.
 const WARM_UP: Duration = Duration::from_secs(30);
 /// The time constant of the exponential moving average.

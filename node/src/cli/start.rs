@@ -12,6 +12,7 @@ use crate::run::{self, NewCluster, StartMode};
     covey start --data-dir n1\n  \
     covey start --data-dir n2 --api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 --join 127.0.0.1:7400\n  \
     COVEY_TOKEN=covey_... covey start --data-dir n4 --join 127.0.0.1:7400      from `covey node add`\n  \
+    covey start --data-dir n1 --join 127.0.0.1:7410 --replace      after losing the disk\n  \
     covey start --data-dir n1 --init fraud            initialize and start, e.g. in a container\n\n\
     Press Ctrl-C or send SIGTERM to shut down gracefully. The node transfers leadership first, and no\n\
     acknowledged writes are lost.")]
@@ -22,6 +23,10 @@ pub(super) struct Start {
     /// addresses have changed
     #[arg(long, env = "COVEY_JOIN", value_name = "HOST:PORT,...")]
     join: Option<String>,
+    /// If the data directory is empty, take the place of the unreachable node that has this peer address. That node is removed
+    /// permanently, and its replicas are rebuilt here. Requires --join
+    #[arg(long, env = "COVEY_REPLACE")]
+    replace: bool,
     /// Create a cluster with this name if the data directory is empty. Ignored if the node already belongs to a cluster
     #[arg(long, env = "COVEY_INIT", value_name = "NAME", conflicts_with = "join")]
     init: Option<String>,
@@ -36,6 +41,13 @@ pub(super) struct Start {
 impl Start {
     /// `token` authorizes the join: an API token, or an invitation that the cluster exchanges for a certificate.
     pub(super) async fn run(self, mut token: Option<String>) -> Result<(), CliError> {
+        // A first node that is meant to rejoin must not create a second cluster.
+        if self.replace && self.join.is_none() {
+            return Err(CliError::usage(
+                "--replace needs --join",
+                "pass the addresses of the other nodes with --join, and unset --init or COVEY_INIT",
+            ));
+        }
         let invitation = token.take_if(|token| Invitation::has_prefix(token));
         if let Some((addresses, invitation)) = self.join.as_ref().zip(invitation) {
             let claimed = run::claim_certificate(self.options.clone(), addresses, &invitation).await;
@@ -43,6 +55,7 @@ impl Start {
         }
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let mode = match (self.join, self.init) {
+            (Some(addresses), _) if self.replace => StartMode::Replace { addresses, token },
             (Some(addresses), _) => StartMode::Join { addresses, token },
             (None, Some(name)) => StartMode::Bootstrap(NewCluster {
                 name,

@@ -37,6 +37,7 @@ impl Server {
         let seeds = mode.seeds();
         let encryption = encryption::unlock(&config, &data).await?;
         let identity = load_or_create_identity(&config, &data, mode).await?;
+        data.end_join()?;
         if config.serve_only && identity.founding.is_some() {
             bail!("the first node of a cluster holds its data: start it without --serve-only");
         }

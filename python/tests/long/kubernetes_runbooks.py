@@ -182,7 +182,7 @@ def test_full_volumes_are_expanded_without_a_restart(release: Release) -> None:
 
 @pytest.mark.parametrize("volume", ["failed", "emptied", "too-small"])
 def test_a_pod_rejoins_with_another_volume(release: Release, volume: str) -> None:
-    add_spare, remove_node, replace_volume, wait, remove_spare = RUNBOOKS["Lost volume"]
+    replace_volume, wait = RUNBOOKS["Lost volume"]
     release.install()
     release.remove_init()
     release.restart_all()
@@ -192,15 +192,11 @@ def test_a_pod_rejoins_with_another_volume(release: Release, volume: str) -> Non
         release.follow("\n".join(RUNBOOKS["Larger volumes"][0].splitlines()[-2:]))
     else:
         release.empty_volume("covey-1")
-        wait_until(lambda: "exists already" in release.log("covey-1"), "the rejected join")
     wait_until(release.try_push, "a push to the other nodes")
 
-    release.follow(add_spare)
-    release.follow(remove_node)
     if volume != "emptied":
         release.follow(replace_volume)
     release.follow(wait)
-    release.follow(remove_spare)
     release.assert_healthy()
     assert [node["replicas"] for node in release.nodes().values()] == [9, 9, 9]
     release.sandbox.run("covey verify")

@@ -26,16 +26,16 @@ type Replicas = BTreeMap<GroupId, (ReplicaSurvey, Timestamp)>;
 
 /// The groups that are lost, and the nodes that do not respond.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
-    pub(super) reachable: BTreeSet<NodeId>,
+pub(crate) struct Survey {
+    pub(crate) reachable: BTreeSet<NodeId>,
     pub(super) unreachable: BTreeSet<NodeId>,
     /// The best replica of each lost group, if it has any.
-    pub(super) lost: BTreeMap<GroupId, Option<Survivor>>,
+    pub(crate) lost: BTreeMap<GroupId, Option<Survivor>>,
 }
 
 /// The replica that a recovery keeps.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Survivor {
+pub(crate) struct Survivor {
     pub(super) node: NodeId,
     pub(super) last_index: u64,
     /// It has every write that was acknowledged before this time.
@@ -65,7 +65,7 @@ pub async fn has_quorum(context: &Context, group: GroupId, limit: Duration) -> b
 
 impl Survey {
     /// Surveys the cluster. Below version 4, it finds nothing.
-    pub(super) async fn take(context: &Context, catalog: &ControlState, probe: Duration) -> Self {
+    pub(crate) async fn take(context: &Context, catalog: &ControlState, probe: Duration) -> Self {
         let mut survey = Self::default();
         let started = context.clock.now();
         if catalog.version().lacks(ClusterFeature::GroupRecovery) {

@@ -34,7 +34,8 @@ pub(super) fn examine(
         let id = &node.id;
         let what = "it is unreachable";
         let next = format!(
-            "check its log and restart it; if it is permanently lost: `covey node decommission {id}`"
+            "check its log and restart it; if its data is lost, start an empty node at its address with `covey start --join HOST:PORT \
+             --replace`; to do without it, if enough nodes remain: `covey node decommission {id}`"
         );
         return vec![finding(severity, ("node", &subject(node)), what, next)];
     }
