@@ -147,6 +147,10 @@ fn wider(version: char, added: Value) -> Row {
     row
 }
 
+const fn recorded_rule(peers: Peers<'_>) -> Rule<'_> {
+    Rule::Recorded(peers)
+}
+
 fn produced(version: char, producer: Option<ProducerId>) -> Row {
     Row {
         producer,
@@ -205,11 +209,8 @@ fn a_recorded_event_repeats_each_delivered_row_once() {
     let recorded = produced('1', Some(ProducerId::RECORDED));
     stored.rows[0].producer = recorded.producer;
     stored.rows[1].producer = ProducerId::of("app");
-    assert_eq!(
-        stored.keyless(&recorded, &[], |it| Rule::Recorded(it)),
-        stored.repeat_of(1)
-    );
-    assert_eq!(stored.keyless(&recorded, &[1], |it| Rule::Recorded(it)), NEW);
+    assert_eq!(stored.keyless(&recorded, &[], recorded_rule), stored.repeat_of(1));
+    assert_eq!(stored.keyless(&recorded, &[1], recorded_rule), NEW);
 }
 
 #[test]

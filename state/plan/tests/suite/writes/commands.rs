@@ -72,7 +72,7 @@ impl Driver {
 }
 
 pub(super) fn entity(card: u64) -> EntityKey {
-    EntityKey::text(&format!("c{card}"))
+    EntityKey::text(format!("c{card}"))
 }
 
 pub(super) fn timestamp(micros: i64) -> Timestamp {
