@@ -118,6 +118,7 @@ const fn is_extensible(record: &Record) -> bool {
             | Record::Event(covey_state::rows::event::Event {
                 derived_from: None,
                 uploads: None,
+                notes: None,
                 ..
             })
             | Record::Replacement(_)

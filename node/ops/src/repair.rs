@@ -13,8 +13,8 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_state::catalog::InstalledView;
+use covey_state::governance::erasure::ERASURE_MICROS_MAX;
 use covey_state::rows::suppression::ListFile;
-use covey_state::time_span::HOUR;
 use covey_state::topology::recovery::RecoveryCommand;
 use covey_state::{Command, GroupId, Timestamp};
 use futures::future::{BoxFuture, join_all};
@@ -26,8 +26,6 @@ use crate::erasure::suppression;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the erasures may take.
 const ERASURE_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
-/// An erasure is listed before it reaches the groups. Those that began this long before a group's last write are repeated.
-const ERASURE_MICROS_MAX: i64 = HOUR;
 
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
@@ -105,6 +103,8 @@ async fn repair(ctx: &Context, group: GroupId, as_of: Timestamp) -> Result<(), F
     if cluster.recoveries.repairs.len() == 1 {
         suppression::import(ctx, &erasing, ListFile::default()).await?;
     }
+    // A child that was split off meanwhile may lack the same. It is listed when its cut is published, if its parent still is.
+    ctx.groups.cuts(&caller(), group).await?;
     propose(
         GroupId::CONTROL,
         Command::Recover(RecoveryCommand::Repaired(group, as_of).into()),

@@ -70,9 +70,14 @@ impl StreamEvent {
 
     /// The log index of its last write, which may be a lost one; 0 if the stream lacks the event.
     pub(crate) fn last_write(&self) -> u64 {
-        let stored = self.versions.iter().map(|(version, _)| version.row.log_index);
-        let lost = self.lost.iter().map(|lost| lost.state);
-        stored.chain(lost).max().unwrap_or_default()
+        let lost = self.lost.as_ref().map_or(0, |lost| lost.state);
+        self.last_stored_write().max(lost)
+    }
+
+    /// Like [`Self::last_write`], without the lost versions.
+    pub(crate) fn last_stored_write(&self) -> u64 {
+        let indexes = self.versions.iter().map(|(version, _)| version.row.log_index);
+        indexes.max().unwrap_or_default()
     }
 
     /// Its versions for a view that takes these columns.

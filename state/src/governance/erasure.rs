@@ -18,6 +18,8 @@ use crate::row::RowVersion;
 
 /// Maximum number of records listed in one command.
 pub const ERASURE_BATCH_MAX: usize = 10_000;
+/// How long an erasure may take from its listing until it has reached all groups. A recovery repeats those that began this long before a loss.
+pub const ERASURE_MICROS_MAX: i64 = crate::time_span::HOUR;
 /// Maximum number of training set versions that one command replaces.
 pub const REWRITES_MAX: usize = 64;
 

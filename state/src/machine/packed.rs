@@ -44,6 +44,8 @@ pub(crate) mod event {
     const DERIVED: u8 = 2;
     /// The postcard-encoded event, followed by its optional [`Event::derived_from`] and its [`Event::uploads`].
     const UPLOADED: u8 = 3;
+    /// The postcard-encoded event, followed by both of these as optional values, and its [`Event::notes`].
+    const NOTED: u8 = 4;
 
     /// Writes an event as one byte string.
     pub(crate) fn encode<C, W: Write>(
@@ -51,10 +53,13 @@ pub(crate) mod event {
         encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), encode::Error<W::Error>> {
-        let bytes = match (event.derived_from, &event.uploads) {
-            (None, None) => return super::encode(event, encoder, context),
-            (Some(state), None) => postcard::to_extend(&(event, state), vec![DERIVED]),
-            (state, Some(uploads)) => postcard::to_extend(&(event, state, uploads), vec![UPLOADED]),
+        let bytes = match (event.derived_from, &event.uploads, &event.notes) {
+            (None, None, None) => return super::encode(event, encoder, context),
+            (Some(state), None, None) => postcard::to_extend(&(event, state), vec![DERIVED]),
+            (state, Some(uploads), None) => postcard::to_extend(&(event, state, uploads), vec![UPLOADED]),
+            (state, uploads, Some(notes)) => {
+                postcard::to_extend(&(event, state, uploads, notes), vec![NOTED])
+            }
         };
         encoder.bytes(&bytes.map_err(encode::Error::message)?)?.ok()
     }
@@ -74,6 +79,14 @@ pub(crate) mod event {
                     postcard::from_bytes(body).map_err(decode::Error::message)?;
                 event.derived_from = state;
                 event.uploads = Some(uploads);
+                event
+            }
+            Some((&NOTED, body)) => {
+                let (mut event, state, uploads, notes): (Event, _, _, _) =
+                    postcard::from_bytes(body).map_err(decode::Error::message)?;
+                event.derived_from = state;
+                event.uploads = uploads;
+                event.notes = Some(notes);
                 event
             }
             Some(_) | None => return super::decode(decoder, context),

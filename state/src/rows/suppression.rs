@@ -212,6 +212,19 @@ pub fn suppressed_rows(
     entity_keys: &[Vec<String>],
     version: ClusterVersion,
 ) -> Result<BTreeSet<u32>, Fault> {
+    suppressed_since(group, view, rows, level, entity_keys, version, Timestamp::MIN)
+}
+
+/// Like [`suppressed_rows`], for the entries that have changed from `since` on.
+pub fn suppressed_since(
+    group: &dyn StateReader,
+    view: &InstalledView,
+    rows: &[IncomingRow],
+    level: SuppressionLevel,
+    entity_keys: &[Vec<String>],
+    version: ClusterVersion,
+    since: Timestamp,
+) -> Result<BTreeSet<u32>, Fault> {
     let list = SuppressionList::read(group)?.unwrap_or_default();
     let mut suppressed = BTreeSet::new();
     let newest = match level {
@@ -259,7 +272,7 @@ pub fn suppressed_rows(
     let found = group.get_many(&keys)?;
     for ((start, run), records) in runs.into_iter().zip(found.chunks(scope.key_count(&list))) {
         for entry in scope.active_entries(records)? {
-            if entry.level >= level {
+            if entry.level >= level && entry.revision >= since {
                 let old = (start..).zip(run).filter(|(_, row)| row.event_time <= entry.at);
                 suppressed.extend(old.map(|(ordinal, _)| ordinal));
             }

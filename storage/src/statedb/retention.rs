@@ -79,8 +79,7 @@ pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, stored_key: &[u8
             let Ok(Record::Event(event)) = record::decode(stored_key, value) else {
                 return false;
             };
-            let times = event.versions().iter().map(|version| version.row.event_time);
-            (view, times.max().unwrap_or(Timestamp::MAX))
+            (view, event.event_times().max().unwrap_or(Timestamp::MAX))
         }
         Key::Tile(_, view, hop, start) => (view, start.plus_micros(hop.micros() - 1)),
         _ => return false,

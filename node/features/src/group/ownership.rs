@@ -26,6 +26,7 @@ pub(super) fn has_moved(
         Query::Vectors(reads) => reads.iter().any(is_foreign),
         Query::Bulk(BulkQuery::Features(features)) => is_foreign(&features.read),
         Query::Rows(_, rows) => rows.iter().any(|(entity, _)| !state.shard.owns(entity)),
+        Query::Copies(_, events) => events.iter().any(|(entity, _)| !state.shard.owns(entity)),
         Query::Events(_, ids) => ids.iter().any(|id| !state.shard.owns(id)),
         // Dead letters and predictions never move, and an erasure searches former owners too.
         Query::Letters { .. } | Query::LetterDetails(_) | Query::Traces(_) => false,

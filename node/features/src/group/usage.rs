@@ -94,6 +94,7 @@ impl UsageRecorder {
             | Query::Traces(_)
             | Query::Rows(..)
             | Query::Events(..)
+            | Query::Copies(..)
             | Query::Current(_) => {
                 return None;
             }

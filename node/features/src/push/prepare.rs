@@ -85,6 +85,7 @@ pub(super) async fn prepare_reserved(
     caller: &Caller,
     push: Push<'_>,
 ) -> Result<Prepared, Failure> {
+    let is_replay = matches!(push, Push::Replay(_));
     let prepared = match push {
         Push::Client(push) => from_client(ctx, caller, push).await?,
         Push::Recorded(events) => from_recording(ctx, caller, events).await?,
@@ -92,7 +93,8 @@ pub(super) async fn prepare_reserved(
         Push::Source(batch) => from_source(ctx, batch)?,
     };
     for write in &prepared.writes {
-        if write.metadata.partial && write.view.definition.stores_stream() {
+        let needs_current = write.metadata.partial || !write.metadata.deleted.is_empty();
+        if (needs_current || is_replay) && write.view.definition.stores_stream() {
             Box::pin(write.wait_for_recovery(ctx, caller)).await?;
         }
     }

@@ -202,7 +202,8 @@ impl ViewWrite {
     }
 
     /// Waits until a stored stream is complete in the groups of these rows. After a recovery, a group may have an outdated version of an
-    /// event until it is rebuilt from the views, and a partial row would keep that version's values.
+    /// event until it is rebuilt from the views. A partial row would keep that version's values, and a deletion or a replay would be
+    /// compared with it.
     pub(super) async fn wait_for_recovery(&self, ctx: &Context, caller: &Caller) -> Result<(), Failure> {
         let name = self.view.definition.name.as_str();
         if !ctx.control.is_caught_up() {

@@ -110,6 +110,13 @@ impl IngestSession {
                 "group {group}, which is being recovered"
             )));
         }
+        // Input that is read again would count as new, and win over the later corrections and deletions that only the views still have.
+        let destination = &view.definition.name;
+        if catalog.incomplete_views().contains_key(destination) {
+            return Err(Failure::unavailable(format!(
+                "stream `{destination}`, which is being rebuilt from its views,"
+            )));
+        }
         Ok(Self {
             view,
             members,

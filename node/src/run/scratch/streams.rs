@@ -33,6 +33,7 @@ pub(in crate::run) fn erase_listed_events(
     if list.entries.is_empty() {
         return Ok(ids);
     }
+    let kept = kept_rows(state)?;
     let mut erasures = Vec::new();
     for stream in covey_features::stream::stored(catalog) {
         let mut keys = stream.entity_keys(catalog.entities.values(), catalog.views.values());
@@ -57,21 +58,23 @@ pub(in crate::run) fn erase_listed_events(
                     erased_until(list, stream, names, &values)
                 });
                 if view == stream.id && cutoffs.any(|until| row.event_time <= until) {
-                    let time = if matches!(key, Key::Latest(..)) { WHOLE } else { row.created_time };
+                    let is_whole = matches!(key, Key::Latest(..)) || kept.contains(&key);
+                    let time = if is_whole { WHOLE } else { row.created_time };
                     ids.entry(view)
                         .or_default()
                         .entry(id.clone())
                         .or_default()
                         .insert(time);
-                    erasures.push(match key {
-                        Key::Latest(id, _) => Erasure::Events {
+                    erasures.push(if is_whole {
+                        Erasure::Events {
                             view,
-                            events: BTreeSet::from([(id, EntityKey(Vec::new()))]),
-                        },
-                        _ => Erasure::Versions {
+                            events: BTreeSet::from([(id.clone(), EntityKey(Vec::new()))]),
+                        }
+                    } else {
+                        Erasure::Versions {
                             view,
                             versions: BTreeMap::from([(id.clone(), BTreeSet::from([row.version()]))]),
-                        },
+                        }
                     });
                 }
             })?;
@@ -81,6 +84,20 @@ pub(in crate::run) fn erase_listed_events(
         .into_iter()
         .try_for_each(|erasure| apply(state, erasure))?;
     Ok(ids)
+}
+
+/// The keys of the rows that are the last versions of [kept](covey_state::rows::last_copies) events.
+fn kept_rows(state: &GroupState) -> anyhow::Result<BTreeSet<Key>> {
+    let mut rows = BTreeSet::new();
+    let first = Key::Event(EntityKey(Vec::new()), ViewId::new(0), EntityKey(Vec::new()));
+    scan_kind(&state.read(), &first, &mut |key, record| {
+        if let (Key::Event(id, view, _), Record::Event(event)) = (key, record)
+            && let Some(last) = event.last_lost()
+        {
+            rows.insert(Key::Replaced(id, view, Reverse(last.row)));
+        }
+    })?;
+    Ok(rows)
 }
 
 /// Erases from a derived view what was erased from its stream.

@@ -44,7 +44,9 @@ struct ViewCopy<'a> {
 /// How a copy differs from the stream.
 #[derive(Clone, Copy)]
 struct Difference {
-    /// It follows a later write than the stream's last.
+    /// It follows a later write than the last one that the stream has stored. Other views may have returned the same, with other columns.
+    is_lost: bool,
+    /// It also follows a later write than the copies that have been returned.
     is_ahead: bool,
     /// No version in the stream has its entity.
     is_unknown: bool,
@@ -73,15 +75,12 @@ impl<'a> Comparison<'a> {
             return Ok(());
         }
         if self.cluster.version.supports(ClusterFeature::StreamRecovery) {
-            let is_healthy = !self.has_lost_writes(page.group);
-            // An entity that only an outdated state of the event had is worth keeping only if it cannot have missed an erasure.
-            let lost = differing.iter().filter(|(copy, difference)| {
-                self.has_lost_writes(self.group_of(&copy.id)) && (difference.is_ahead || is_healthy)
-            });
-            self.return_copies(groups, page.group, lost.map(|(copy, _)| copy).collect())
-                .await?;
+            let copies = differing.iter().map(|(copy, _)| copy);
+            let lost = copies.filter(|copy| self.has_lost_writes(self.group_of(&copy.id)));
+            self.return_copies(groups, page.group, lost.collect()).await?;
             let copies = differing.into_iter().map(|(copy, _)| copy).collect();
             differing = self.compare(groups, copies).await?;
+            differing.retain(|(_, difference)| difference.is_ahead || difference.is_unknown);
         } else {
             let last_erasure = last_erasure(groups).await?;
             differing
@@ -126,10 +125,11 @@ impl<'a> Comparison<'a> {
                         .rows()
                         .filter_map(|it| self.projection.entity(&event.id_values, it));
                     let difference = Difference {
+                        is_lost: copy.state().index > event.last_stored_write(),
                         is_ahead: copy.state().index > event.last_write(),
                         is_unknown: !entities.any(|it| it == copy.scanned.entity),
                     };
-                    if difference.is_ahead || difference.is_unknown {
+                    if difference.is_lost || difference.is_unknown {
                         differing.push((copy, difference));
                     }
                 }
@@ -145,7 +145,7 @@ impl<'a> Comparison<'a> {
         group: GroupId,
         copies: Vec<&ViewCopy<'_>>,
     ) -> Result<(), Error> {
-        let is_filled = self.view.phase == Phase::Active && !self.has_lost_writes(group);
+        let is_backfilled = self.view.phase == Phase::Active && !self.has_lost_writes(group);
         let mut pending = copies.as_slice();
         while !pending.is_empty() {
             let keys = pending
@@ -159,6 +159,8 @@ impl<'a> Comparison<'a> {
             for (copy, read) in first.iter().zip(read) {
                 let Some(read) = read else { continue };
                 let stream = self.views.stream;
+                // A backfill passes over an event that lacks one of the new columns.
+                let is_filled = is_backfilled && read.read_at >= self.view.changed_at;
                 let translated = copy_for_stream(stream, self.view, &copy.scanned.entity, read, is_filled);
                 let target = routing.slots().group_of_entity(stream.span, &copy.id);
                 by_group

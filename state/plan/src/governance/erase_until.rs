@@ -174,7 +174,16 @@ fn events(
     oldest: Timestamp,
 ) {
     let mut has_events = false;
-    for (key, event) in stored {
+    for (key, mut event) in stored {
+        if !event.lost().is_empty() {
+            if event.event_times().all(|time| time > until) {
+                has_events = true;
+                continue;
+            }
+            crate::rows::last_copies::delete_rows(draft, view, entity, event.lost());
+            event.notes = None;
+            draft.put(key.clone(), event.clone());
+        }
         let is_kept = is_kept(&event, until, oldest);
         let mut remaining = event.without_versions();
         for version in event.versions().iter().filter(|it| it.row.event_time > until) {

@@ -276,8 +276,11 @@ fn in_order(row: &Row, stored: Versions<'_>, form: Form) -> Verdict {
     let (Verdict::Repeat(Repeat::Of(repeated)), Some(current)) = (verdict, stored.event.current()) else {
         return verdict;
     };
-    let is_current = if form.is_deletion { current.deleted } else { repeated == current.row };
-    let is_older = form.has_created_time && row.created_time < current.row.created_time;
+    let lost = stored.event.last_lost();
+    let is_last = if form.is_deletion { current.deleted } else { repeated == current.row };
+    let is_current = is_last && lost.is_none();
+    let newest = lost.map_or(current.row, |it| it.row);
+    let is_older = form.has_created_time && row.created_time < newest.created_time;
     if is_current || is_older { verdict } else { Verdict::REPLACEMENT }
 }
 

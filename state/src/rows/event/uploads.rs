@@ -100,10 +100,13 @@ impl Event {
         applies
     }
 
-    /// An event with only the deferred deletions of this one, which must outlast the erasure of versions.
+    /// An event with only the deferred deletions and the notes of this one, which must outlast the erasure of versions.
     #[must_use]
     pub fn without_versions(&self) -> Self {
-        let mut event = Self::default();
+        let mut event = Self {
+            notes: self.notes.clone(),
+            ..Self::default()
+        };
         for deletion in self.uploads.iter().flat_map(|it| &it.deferred) {
             event.defer(*deletion);
         }

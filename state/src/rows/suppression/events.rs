@@ -11,7 +11,7 @@ use super::{HashKey, SuppressionLevel, SuppressionList, scope_of};
 use crate::access::project::local_name;
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
-use crate::id::Digest;
+use crate::id::{Digest, Timestamp};
 use crate::key::Key;
 use crate::machine::state_reader::{Fault, StateReader};
 use crate::row::IncomingRow;
@@ -88,19 +88,30 @@ impl StreamWrite<'_> {
     /// The positions of the rows that tombstones suppress. A row without a value for the erased key always is. One with another
     /// value is if the entity's entry would have suppressed it.
     pub fn erased_rows(&self, group: &dyn StateReader) -> Result<BTreeSet<u32>, Fault> {
+        let mut erased = BTreeSet::new();
+        for (id, ordinals) in self.erased_since(group, Timestamp::MIN)? {
+            if group.get(&Key::Latest(id, self.stream.id))?.is_none() {
+                erased.extend(ordinals);
+            }
+        }
+        Ok(erased)
+    }
+
+    /// By event, the rows that the tombstones of the erasures from `since` on apply to, even if the stream has the event.
+    pub fn erased_since(
+        &self,
+        group: &dyn StateReader,
+        since: Timestamp,
+    ) -> Result<Vec<(EntityKey, Vec<u32>)>, Fault> {
         let list = SuppressionList::read(group)?.unwrap_or_default();
         let own: Vec<String> = self.stream.join_keys.iter().map(|key| key.name.clone()).collect();
         let mut key_names: Vec<&Vec<String>> = self.entity_keys.iter().collect();
         if self.is_partial {
             key_names.push(&own);
         }
-        let mut erased = BTreeSet::new();
+        let mut erased = Vec::new();
         for names in key_names {
-            for (id, ordinals) in self.erased_by(group, &list, names, *names == own)? {
-                if group.get(&Key::Latest(id, self.stream.id))?.is_none() {
-                    erased.extend(ordinals);
-                }
-            }
+            erased.extend(self.erased_by(group, &list, names, *names == own, since)?);
         }
         Ok(erased)
     }
@@ -112,6 +123,7 @@ impl StreamWrite<'_> {
         list: &SuppressionList,
         names: &[String],
         is_id: bool,
+        since: Timestamp,
     ) -> Result<BTreeMap<EntityKey, Vec<u32>>, Fault> {
         let mut found: BTreeMap<EntityKey, Vec<u32>> = BTreeMap::new();
         if list.keys.is_empty() {
@@ -143,6 +155,7 @@ impl StreamWrite<'_> {
             let entries = scope.active_entries(records)?;
             if entries
                 .iter()
+                .filter(|it| it.at >= since)
                 .any(|it| lacks_key(row) || (it.level >= self.level && row.event_time <= it.at))
                 && let Some(id) = id_of(row)
             {

@@ -52,6 +52,8 @@ pub(in crate::rows) fn resolve(
     let mut pending = load_events(draft, head, batch, current, ids.into_iter(), &positions)?;
     let mut rows = rows.into_iter().map(|(_, row)| row);
     let mut versions = Vec::<Row>::new();
+    // The time of a state tells a recovery whether a row that lacks an added column has a null in it.
+    let notes_backfills = draft.version.supports(ClusterFeature::StreamRecovery);
     for (update, count) in pending.iter_mut().zip(counts) {
         versions.clear();
         versions.extend(rows.by_ref().take(count));
@@ -64,11 +66,9 @@ pub(in crate::rows) fn resolve(
         if !decide(&versions[0], rule).is_stored() {
             continue;
         }
-        let is_later = update
-            .event
-            .derived_from
-            .replace(state)
-            .is_none_or(|known| known.index != state.index);
+        let is_later = update.event.derived_from.replace(state).is_none_or(|known| {
+            known.index != state.index || (notes_backfills && known.time < head.changed_at)
+        });
         let notes = update.event.notes.take();
         update
             .event
