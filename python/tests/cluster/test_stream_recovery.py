@@ -7,6 +7,7 @@ import json
 import math
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -111,10 +112,14 @@ class Scenario:
             assert found - {(None, None, None)} == wanted, stream
 
     def remaining(self) -> dict[str, list[dict[str, Any]]]:
-        return {
-            place: [self.row(name, it.version) for name, it in PAYMENTS.items() if place in it.remains_in]
-            for place in EVERYWHERE
-        }
+        """The rows of each place. One that lacks a payment's last version keeps the one in the backup."""
+        rows: dict[str, list[dict[str, Any]]] = {place: [] for place in EVERYWHERE}
+        for (name, payment), place in itertools.product(PAYMENTS.items(), EVERYWHERE):
+            if place in payment.remains_in:
+                rows[place].append(self.row(name, payment.version))
+            elif payment.remains_in and payment.before:
+                rows[place].append(self.row(name, 0))
+        return rows
 
     def recoveries(self) -> dict[str, Any]:
         return {it["stream"]: it for it in self.shell.json("covey status")["stream_recoveries"]}
@@ -144,14 +149,25 @@ def declare(client: covey.Client) -> None:
             client.apply(view, FeatureService(name=name, views=[selection]))
 
 
+def place_groups(shell: Shell) -> bool:
+    """Moves g1 to n2, and the others to n1. Returns whether they were there already."""
+    shell.run("covey node wait n2")
+    is_placed = True
+    for replica in shell.json("covey group list --all-nodes"):
+        group, node = replica["group"], replica["node"]
+        target = "n2" if group == 1 else "n1"
+        if replica["role"] != "learner" and node != target:
+            # A move is rejected while the planner changes the group.
+            shell.run(f"covey group move g{group} --from {node} --to {target} || true")
+            is_placed = False
+    return is_placed
+
+
 @pytest.fixture
 def scenario(shell: Shell) -> Iterator[Scenario]:
     """The cluster after all writes of `PAYMENTS`, with a backup that lacks the later ones."""
     start_cluster_in(shell, 2, "--groups 2 --replication-factor 1", "--memory 1GiB")
-    for group, source, target in [(0, "n2", "n1"), (1, "n1", "n2"), (2, "n2", "n1")]:
-        # A move is rejected if the replica is there already.
-        shell.run(f"covey group move g{group} --from {source} --to {target} || true")
-    shell.run("covey node wait n2")
+    wait_until(lambda: place_groups(shell))
     with connect_in(shell) as client:
         declare(client)
         scenario = Scenario(shell, client)
@@ -204,7 +220,8 @@ def test_a_recovery_keeps_every_last_copy_and_does_what_its_dry_run_says(scenari
     # The remedy completes the kept events, and counts none twice.
     again = [scenario.row(name, -1) for name in kept["thin"]]
     scenario.push(again)
-    scenario.check({place: rows + [it for it in again if it not in rows] for place, rows in expected.items()})
+    latest = {place: {it["payment"]: it for it in rows + again} for place, rows in expected.items()}
+    scenario.check({place: list(rows.values()) for place, rows in latest.items()})
 
 
 def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Scenario) -> None:
@@ -218,17 +235,22 @@ def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Sc
     shell.kill(1)
     shell.run(f"{RECOVER} --lost-nodes n2 --accept-loss --wait 0s")
 
+    # The build waits through the following checks.
+    examples = {"card": [lost], "y": [1], "event_time": "2026-01-09"}
+    pool = ThreadPoolExecutor()
+    build = pool.submit(client.build_dataset, "waiting", examples, service="full_card", label="y")
+    pool.shutdown(wait=False)
     assert scenario.recoveries()["full"]["incomplete_views"] == ["full", "full_card", "full_shop"]
     assert scenario.findings()["view/full_card"]["severity"] == "warning"
     for level in ("linearizable", "bounded=1h"):
         command = f"covey feature get full_card --entity card={lost} --consistency {level} --timeout 1s"
         assert "view `full_card` is not available" in shell.run(command, code=3)
     with covey.connect(endpoint_in(shell, 1), timeout=1) as impatient:
-        with pytest.raises(covey.UnavailableError, match="`full_card`.* incomplete"):
+        with pytest.raises(covey.UnavailableError, match=r"`full_card`.* incomplete"):
             impatient.features("full_card", {"card": [safe, lost]}, consistency="linearizable")
         with pytest.raises(covey.UnavailableError, match="max_staleness"):
             impatient.predict("strict", {"card": [lost]})
-    assert "incomplete" in shell.run("covey sql 'select * from full_card' --timeout 1s", code=3)
+    assert "incomplete" in shell.run("covey sql 'select * from full_card'", code=3)
 
     with pytest.warns(covey.StaleReadWarning, match="incomplete after a recovery: full_card"):
         served = [scenario.read("full", "card", [lost], "local"), client.predict("risk", {"card": [lost]})]
@@ -239,7 +261,7 @@ def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Sc
     assert "incomplete" in shell.run(f"covey feature get full_card --entity card={lost} 2>&1")
     body = json.dumps({"feature_service": "full_card", "entities": {"card": [lost]}}).encode()
     url = f"http://{endpoint_in(shell, 1)}/get-online-features"
-    request = urllib.request.Request(url, body, {"content-type": "application/json"})  # noqa: S310
+    request = urllib.request.Request(url, body, {"content-type": "application/json"})
     with urllib.request.urlopen(request) as response:  # noqa: S310
         assert response.headers["covey-incomplete-views"] == "full_card"
 
@@ -248,6 +270,9 @@ def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Sc
     assert client.predict("strict", {"card": [safe]}).incomplete_views == []
 
     shell.run("covey mirror fence --lift")
-    scenario.check(scenario.remaining())
+    expected = scenario.remaining()
+    scenario.check(expected)
+    total = sum(row["amount"] for row in expected["card"] if row["card"] == lost)
+    assert build.result()["full_card__total"].to_pylist() == [total]
     wait_until(lambda: shell.json("covey status")["views_incomplete"] == 0)
     assert scenario.read("full", "card", [lost], "local").incomplete_views == []

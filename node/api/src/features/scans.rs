@@ -1,6 +1,9 @@
 //! Reads the rows of a view in pages.
 
+use std::time::Duration;
+
 use covey_auth::PiiPolicy;
+use covey_features::completeness;
 use covey_features::scan::{Scan, ScanScope};
 use covey_http::arrow_table::{self, TableFormat};
 use covey_proto::convert::table;
@@ -9,6 +12,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{DataType, Timestamp, Value};
+use tokio::time::Instant;
+
+/// How long a scan waits for an incomplete view. Clients send no deadline for a stream, and should get the reason before they give up.
+const INCOMPLETE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Starts a scan of a view, masking PII that the caller may not read.
 pub(super) async fn begin(
@@ -26,6 +33,8 @@ pub(super) async fn begin(
         |column: &str| request.columns.is_empty() || request.columns.iter().any(|name| name == column);
     // The policy audits every PII column that it allows, so it sees only the selected ones.
     let is_hidden = |column: &str| !is_wanted(column) || pii_policy.hides_in_view(&request.view, column);
+    let waiting = caller.clone().with_deadline(Instant::now() + INCOMPLETE_WAIT_MAX);
+    completeness::wait(ctx, &waiting, &[&request.view]).await?;
     let mut scan = Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await?;
     if !request.columns.is_empty() {
         let known = scan.columns();
