@@ -69,9 +69,13 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::ClusterStatus>, Status> {
-        let visibility = Guard::visibility(request.extensions())?;
+        // A corrupt node asks for the groups on the peer port, where it has no guard and so sees no views.
+        let visibility = Guard::visibility(request.extensions()).ok();
         let mut status = admin::status(&self.context, &Caller::of(&request)).await?;
-        let is_listed = |view: &str| visibility.lists(ObjectKind::View, view);
+        let is_listed = |view: &str| {
+            let visibility = visibility.as_ref();
+            visibility.is_some_and(|it| it.lists(ObjectKind::View, view))
+        };
         status.stream_recoveries.retain(|it| is_listed(&it.stream));
         for recovery in &mut status.stream_recoveries {
             recovery.incomplete.retain(|it| is_listed(&it.view));
