@@ -94,7 +94,7 @@ def test_the_first_node_rejoins_with_all_data_and_its_old_disk_is_fenced(cluster
 
     def has_rejoined_during_writes() -> bool:
         balances.add(cluster.client, 5)
-        return members(second).get("n4", {}).get("replicas") == 3
+        return bool(members(second).get("n4", {}).get("replicas") == 3)
 
     wait_until(has_rejoined_during_writes)
     run("node", "wait", "n4", on=second.endpoint)
