@@ -86,21 +86,21 @@ def test_the_cli_ignores_a_changed_row_under_a_used_number(cluster: Cluster, tmp
     assert stored(cluster, "file") == [(1, 1.0), (2, 1.0), (3, 1.0), (3, 9.0)]
 
 
-@pytest.mark.parametrize(("name", "producer"), [("named", "till"), ("upload", UPLOAD)])
-def test_other_groups_and_other_parts_are_ignored(cluster: Cluster, name: str, producer: str) -> None:
+def test_other_groups_and_other_parts_are_ignored(cluster: Cluster) -> None:
+    name = "named"
     cluster.client.apply(view(name))
-    assert accepted(push(cluster, name, rows([], 1), producer=producer)) == 0
-    assert accepted(push(cluster, name, rows([0], 1), producer=producer)) == 1
+    assert accepted(push(cluster, name, rows([], 1))) == 0
+    assert accepted(push(cluster, name, rows([0], 1))) == 1
     for ids in (*([card] for card in range(8)), range(2_500)):
-        reply = push(cluster, name, rows(ids, 9), producer=producer)
+        reply = push(cluster, name, rows(ids, 9))
         assert is_ignored(reply), ids
         assert int(reply["present"]) == len(ids)
-    assert accepted(push(cluster, name, rows([0], 1), producer=producer)) == 1
+    assert accepted(push(cluster, name, rows([0], 1))) == 1
     assert stored(cluster, name) == [(0, 1.0)]
 
     many = rows(range(1, 2_501), 2)
-    assert accepted(push(cluster, name, many, producer=producer, sequence=8, bulk=True)) == 2_500
-    assert is_ignored(push(cluster, name, many, producer=producer, sequence=8))
+    assert accepted(push(cluster, name, many, sequence=8, bulk=True)) == 2_500
+    assert is_ignored(push(cluster, name, many, sequence=8))
     assert stored(cluster, name) == [(0, 1.0), *((card, 2.0) for card in range(1, 2_501))]
 
 
@@ -156,7 +156,7 @@ def test_a_recreated_view_accepts_other_rows_under_the_same_number(cluster: Clus
 
 @pytest.mark.long
 def test_a_retry_completes_a_failed_push_and_numbers_outlast_a_split(tmp_path: Path) -> None:
-    # These names have their home in each of four groups, as do their uploads. Each pushes its own cards.
+    # These names have their home in each of four groups; uploads have none. Each pushes its own cards.
     names = ["north", "south", "east", "web"]
     producers = [*names, *(UPLOAD.replace("till", name) for name in names)]
     cards = {producer: range(100 * number, 100 * number + 40) for number, producer in enumerate(producers)}
@@ -180,12 +180,13 @@ def test_a_retry_completes_a_failed_push_and_numbers_outlast_a_split(tmp_path: P
         # A producer whose home group was down has stored nothing.
         halfway = [it for it in producers if 0 < len(written.intersection(cards[it])) < 40]
         assert {"/" in producer for producer in halfway} == {False, True}
-        for producer in halfway:
+        for producer in set(halfway).intersection(names):
             assert is_ignored(push(cluster, "half", rows(cards[producer], 9), producer=producer))
 
         cluster.client.split_namespace("default", 8)
         for producer in producers:
             assert accepted(push(cluster, "half", rows(cards[producer], 1), producer=producer)) == 40
+        for producer in names:
             for card in cards[producer][:8]:
                 assert is_ignored(push(cluster, "half", rows([card], 9), producer=producer))
         assert stored(cluster, "half") == [(card, 1.0) for each in cards.values() for card in each]

@@ -3,7 +3,7 @@
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use futures::future::{BoxFuture, join, join_all};
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use super::prepare::Layout;
@@ -22,9 +22,6 @@ pub fn commit<'a>(
 ) -> BoxFuture<'a, Result<Vec<PushSummary>, Failure>> {
     match prepared.sequence.take() {
         None => Box::pin(write(ctx, caller, prepared)),
-        Some(sequence) if sequence.is_upload() => {
-            Box::pin(write_while_claiming(ctx, caller, sequence, prepared))
-        }
         Some(sequence) => Box::pin(write_after_claiming(ctx, caller, sequence, prepared)),
     }
 }
@@ -39,33 +36,6 @@ async fn write_after_claiming(
     match sequence.claim(ctx, caller).await? {
         Verdict::Write => write(ctx, caller, prepared).await,
         Verdict::Ignore => Ok(vec![ignored(&prepared, &sequence)]),
-    }
-}
-
-/// Waits for a read instead of a commit. An upload has a single sender, so a concurrent request with other rows is that sender's bug,
-/// and is reported instead of prevented.
-async fn write_while_claiming(
-    ctx: &Context,
-    caller: &Caller,
-    sequence: SequenceUse,
-    prepared: Prepared,
-) -> Result<Vec<PushSummary>, Failure> {
-    if sequence.look_up(ctx, caller).await? == Verdict::Ignore {
-        return Ok(vec![ignored(&prepared, &sequence)]);
-    }
-    let id = prepared.id.clone();
-    let (claimed, written) = join(sequence.claim(ctx, caller), write(ctx, caller, prepared)).await;
-    let summaries = written?;
-    let accepted = summaries.iter().map(|summary| summary.accepted).sum();
-    match claimed {
-        Ok(Verdict::Write) => Ok(summaries),
-        Ok(Verdict::Ignore) => {
-            let reason = format!(
-                "a concurrent request used {id} for other rows, so both may be stored in part; give each batch its own number"
-            );
-            Err(Failure::invalid("sequence", reason))
-        }
-        Err(failure) => Err(failure.partial(accepted, format!("repeat the request with {id}"))),
     }
 }
 

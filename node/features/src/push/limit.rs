@@ -111,7 +111,7 @@ async fn charge(
 
 /// The keys under which a group may have cached its response to a request: one per retained bucket, and one for the next bucket in
 /// case the group's clock is ahead of `now`.
-pub(super) fn response_keys(id: RequestId, now: Timestamp) -> Vec<Key> {
+fn response_keys(id: RequestId, now: Timestamp) -> Vec<Key> {
     let spans = -1..=RETENTION_MICROS / RESPONSE_BUCKET_MICROS + 1;
     let spans = spans.map(|back| {
         now.plus_micros(-back * RESPONSE_BUCKET_MICROS)

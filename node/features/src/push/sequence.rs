@@ -3,9 +3,9 @@
 //! Each view keeps its own claims, in the group that the producer's name hashes to. That group keeps them when it is split. A push to a
 //! stream claims its number in every view, and the oldest claim decides. So the decision stays the same when a view joins or leaves.
 //!
-//! Sources claim nothing: their sequence numbers are offsets, and a checkpoint fixes the rows of each.
+//! Sources claim nothing: their sequence numbers are offsets, and a checkpoint fixes the rows of each. Neither do uploads, whose client
+//! derives a producer name for one input, and numbers its batches itself.
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -14,10 +14,10 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::producer::{PROJECT_PREFIX, is_upload};
 use covey_state::rows::sequence_claim::{RowsDigest, SequenceClaim};
 use covey_state::slot::slot_of;
-use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, Record, RequestId};
+use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, RequestId};
 use futures::future::try_join_all;
 
-use super::{ClientPush, PushId, WriteMode, limit, routing};
+use super::{ClientPush, PushId, WriteMode, routing};
 use crate::schema::Destination;
 
 /// A request's use of a sequence number.
@@ -26,7 +26,6 @@ pub(super) struct SequenceUse {
     pub(super) row_count: u64,
     /// For each view, the group that has the claim and the request ID under which it is cached.
     homes: Vec<(GroupId, RequestId)>,
-    is_upload: bool,
 }
 
 /// What to do with a request.
@@ -39,12 +38,12 @@ pub(super) enum Verdict {
 }
 
 impl SequenceUse {
-    /// `None` if the push has no producer or no rows, or if the cluster does not support claims yet.
+    /// `None` if the push has no producer or no rows, if it belongs to an upload, or if the cluster does not support claims yet.
     pub(super) fn of(push: &ClientPush, destination: &Destination, version: ClusterVersion) -> Option<Self> {
         let PushId::Producer(producer, sequence) = &push.id else {
             return None;
         };
-        if push.rows.is_empty() || version.lacks(ClusterFeature::SequenceClaims) {
+        if push.rows.is_empty() || is_upload(producer) || version.lacks(ClusterFeature::SequenceClaims) {
             return None;
         }
         // A push to a stream and a push to one of its views have different parts, so they have separate claims too.
@@ -58,13 +57,7 @@ impl SequenceUse {
             rows: digest(push),
             row_count: push.rows.len() as u64,
             homes: destination.views().map(home).collect(),
-            is_upload: is_upload(producer),
         })
-    }
-
-    /// Whether the producer's name has the form `NAME/UPLOAD`.
-    pub(super) const fn is_upload(&self) -> bool {
-        self.is_upload
     }
 
     /// Claims the number for these rows unless it is taken. That takes one commit.
@@ -83,27 +76,6 @@ impl SequenceUse {
                 return Err(Failure::internal("claiming a sequence number", source));
             };
             claims.push(claim);
-        }
-        Ok(verdict(&self.rows, &claims))
-    }
-
-    /// Compares the rows with the claims that are committed by now. That takes one linearizable read.
-    pub(super) async fn look_up(&self, ctx: &Context, caller: &Caller) -> Result<Verdict, Failure> {
-        let mut reads = Vec::with_capacity(self.homes.len());
-        for (group, id) in &self.homes {
-            let keys = limit::response_keys(id.clone(), ctx.clock.now());
-            reads.push(
-                ctx.groups
-                    .get_many(caller, *group, keys, Consistency::Linearizable),
-            );
-        }
-        let mut claims = Vec::new();
-        for record in try_join_all(reads).await?.into_iter().flatten().flatten() {
-            if let Record::CachedResponse(cached) = record
-                && let Ok(CommandOutput::SequenceClaim(claim)) = cached.outcome
-            {
-                claims.push(claim);
-            }
         }
         Ok(verdict(&self.rows, &claims))
     }
@@ -204,6 +176,11 @@ mod tests {
         assert!(claims(&numbered, ClusterVersion::V5));
         assert!(!claims(&numbered, ClusterVersion::V4));
         assert!(!claims(&push(vec![ids(0)]), ClusterVersion::V5));
+        let upload = ClientPush {
+            id: PushId::Producer("till/0123456789abcdef".to_owned(), 7),
+            ..numbered.clone()
+        };
+        assert!(!claims(&upload, ClusterVersion::V5));
         let unnumbered = ClientPush {
             id: PushId::Unique(1),
             ..numbered

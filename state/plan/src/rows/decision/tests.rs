@@ -254,6 +254,18 @@ fn the_deletion_of_an_event_that_only_views_have_is_a_replacement() {
 }
 
 #[test]
+fn an_ordered_row_does_not_repeat_a_version_that_a_lost_one_has_replaced() {
+    let mut stored = History::created_at("1", &[10]);
+    stored.event.notes.get_or_insert_default().lost = vec![LostVersion {
+        state: 9,
+        row: timed('2', 30).version(),
+        known: Some([0].into_iter().collect()),
+    }];
+    assert_eq!(stored.ordered('1', 0), REPLACEMENT);
+    assert_eq!(stored.ordered('1', 10), stored.repeat_of(0));
+}
+
+#[test]
 fn the_first_version_of_an_event_is_new() {
     let stored = History::of("");
     for version in ['1', '-'] {
