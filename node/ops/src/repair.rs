@@ -105,6 +105,11 @@ async fn repair(ctx: &Context, group: GroupId, as_of: Timestamp) -> Result<(), F
     }
     // A child that was split off meanwhile may lack the same. It is listed when its cut is published, if its parent still is.
     ctx.groups.cuts(&caller(), group).await?;
+    // After another recovery from the same backup, the group is listed with the same time, but lacks this repair.
+    let current = ctx.groups.sync_catalog(&caller()).await?;
+    if current.cluster.as_ref().map(|it| it.history()) != Some(cluster.history()) {
+        return Ok(());
+    }
     propose(
         GroupId::CONTROL,
         Command::Recover(RecoveryCommand::Repaired(group, as_of).into()),

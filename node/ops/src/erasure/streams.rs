@@ -46,11 +46,25 @@ struct Found {
     replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
     /// Those events that do not survive, by the entity's join keys in the order of the request.
     by_entity: lost::EventsByEntity,
+    /// All rows of those events, each with its ID.
+    rows: Vec<(EntityKey, Vec<Value>)>,
     /// For each derived view, what it has of all those events.
     derived: Vec<Events>,
 }
 
 impl Found {
+    /// What a derived view has of the events.
+    fn events_in(&self, stream: &InstalledView, view: &InstalledView) -> Result<Events, Failure> {
+        let projection = Projection::new(stream, view)?;
+        let mut events = Events::new();
+        for (id, values) in &self.rows {
+            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+            let entity = projection.entity(&id, values);
+            events.extend(entity.map(|entity| (entity, projection.event(&id))));
+        }
+        Ok(events)
+    }
+
     /// Whether the erasure keeps the event's last version that has values.
     fn survives(&self, event: &StreamEvent) -> bool {
         let stored = event.versions.iter().rfind(|(_, values)| values.is_some());
@@ -173,11 +187,20 @@ async fn erase_found(
             Command::Stream(StreamCommand::Barrier),
         )
         .await?;
-    let catalog = groups.sync_catalog(run.caller).await?.log_time();
-    for (view, events) in views.iter().zip(&found.derived) {
+    let latest = groups.sync_catalog(run.caller).await?;
+    let catalog = latest.log_time();
+    let stream_now = latest.view_by_id(stream.id).unwrap_or(stream);
+    // A view that was declared during the erasure may have been filled before the events left the stream.
+    let all: Vec<&InstalledView> = derived(latest.views.values(), &stream.definition.name).collect();
+    for view in all {
+        let is_new = views.iter().all(|it| it.id != view.id);
         let mut walk = GroupWalk::of_span(view.span);
         while let Some(group) = walk.current() {
             if !run.caller.skips(group) {
+                if is_new {
+                    let install = Command::InstallSchema(view.clone());
+                    groups.propose_unique(run.caller, group, install).await?;
+                }
                 groups
                     .propose_unique(
                         run.caller,
@@ -188,7 +211,7 @@ async fn erase_found(
             }
             walk.advance(&run.ctx.groups, run.caller).await?;
         }
-        erase_events(run, view, events, report).await?;
+        erase_events(run, view, &found.events_in(stream_now, view)?, report).await?;
     }
     // This lists the remaining events in the outbox again, so that they return to the views.
     erase_versions(run, stream, &found.replaced, report).await?;
@@ -211,30 +234,15 @@ async fn search(
     views: &[&InstalledView],
     lost: &LostEvents,
 ) -> Result<Found, Failure> {
-    let projections: Vec<Projection<'_>> = views
-        .iter()
-        .map(|view| Projection::new(stream, view))
-        .collect::<Result<_, _>>()?;
     let mut found = Found {
         current: lost.reachable(run, stream).cloned().collect(),
-        derived: vec![Events::new(); views.len()],
         ..Found::default()
-    };
-    let add_version = |derived: &mut [Events], id: &EntityKey, values: &[Value]| {
-        let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-        for (projection, events) in projections.iter().zip(derived) {
-            events.extend(
-                projection
-                    .entity(&id, values)
-                    .map(|entity| (entity, projection.event(&id))),
-            );
-        }
     };
     let fields = key_fields(run, stream).unwrap_or_default();
     for scan in scans(run, stream) {
         let is_current = matches!(scan.from, Key::Latest(..));
         for (id, row) in scan_stream(run, stream, scan).await? {
-            add_version(&mut found.derived, &id, &row.values);
+            found.rows.push((id.clone(), row.values.clone()));
             let parts: Vec<Value> = id.0.iter().map(Value::from).collect();
             let entity = fields
                 .iter()
@@ -262,7 +270,7 @@ async fn search(
     while !pending.is_empty() {
         for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
             for values in event.rows() {
-                add_version(&mut found.derived, &event.id, values);
+                found.rows.push((event.id.clone(), values.clone()));
             }
             if found.survives(&event) {
                 survivors.insert(event.id);
@@ -275,6 +283,10 @@ async fn search(
     }
     for ids in found.by_entity.values_mut() {
         ids.retain(|id| !survivors.contains(id));
+    }
+    for view in views {
+        let events = found.events_in(stream, view)?;
+        found.derived.push(events);
     }
     Ok(found)
 }

@@ -29,6 +29,8 @@ use crate::{Catalog, Error, Groups};
 pub(super) struct Reconciliation {
     /// Whether the cluster version lets a stream take copies back. The pass begins again once it does.
     rebuilds: bool,
+    /// Whether it has moved the control group's clock to the present.
+    has_barrier: bool,
     /// The IDs of the stream's views when the pass began.
     members: Vec<ViewId>,
     views: VecDeque<(ViewId, Walk)>,
@@ -56,6 +58,7 @@ impl Reconciliation {
         let older = views.derived.iter().filter(|it| it.derived_in != Some(history));
         Self {
             rebuilds,
+            has_barrier: false,
             members: views.members().map(|it| it.id).collect(),
             views: older.map(|view| (view.id, walk(view))).collect(),
             stream: walk(views.stream),
@@ -77,6 +80,12 @@ impl Reconciliation {
         cluster: &Cluster,
         views: &StreamViews<'_>,
     ) -> Result<(), Error> {
+        if !self.has_barrier {
+            // A restored control group may be older than the catalog floors of the data groups, which would reject every derivation.
+            propose(&*groups.renewed(), GroupId::CONTROL, StreamCommand::Barrier).await?;
+            groups.renewed().sync_catalog().await?;
+            self.has_barrier = true;
+        }
         let end = Instant::now() + TURN;
         while Instant::now() < end {
             let groups = &*groups.renewed();

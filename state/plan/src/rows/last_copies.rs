@@ -156,8 +156,7 @@ fn without_erased(
         is_partial: false,
         entity_keys,
     };
-    // An erasure derives an event again if it survives. Its repetition on an older state may still have given the event a tombstone.
-    let tombstoned = write.erased_since(draft.view(), copy.read_at)?;
+    let tombstoned = write.erased_since(draft.view(), since)?;
     erased.extend(tombstoned.into_iter().flat_map(|(_, ordinals)| ordinals));
     let Some(last_erased) = erased.last() else {
         return Ok(Some(copy));

@@ -5,6 +5,7 @@ use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::{conflict, ensure};
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::topology::recovery::{Loss, Reconciliation, RecoveryCommand};
 use covey_state::topology::{Node, NodeState, Placement};
@@ -29,7 +30,16 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
                     .iter()
                     .filter(|(group, _)| **group != GroupId::CONTROL)
             };
-            recoveries.repairs.extend(data_groups());
+            let tracks_repeats =
+                !loss.nodes.is_empty() && draft.version.supports(ClusterFeature::StreamRecovery);
+            for (group, as_of) in data_groups() {
+                // A group that is lost again keeps what it lacked, and gets another time, so that the interrupted repair does not count.
+                let as_of = match recoveries.repairs.get(group) {
+                    Some(listed) if tracks_repeats => (*listed).min(*as_of).plus_micros(-1),
+                    _ => *as_of,
+                };
+                recoveries.repairs.insert(*group, as_of);
+            }
             if let Some(as_of) = data_groups().map(|(_, as_of)| *as_of).min() {
                 cluster.end_history(as_of);
                 cluster.recoveries.history = Some(loss.history);

@@ -7,6 +7,7 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{check_limit, conflict, ensure, invalid, wrong_state};
+use covey_state::machine::version::ClusterFeature;
 use covey_state::row::IncomingRow;
 use covey_state::slot::{SLOTS, Span};
 use covey_state::topology::split::{
@@ -236,12 +237,27 @@ fn publish(draft: &mut Draft<'_>, cut: Cut) -> PlanResult {
     };
     draft.put(Key::Placement(parent), placement);
     draft.put(Key::Placement(child), inherited);
+    inherit_repair(draft, cut)?;
     table.pending.remove(&parent);
     table.cuts.entry(parent).or_default().push(cut);
     table.epoch += 1;
     let epoch = table.epoch;
     draft.put(Key::SlotTable, table);
     Ok(CommandOutput::Number(epoch))
+}
+
+/// The child of a recovered group lacks the same schemas and erasures until the parent has been repaired.
+fn inherit_repair(draft: &mut Draft<'_>, cut: Cut) -> Result<(), PlanError> {
+    if draft.version.lacks(ClusterFeature::StreamRecovery) {
+        return Ok(());
+    }
+    let mut cluster = draft.cluster()?;
+    let repairs = &mut cluster.recoveries.repairs;
+    if let Some(as_of) = repairs.get(&cut.parent).copied() {
+        repairs.insert(cut.child, as_of);
+        draft.put(Key::Cluster, cluster);
+    }
+    Ok(())
 }
 
 fn placement(draft: &Draft<'_>, group: GroupId) -> Result<Placement, PlanError> {

@@ -9,9 +9,10 @@ use crate::id::GroupId;
 use crate::key::Key;
 use crate::machine::change::Change;
 use crate::machine::state_reader::{Fault, StateReader};
+use crate::machine::version::ClusterFeature;
 use crate::record::Record;
+use crate::topology::Placement;
 use crate::topology::split::{ShardState, SlotTable};
-use crate::topology::{Cluster, Placement};
 
 /// The control group changes after which its slot table and placements list exactly the splits in `shards`, the records of the
 /// data groups. The control group may be older or newer than they are. Returns no changes if they agree.
@@ -38,7 +39,8 @@ pub fn reconcile_splits(
     for cut in listed.cuts.values().flatten() {
         unconfirmed.extend(placements.remove_entry(&cut.child));
     }
-    let mut next_group = cluster.next_group;
+    let mut updated = cluster.clone();
+    let tracks_repairs = cluster.version.supports(ClusterFeature::StreamRecovery);
     // A child has a higher number than its parent, so it is visited later.
     while let Some((group, placement)) = placements.pop_first() {
         let state = shards.get(&group);
@@ -49,28 +51,36 @@ pub fn reconcile_splits(
                 placement.clone()
             });
             placements.insert(cut.child, inherited);
+            // As when a cut is published, the child of a recovered group needs the same repair.
+            let repairs = &mut updated.recoveries.repairs;
+            if tracks_repairs
+                && !listed.cuts_of(group).contains(cut)
+                && let Some(as_of) = repairs.get(&group).copied()
+            {
+                repairs.insert(cut.child, as_of);
+            }
             table.cuts.entry(group).or_default().push(*cut);
             table.epoch += 1;
-            next_group = next_group.max(cut.child.get() + 1);
+            updated.next_group = updated.next_group.max(cut.child.get() + 1);
         }
         let reserved = listed.pending.get(&group).copied();
         let reserved = reserved.filter(|child| cuts.iter().all(|cut| cut.child != *child));
         if let Some(child) = state.and_then(|state| state.pending).or(reserved) {
             table.pending.insert(group, child);
-            next_group = next_group.max(child.get() + 1);
+            updated.next_group = updated.next_group.max(child.get() + 1);
         }
+    }
+    if tracks_repairs {
+        let repairs = &mut updated.recoveries.repairs;
+        repairs.retain(|group, _| !unconfirmed.contains_key(group));
     }
     let dropped = unconfirmed.into_keys();
     changes.extend(dropped.map(|child| Change::Delete(Key::Placement(child))));
     if table != listed {
         changes.push(Change::Put(Key::SlotTable, table.into()));
     }
-    if next_group != cluster.next_group {
-        let raised = Cluster {
-            next_group,
-            ..cluster
-        };
-        changes.push(Change::Put(Key::Cluster, raised.into()));
+    if updated != cluster {
+        changes.push(Change::Put(Key::Cluster, updated.into()));
     }
     Ok(changes)
 }

@@ -38,7 +38,8 @@ pub(in crate::erasure) async fn write(
             .await?;
         for (key, record) in list.keys.iter().zip(records) {
             let entry = record.and_then(|it| Suppression::try_from(it).ok());
-            let Some(entry) = entry.filter(Suppression::is_active) else {
+            // A finished erasure has written its tombstones. Its repetition in a recovered group also finds events that have moved since.
+            let Some(entry) = entry.filter(|it| it.is_active() && it.is_pending) else {
                 continue;
             };
             for id in ids {
