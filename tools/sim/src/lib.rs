@@ -2,7 +2,7 @@
 //!
 //! The production host, transport, committer, stores and state machine of several nodes run in one thread, and time, network,
 //! disk and randomness come from one seed. Faults follow a [`Schedule`]; after every step the [`properties`] are checked, and at
-//! the end all faults stop and the cluster must recover.
+//! the end all faults stop and the cluster must recover. [`streams`] is a second simulation, of the protocol above those groups.
 //!
 //! Invariant: a run depends only on its schedule, so the same schedule always gives the same trace.
 
@@ -13,6 +13,7 @@ pub mod run;
 pub mod schedule;
 pub mod shrink;
 pub mod sim_time;
+pub mod streams;
 pub mod traffic;
 
 mod disk;

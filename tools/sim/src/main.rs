@@ -1,16 +1,17 @@
 //! `covey-sim`: runs simulations and reports property violations.
 //!
-//! When many seeds are run, each gets its own process, so that a seed always produces the same run.
+//! When many seeds of the Raft simulation are run, each gets its own process, so that a seed always produces the same run.
 
 use std::io;
+use std::ops::Range;
 use std::process::{Command, ExitCode, Output};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use covey_sim::run::{Report, Verbosity, run};
-use covey_sim::{Schedule, shrink, traffic};
+use covey_sim::{Schedule, shrink, streams, traffic};
 use parking_lot::Mutex;
 
 /// Number of [`WATCHDOG_INTERVAL`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
@@ -48,7 +49,7 @@ enum SimCommand {
         #[arg(long)]
         logs: bool,
     },
-    /// Run many seeds on all cores and stop at the first failure.
+    /// Run many seeds of both simulations on all cores, and stop at the first failure.
     Many {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
@@ -62,6 +63,24 @@ enum SimCommand {
         /// Start no new runs after this many seconds.
         #[arg(long)]
         seconds: Option<u64>,
+    },
+    /// Run the simulation of stored streams, and count its faults and outcomes.
+    Streams {
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        first: u64,
+        /// Number of seeds.
+        #[arg(long, default_value_t = 1_000)]
+        seeds: u64,
+        /// Run only this seed.
+        #[arg(long, conflicts_with_all = ["first", "seeds"])]
+        seed: Option<u64>,
+        /// Print every fault and log entry of `--seed`.
+        #[arg(long, requires = "seed")]
+        trace: bool,
+        /// Continue after a failure.
+        #[arg(long)]
+        keep_going: bool,
     },
     /// Enable each planted bug in turn and report which seed finds it.
     #[cfg(feature = "planted-bugs")]
@@ -116,6 +135,21 @@ fn main() -> ExitCode {
             let limit = seconds.map_or(Duration::MAX, Duration::from_secs);
             run_many(first, seeds, keep_going, limit)
         }
+        SimCommand::Streams {
+            seed: Some(seed),
+            trace,
+            ..
+        } => {
+            let report = run_stream_seed(seed, if trace { Verbosity::Verbose } else { Verbosity::Silent });
+            println!("{}{report}", report.tally);
+            report.failure.is_none()
+        }
+        SimCommand::Streams {
+            first,
+            seeds,
+            keep_going,
+            ..
+        } => run_streams(first..first + seeds, keep_going),
         #[cfg(feature = "planted-bugs")]
         SimCommand::Bugs { seeds } => bugs(seeds),
         SimCommand::Traffic { nodes } => print_traffic(&nodes),
@@ -211,44 +245,89 @@ struct RunTotals {
     seconds: f64,
 }
 
-/// Runs seeds on all cores; false if one failed.
-fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
-    let next = AtomicU64::new(first);
-    let end = first + seeds;
-    let started = Instant::now();
-    let totals = Mutex::new(RunTotals::default());
+/// Calls `run` for each seed on all cores, until it returns false.
+fn for_each_seed(seeds: Range<u64>, run: impl Fn(u64) -> bool + Sync) {
+    let next = AtomicU64::new(seeds.start);
+    let is_stopped = AtomicBool::new(false);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
-                loop {
+                while !is_stopped.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let stop = totals.lock().failed > 0 && !keep_going;
-                    if seed >= end || stop || started.elapsed() > limit {
-                        return;
+                    if seed >= seeds.end || !run(seed) {
+                        is_stopped.store(true, Ordering::Relaxed);
                     }
-                    let result = run_in_subprocess(seed, None);
-                    totals.lock().add(seed, result);
                 }
             });
         }
     });
-    let totals = totals.into_inner();
-    let hours = totals.seconds / 3_600.0;
-    let took = started.elapsed().as_secs_f64();
-    println!(
-        "{} seeds, {} failed; {hours:.2} simulated hours in {took:.1} s: {:.4} hours per second",
-        totals.ran,
-        totals.failed,
-        hours / took
-    );
-    totals.failed == 0
+}
+
+fn run_stream_seed(seed: u64, verbosity: Verbosity) -> streams::Report {
+    let _watchdog = start_watchdog(seed);
+    streams::run(seed, verbosity)
+}
+
+/// Runs seeds of the stream simulation; false if one failed.
+fn run_streams(seeds: Range<u64>, keep_going: bool) -> bool {
+    let started = Instant::now();
+    let totals = Mutex::new(RunTotals::default());
+    let tally = Mutex::new(streams::Tally::default());
+    for_each_seed(seeds, |seed| {
+        let report = run_stream_seed(seed, Verbosity::Silent);
+        tally.lock().add(&report.tally);
+        let mut totals = totals.lock();
+        totals.ran += 1;
+        totals.add_streams(&report);
+        keep_going || totals.failed == 0
+    });
+    print!("{}", tally.into_inner());
+    totals.into_inner().print(started)
+}
+
+/// Runs seeds of both simulations; false if one failed.
+fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
+    let started = Instant::now();
+    let totals = Mutex::new(RunTotals::default());
+    for_each_seed(first..first + seeds, |seed| {
+        let report = run_stream_seed(seed, Verbosity::Silent);
+        totals.lock().ran += 1;
+        totals.lock().add_streams(&report);
+        if report.failure.is_none() {
+            let result = run_in_subprocess(seed, None);
+            totals.lock().add(seed, result);
+        }
+        (keep_going || totals.lock().failed == 0) && started.elapsed() <= limit
+    });
+    totals.into_inner().print(started)
 }
 
 impl RunTotals {
-    /// Adds the result of a run.
+    /// Prints the totals; false if a seed failed.
+    fn print(&self, started: Instant) -> bool {
+        let hours = self.seconds / 3_600.0;
+        let took = started.elapsed().as_secs_f64();
+        println!(
+            "{} seeds, {} failed; {hours:.2} simulated hours in {took:.1} s: {:.4} hours per second",
+            self.ran,
+            self.failed,
+            hours / took
+        );
+        self.failed == 0
+    }
+
+    /// Adds the result of a run of the stream simulation.
+    fn add_streams(&mut self, report: &streams::Report) {
+        self.seconds += report.duration.as_secs_f64();
+        if report.failure.is_some() {
+            self.failed += 1;
+            println!("{report}");
+        }
+    }
+
+    /// Adds the result of a run of the Raft simulation.
     fn add(&mut self, seed: u64, result: io::Result<Output>) {
-        self.ran += 1;
         match result {
             Ok(output) => {
                 let stdout = String::from_utf8_lossy(&output.stdout);

@@ -1,0 +1,51 @@
+//! Gives a recovered group its schemas and erasures. It follows `node/ops/src/repair.rs`, which needs a whole node.
+
+use covey_state::time_span::HOUR;
+use covey_state::topology::recovery::RecoveryCommand;
+use covey_state::{Command, GroupId, Timestamp};
+use covey_streams::{Error, Groups as _};
+
+use super::erasure;
+use super::network::Access;
+use super::node::trace_error;
+
+/// Repairs the listed groups while the node leads the control group.
+pub(super) async fn run(access: Access) {
+    loop {
+        access.sim.pause(1_000, 1_000).await;
+        if !access.leads(GroupId::CONTROL) {
+            continue;
+        }
+        let control = access.control();
+        for (group, as_of) in &control.cluster_record().recoveries.repairs {
+            if let Err(error) = repair(&access, *group, *as_of).await {
+                trace_error(&access, "repair", &error);
+            }
+        }
+    }
+}
+
+async fn repair(access: &Access, group: GroupId, as_of: Timestamp) -> Result<(), Error> {
+    let control = access.fresh().sync_control().await?;
+    let repairs = &control.cluster_record().recoveries.repairs;
+    if repairs.get(&group) != Some(&as_of) {
+        return Ok(());
+    }
+    for view in control.views.values() {
+        access
+            .fresh()
+            .commit(group, Command::InstallSchema(view.clone()))
+            .await?;
+    }
+    erasure::repeat(access, Some(group), as_of.plus_micros(-HOUR)).await?;
+    if repairs.len() == 1 {
+        erasure::repeat(access, None, Timestamp::MAX).await?;
+    }
+    access.fresh().children(group).await?;
+    let current = access.fresh().sync_control().await?;
+    if current.cluster_record().history() != control.cluster_record().history() {
+        return Ok(());
+    }
+    let repaired = Command::Recover(RecoveryCommand::Repaired(group, as_of).into());
+    access.fresh().commit(GroupId::CONTROL, repaired).await.map(drop)
+}
