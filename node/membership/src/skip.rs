@@ -6,6 +6,7 @@
 //! Invariants: no step needs the control group's quorum; each may be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::catch_unwind;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -13,12 +14,15 @@ use covey_cluster::skip::{EntryState, EntrySurvey, Obstacle};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
+use covey_state::catalog::InstalledView;
 use covey_state::governance::erasure::Erasure;
 use covey_state::machine::validation::wrong_state;
+use covey_state::rows::derivation::StreamCommand;
 use covey_state::topology::skip::{SKIPPER, SkipCommand, SkippedEntry, entry_name, summarize};
-use covey_state::{ClusterFeature, Command, GroupId, Key, NodeId, Record, Rejection};
+use covey_state::{ClusterFeature, Command, GroupId, Key, NodeId, Record, Rejection, Request};
 use futures::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;
 
@@ -67,7 +71,7 @@ pub fn skip<'a>(
 pub async fn list(context: &Context, caller: &Caller) -> Result<v1::ListSkippedEntriesReply, Failure> {
     let catalog = context.groups.fresh_catalog(caller).await?;
     let kept = read_all(context, caller, catalog.created_groups().collect()).await?;
-    let entries = kept.iter().map(to_wire).collect();
+    let entries = kept.iter().map(|kept| to_wire(&catalog, kept)).collect();
     Ok(v1::ListSkippedEntriesReply { entries })
 }
 
@@ -113,7 +117,7 @@ pub async fn show(
 ) -> Result<v1::GetSkippedEntryReply, Failure> {
     let kept = find(context, caller, request).await?;
     Ok(v1::GetSkippedEntryReply {
-        entry: Some(to_wire(&kept)),
+        entry: Some(to_wire(&context.control.current(), &kept)),
         contents: kept.2.contents.into(),
     })
 }
@@ -128,6 +132,19 @@ pub async fn delete(
     let command = Command::Erase(Erasure::SkippedEntry { group, index });
     context.groups.propose_unique(caller, group, command).await?;
     Ok(())
+}
+
+/// The view whose rows an entry writes, if it is a push or a derivation and the view still exists.
+pub fn written_view<'a>(catalog: &'a ControlState, entry: &SkippedEntry) -> Option<&'a InstalledView> {
+    // Decoding may be what has stopped the group.
+    let request = catch_unwind(|| Request::decode(&entry.contents)).ok()?.ok()?;
+    catalog.view_by_id(match request.command {
+        Command::PushRows { view, .. } => view,
+        Command::PushColumns(push) => push.view,
+        Command::PushTraced(push) => push.view,
+        Command::Stream(StreamCommand::Derive(rows)) => rows.view,
+        _ => return None,
+    })
 }
 
 /// Resumes this node's replicas after a skip, as long as the node runs.
@@ -245,14 +262,18 @@ fn describe(survey: &EntrySurvey) -> v1::SkipEntryReply {
     }
 }
 
-fn to_wire((group, index, entry): &Kept) -> v1::SkippedEntry {
+fn to_wire(catalog: &ControlState, (group, index, entry): &Kept) -> v1::SkippedEntry {
     let deleted = entry.contents.is_empty();
+    let mut summary = if deleted { String::new() } else { summarize(&entry.contents) };
+    if let Some(view) = written_view(catalog, entry) {
+        summary = format!("{summary}, for view {}", view.definition.name);
+    }
     v1::SkippedEntry {
         group: group.get(),
         index: *index,
         proposed_at_micros: entry.at.micros(),
         skipped_by: entry.skipped_by.clone().unwrap_or_default(),
-        summary: if deleted { String::new() } else { summarize(&entry.contents) },
+        summary,
         deleted,
     }
 }

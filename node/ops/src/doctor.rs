@@ -17,6 +17,7 @@ use std::time::Duration;
 use covey_membership::admin::fresh_catalog;
 use covey_membership::durability::{Survey, placed_members};
 use covey_membership::report::Reports;
+use covey_membership::skip;
 use covey_proto::node::v1::Machine;
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
@@ -125,6 +126,12 @@ pub fn examine_with<'a>(
         found.extend(fence::examine(&catalog));
         found.extend(streams::examine(&catalog));
         found.extend(backups::examine(&catalog, context.clock.now()));
+        if counts == ArtifactCounts::Fresh && !is_local_state {
+            let kept = skip::read_all(context, caller, catalog.created_groups().collect());
+            if let Ok(Ok(kept)) = timeout(RECOUNT_TIMEOUT, kept).await {
+                found.extend(groups::kept_entries(&kept));
+            }
+        }
         found.extend(findings(&facts));
         Ok(found)
     })

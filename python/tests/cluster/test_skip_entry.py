@@ -129,6 +129,7 @@ def test_single_node_skips_an_entry_and_a_point_in_time_restore_replays_the_skip
         assert holders(restored) == ["ada", None, "cy", None]
         show = ("group", "skipped", "show", group, index)
         assert MARKER in run(*show, on=restored.endpoint).stdout
+        assert "still hold their data" in run("doctor", on=restored.endpoint, code=None).stdout
         run("group", "skipped", "delete", group, index, on=restored.endpoint)
         assert MARKER not in run(*show, on=restored.endpoint).stdout
     finally:

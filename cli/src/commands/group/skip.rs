@@ -78,6 +78,10 @@ impl SkipEntry {
         print_notice(
             "nothing has changed. A skip rejects this entry's request, and applies all other entries",
         );
+        print_notice(
+            "the same data under a new request ID stops the group again, so first stop its sender. Covey repeats an internal step \
+             itself: if that derives a view from a stored stream, delete the view right after the skip",
+        );
         if reply.replicas.iter().any(|it| it.state == "unreachable") {
             print_notice(
                 "an unreachable replica skips the entry when it returns. If it has applied the entry, it is rebuilt, and that write is lost",

@@ -1,5 +1,6 @@
 //! Findings about the replicas of the groups. Pure.
 
+use covey_membership::skip::Kept;
 use covey_proto::v1::{Finding, NodeState, Severity, StoppedEntry};
 use covey_state::GroupId;
 use covey_state::topology::skip::skip_command;
@@ -28,6 +29,21 @@ pub(super) fn stopped_entry(entry: &StoppedEntry) -> Finding {
     let next =
         format!("`{command}` shows the entry, and skips it with --accept-loss; a restart does not help");
     finding(Severity::Critical, CLUSTER, what, next)
+}
+
+/// The finding about skipped entries that still have their contents, which no retention or deletion removes.
+pub(super) fn kept_entries(kept: &[Kept]) -> Option<Finding> {
+    let kept = kept.iter().filter(|(_, _, entry)| !entry.contents.is_empty());
+    let names: Vec<String> = kept.map(|(group, index, _)| format!("{group} {index}")).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let what = format!(
+        "skipped log entries still hold their data: {}",
+        summarize_names(&names)
+    );
+    let next = "they outlive their view and its retention: inspect each, then `covey group skipped delete GROUP INDEX`";
+    Some(finding(Severity::Warning, CLUSTER, what, next))
 }
 
 /// The names of the groups with a property; `None` if there are none.
