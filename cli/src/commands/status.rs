@@ -226,8 +226,13 @@ fn stream_listing(recoveries: &[v1::StreamRecovery]) -> Listing {
 fn advise_on_stream(recovery: &v1::StreamRecovery) {
     let stream = &recovery.stream;
     if !recovery.incomplete.is_empty() {
+        let subject = if stream.is_empty() {
+            "a stream".to_owned()
+        } else {
+            format!("stream `{stream}`")
+        };
         print_notice(&format!(
-            "stream `{stream}` is being reconciled with its views: linearizable reads of the incomplete ones wait until that ends"
+            "{subject} is being reconciled with its views: linearizable reads of the incomplete ones wait until that ends"
         ));
     } else if !recovery.in_progress && recovery.kept_events > 0 {
         print_notice(&format!(

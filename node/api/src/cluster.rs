@@ -76,10 +76,19 @@ impl Cluster for ClusterApi {
             let visibility = visibility.as_ref();
             visibility.is_some_and(|it| it.lists(ObjectKind::View, view))
         };
-        status.stream_recoveries.retain(|it| is_listed(&it.stream));
-        for recovery in &mut status.stream_recoveries {
+        status.stream_recoveries.retain_mut(|recovery| {
             recovery.incomplete.retain(|it| is_listed(&it.view));
-        }
+            if is_listed(&recovery.stream) {
+                return true;
+            }
+            // A caller who sees only a view still learns that it is incomplete.
+            *recovery = v1::StreamRecovery {
+                in_progress: true,
+                incomplete: std::mem::take(&mut recovery.incomplete),
+                ..v1::StreamRecovery::default()
+            };
+            !recovery.incomplete.is_empty()
+        });
         Ok(Response::new(status))
     }
 

@@ -289,16 +289,6 @@ impl DeadLetter {
     }
 }
 
-impl Provenance {
-    /// Whether each row follows the stored versions of its event. A partition is read in order, and a replay checks the order.
-    pub const fn is_ordered(&self) -> bool {
-        match self {
-            Self::Source(read) => read.unit.is_partition(),
-            Self::Replay(_) => true,
-        }
-    }
-}
-
 impl SourceUnit {
     /// Whether it is a partition of a topic.
     pub const fn is_partition(&self) -> bool {

@@ -34,6 +34,8 @@ pub struct RecoveryNotes {
     pub lost: Vec<LostVersion>,
     /// In a stream, what became of the lost versions; `None` until they are settled.
     pub outcome: Option<Outcome>,
+    /// In a stream, the log index at which the event was first rebuilt. It may lack versions from before the rebuilt one.
+    pub rebuilt_at: Option<u64>,
 }
 
 /// A version of an event that an entity of a view does not have.
@@ -143,6 +145,15 @@ impl KnownValues {
         self.values.get(position).unwrap_or(&Value::Null)
     }
 
+    /// These values with the known ones of `other`.
+    #[must_use]
+    pub fn updated(mut self, other: &Self) -> Self {
+        for position in other.known.positions() {
+            self.set(position, other.value(position).clone());
+        }
+        self
+    }
+
     /// Whether all of these columns are known.
     pub fn covers(&self, columns: &ColumnSet) -> bool {
         columns.positions().all(|position| self.known.contains(position))
@@ -182,6 +193,11 @@ impl Event {
                 version.row.log_index > last.state && !(is_own && created_time < last.row.created_time)
             })
         })
+    }
+
+    /// See [`RecoveryNotes::rebuilt_at`].
+    pub fn rebuilt_at(&self) -> Option<u64> {
+        self.notes.as_ref()?.rebuilt_at
     }
 
     /// Whether the stream has its last lost version again.

@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 
-use crate::row::Row;
-
 /// Marks that decide whether a row repeats or replaces a stored one. Since cluster version 4.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct RowMarks {
@@ -64,10 +62,5 @@ impl Upload {
 impl RowMarks {
     pub fn is_empty(&self) -> bool {
         self.timed.is_empty() && !self.is_recorded && self.entity_keys.is_empty() && self.upload.is_none()
-    }
-
-    /// Whether a row of the command has a created time of its own. Without one, it follows all versions of its event.
-    pub fn has_created_time(&self, row: &Row) -> bool {
-        row.created_time != row.event_time || self.timed.contains(&row.ordinal)
     }
 }

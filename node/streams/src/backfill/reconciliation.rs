@@ -23,7 +23,7 @@ use super::copies::Comparison;
 use super::walk::{Page, Place, ScannedEvent, Walk, first_place};
 use crate::derive::{Work, derive};
 use crate::groups::propose;
-use crate::{Catalog, Error, Groups};
+use crate::{Catalog, Error, Groups, read_some};
 
 /// What remains of a stream's pass.
 pub(super) struct Reconciliation {
@@ -170,7 +170,8 @@ impl Reconciliation {
         let count = self.count.insert(count.unwrap_or_else(|| Count::new(current)));
         if let Some(group) = count.groups.get(count.position) {
             let page = Page::read(groups, *group, stream.id, count.from.clone()).await?;
-            count.add(page, history);
+            let kept = count_kept(groups, stream, &page).await?;
+            count.add(page, history, kept);
             return Ok(false);
         }
         let result = RecoveryCommand::Reconciled {
@@ -188,6 +189,19 @@ impl Reconciliation {
     }
 }
 
+/// The number of a page's events whose last version the stream lacks. A partial write does not complete one.
+async fn count_kept(groups: &dyn Groups, stream: &InstalledView, page: &Page) -> Result<u64, Error> {
+    let candidates = page.events.iter().filter(|it| !it.record.lost().is_empty());
+    let mut pending: Vec<_> = candidates.map(|it| it.entity.clone()).collect();
+    let mut kept = 0;
+    while !pending.is_empty() {
+        for event in read_some(groups, stream, &mut pending).await? {
+            kept += u64::from(event.kept_row().is_some());
+        }
+    }
+    Ok(kept)
+}
+
 impl Count {
     const fn new(groups: Vec<GroupId>) -> Self {
         Self {
@@ -199,10 +213,10 @@ impl Count {
         }
     }
 
-    fn add(&mut self, page: Page, history: u128) {
+    fn add(&mut self, page: Page, history: u128, kept: u64) {
+        self.kept += kept;
         for event in &page.events {
             self.rebuilt += u64::from(event.record.outcome() == Some(Outcome::Rebuilt { history }));
-            self.kept += u64::from(event.record.last_lost().is_some_and(|it| it.known.is_some()));
         }
         self.position += usize::from(page.next.is_none());
         self.from = page.next.unwrap_or_else(first_place);

@@ -213,9 +213,7 @@ fn merge(merged: &mut Merged, state: u64, mut version: CopiedVersion) {
     };
     match &mut target.content {
         Content::Row(known) if *known != KnownValues::default() => {
-            for position in row.known.positions() {
-                known.set(position, row.value(position).clone());
-            }
+            *known = std::mem::take(known).updated(row);
         }
         Content::Row(_) | Content::Deletion | Content::Unknown => *target = version,
     }

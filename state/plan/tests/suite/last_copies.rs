@@ -475,3 +475,48 @@ fn a_copy_that_was_read_after_an_erasure_returns() {
     run(&mut group, [copy, settled()]);
     assert_eq!(stored(&group), [complete("c1", 20)]);
 }
+
+#[test]
+fn inputs_that_are_read_again_in_order_leave_a_rebuilt_event_at_its_last_version() {
+    let mut group = recovered([]);
+    let correction = returned(LOST, vec![(0, complete_row("c1", 20))]);
+    run(
+        &mut group,
+        [correction, settled(), push(0, complete("c1", 30), &[])],
+    );
+    run(
+        &mut group,
+        [10, 20, 30].map(|amount| push(0, complete("c1", amount), &[])),
+    );
+    assert_eq!(stored(&group), [complete("c1", 30)]);
+}
+
+#[test]
+fn a_version_that_survived_does_not_undo_a_rebuilt_correction() {
+    let original = push(0, complete("c1", 10), &[]);
+    let mut group = recovered([original.clone()]);
+    let correction = returned(LOST, vec![(0, complete_row("c1", 20))]);
+    run(&mut group, [correction, settled(), original]);
+    assert_eq!(stored(&group), [complete("c1", 20)]);
+}
+
+#[test]
+fn a_late_label_reaches_a_view_that_lacks_a_kept_correction() {
+    let mut group = recovered([push(0, complete("c1", 10), &[])]);
+    let survived = *event(&group).current().unwrap();
+    let correction = returned(LOST, vec![(0, row(&[(AMOUNT, Value::Int32(20))]))]);
+    let label = push(0, [Value::Null, Value::Null, Value::Bool(true)], &[CARD, AMOUNT]);
+    run(&mut group, [correction, settled(), label]);
+    let labeled = vec![text("c1"), Value::Int32(10), Value::Bool(true)];
+    let in_stream = [
+        (survived, Some(complete("c1", 10).to_vec())),
+        (*event(&group).current().unwrap(), Some(labeled.clone())),
+    ];
+    let lost = LostEvent::read(&group.map, VIEW, &id(), &event(&group), Timestamp::MIN).unwrap();
+    let versions = lost
+        .unwrap()
+        .versions_for(&in_stream, &[CARD, LABEL].into_iter().collect());
+    let (last, values) = versions.last().unwrap();
+    assert_eq!(*values, Some(labeled));
+    assert_eq!(last.row.log_index, survived.row.log_index);
+}

@@ -32,6 +32,8 @@ pub struct LostEvent {
     pub rows: Vec<Vec<Value>>,
     /// The versions of the copies with earlier states, by state.
     pub earlier: BTreeMap<u64, Vec<MergedVersion>>,
+    /// The partial writes that have followed the latest state, oldest first, each with only the columns that it wrote.
+    pub updates: Vec<(RowVersion, KnownValues)>,
 }
 
 /// A lost version, or a partial write that keeps values of one.
@@ -80,6 +82,7 @@ impl LostEvent {
         let mut versions = earlier.remove(&state).unwrap_or_default();
         let survived = event.versions().iter().rfind(|it| it.row.log_index <= state);
         let mut previous = last_of(&versions, survived).and_then(|it| it.values.clone());
+        let mut updates = Vec::new();
         for version in event.later_versions() {
             versions.retain(|it| it.row.created_time < version.row.created_time);
             let row = if version.deleted || version.row.event_time < oldest {
@@ -89,19 +92,22 @@ impl LostEvent {
             } else {
                 replaced(version.row)?
             };
-            previous = previous.zip(row).and_then(|(kept, row)| with_partial(kept, &row));
-            if previous.is_some() {
-                versions.push(MergedVersion {
-                    row: version.row,
-                    values: previous.clone(),
-                });
-            }
+            let Some((kept, written)) = previous.take().zip(row.as_ref().and_then(written_values)) else {
+                continue;
+            };
+            previous = Some(kept.updated(&written));
+            versions.push(MergedVersion {
+                row: version.row,
+                values: previous.clone(),
+            });
+            updates.push((version.row, written));
         }
         Ok(Some(Self {
             state,
             versions,
             rows,
             earlier,
+            updates,
         }))
     }
 
@@ -113,7 +119,7 @@ impl LostEvent {
     /// The versions for a view that takes these columns, given those of the stream. Their highest log index is their state.
     ///
     /// If the last version lacks one of the columns, the view gets the latest earlier state that has them, or else what survived the
-    /// recovery. An entity that has a later state ignores it. So at most one entity has a row.
+    /// recovery. An entity that has a later state ignores it. So at most one entity has a row. Later partial writes apply to that row.
     pub fn versions_for(&self, stored: &[StoredVersion], columns: &ColumnSet) -> Vec<StoredVersion> {
         if let Some(versions) = overlay(stored, &self.versions, self.state, columns) {
             return versions;
@@ -124,7 +130,31 @@ impl LostEvent {
         let latest_first = self.earlier.iter().rev();
         let mut lost = latest_first.filter(|(state, _)| Some(**state) > written);
         let earlier = lost.find_map(|(state, versions)| overlay(&survived, versions, *state, columns));
-        earlier.unwrap_or(survived)
+        let mut versions = earlier.unwrap_or(survived);
+        self.apply_updates(&mut versions);
+        versions
+    }
+
+    /// Adds the partial writes to the versions of an earlier state. They keep that state, so that they cannot undo a later one.
+    fn apply_updates(&self, versions: &mut Vec<StoredVersion>) {
+        for (update, written) in &self.updates {
+            let Some((last, Some(values))) = versions.last() else {
+                return;
+            };
+            let kept = KnownValues {
+                known: ColumnSet::default(),
+                values: values.clone(),
+            };
+            let row = RowVersion {
+                event_time: update.event_time,
+                created_time: update.created_time.max(last.row.created_time),
+                ..last.row
+            };
+            versions.push((
+                EventVersion { row, deleted: false },
+                Some(kept.updated(written).values),
+            ));
+        }
     }
 }
 
@@ -168,10 +198,10 @@ fn last_of<'a>(versions: &'a [MergedVersion], stored: Option<&EventVersion>) -> 
     is_last.then_some(last)
 }
 
-/// `kept` with the columns that a partial row wrote; `None` if the row is complete.
-fn with_partial(mut kept: KnownValues, row: &Row) -> Option<KnownValues> {
-    for position in row.partial.as_ref()?.written.positions() {
-        kept.set(position, row.value(position).clone());
-    }
-    Some(kept)
+/// The columns that a partial row wrote; `None` if the row is complete.
+fn written_values(row: &Row) -> Option<KnownValues> {
+    Some(KnownValues {
+        known: row.partial.as_ref()?.written.clone(),
+        values: row.values.clone(),
+    })
 }

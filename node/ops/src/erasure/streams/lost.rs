@@ -35,6 +35,10 @@ impl LostEvents {
     pub(in crate::erasure) async fn suppress(run: &Run<'_>, report: &mut Report) -> Result<Self, Failure> {
         let mut by_stream = BTreeMap::new();
         for stream in stored(run.catalog).filter(|it| covers(run, it) && !run.target.owns(it)) {
+            if has_kept_events(run, stream) {
+                let what = "events that a recovered stream lacks, if only views without these join keys have kept them; erase them by their IDs";
+                report.unsearched.add_general(what.to_owned());
+            }
             let groups = run.catalog.slots.groups(stream.span);
             let awaits = run.catalog.awaits_reconciliation(stream);
             if !awaits && !groups.iter().any(|it| run.caller.skips(*it)) {
@@ -72,6 +76,15 @@ impl LostEvents {
                 .skips(run.catalog.slots.group_of_entity(stream.span, id))
         })
     }
+}
+
+/// Whether the stream's last reconciliation left events that it could not rebuild.
+fn has_kept_events(run: &Run<'_>, stream: &InstalledView) -> bool {
+    let cluster = run.catalog.cluster.as_ref();
+    let recovery = cluster.and_then(|it| it.recoveries.streams.get(&stream.id));
+    recovery
+        .and_then(|it| it.result.as_ref())
+        .is_some_and(|it| it.kept > 0)
 }
 
 async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<EventsByEntity, Failure> {

@@ -39,14 +39,32 @@ impl<'a> Versions<'a> {
     }
 
     /// The rows with the event time of `row`, and with its created time if it has one.
+    ///
+    /// A rebuilt event may lack its first versions, so input that is read again stores them after the rebuilt one. Without created times,
+    /// the order of the versions from that one on therefore says nothing, and only the current one can be repeated.
     pub(super) fn with_times_of(
         self,
         row: &Row,
         has_created_time: bool,
     ) -> impl Iterator<Item = &'a Row> + Clone {
         let retained = self.stored.iter().filter(move |it| it.event_time >= self.oldest);
+        let rebuilt_at = self.event.rebuilt_at();
+        let is_in_order = move |it: &Row| {
+            rebuilt_at.is_none_or(|index| {
+                it.log_index < index
+                    || self
+                        .event
+                        .current()
+                        .is_some_and(|current| current.row == it.version())
+            })
+        };
         retained.chain(self.new).filter(move |it| {
-            it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
+            let is_candidate = if has_created_time {
+                it.created_time == row.created_time
+            } else {
+                is_in_order(it)
+            };
+            it.event_time == row.event_time && is_candidate
         })
     }
 

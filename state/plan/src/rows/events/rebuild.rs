@@ -130,6 +130,7 @@ impl Settlement<'_> {
             }
         }
         let notes = update.event.notes.get_or_insert_default();
+        notes.rebuilt_at.get_or_insert(draft.position.index);
         let (obsolete, mut remaining): (Vec<_>, Vec<_>) = std::mem::take(&mut notes.lost)
             .into_iter()
             .partition(|it| rebuilt.contains(&it.row));
