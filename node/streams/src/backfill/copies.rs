@@ -50,20 +50,6 @@ struct Difference {
     is_ahead: bool,
     /// No version in the stream has its entity.
     is_unknown: bool,
-    /// The view's group has lost writes, and one of the stream's earlier versions is a deletion. An erasure may have made it one.
-    may_have_erased_row: bool,
-}
-
-impl Difference {
-    /// Whether the stream may need the copy.
-    const fn is_missing(self) -> bool {
-        self.is_lost || self.is_unknown
-    }
-
-    /// Whether the copy must leave the view, once the stream has been offered it.
-    const fn is_invalid(self) -> bool {
-        self.is_ahead || self.is_unknown || self.may_have_erased_row
-    }
 }
 
 impl<'a> Comparison<'a> {
@@ -84,20 +70,17 @@ impl<'a> Comparison<'a> {
 
     /// Returns or removes the copies of a page that differ from the stream.
     pub(super) async fn resolve(&self, groups: &dyn Groups, page: &Page) -> Result<(), Error> {
-        let mut differing = self.compare(groups, page.group, self.owned(groups, page)).await?;
+        let mut differing = self.compare(groups, self.owned(groups, page)).await?;
         if differing.is_empty() {
             return Ok(());
         }
         if self.cluster.version.supports(ClusterFeature::StreamRecovery) {
-            let copies = differing
-                .iter()
-                .filter(|(_, it)| it.is_missing())
-                .map(|(copy, _)| copy);
+            let copies = differing.iter().map(|(copy, _)| copy);
             let lost = copies.filter(|copy| self.has_lost_writes(self.group_of(&copy.id)));
             self.return_copies(groups, page.group, lost.collect()).await?;
             let copies = differing.into_iter().map(|(copy, _)| copy).collect();
-            differing = self.compare(groups, page.group, copies).await?;
-            differing.retain(|(_, difference)| difference.is_invalid());
+            differing = self.compare(groups, copies).await?;
+            differing.retain(|(_, difference)| difference.is_ahead || difference.is_unknown);
         } else {
             let last_erasure = last_erasure(groups).await?;
             differing
@@ -127,13 +110,8 @@ impl<'a> Comparison<'a> {
     async fn compare<'p>(
         &self,
         groups: &dyn Groups,
-        group: GroupId,
         copies: Vec<ViewCopy<'p>>,
     ) -> Result<Vec<(ViewCopy<'p>, Difference)>, Error> {
-        let incomplete = self
-            .views
-            .incomplete_groups(self.cluster, self.catalog.slots(), self.view);
-        let is_recovered = incomplete.contains_key(&group) && self.has_lost_writes(group);
         let mut by_id = BTreeMap::<EntityKey, Vec<ViewCopy<'p>>>::new();
         for copy in copies {
             by_id.entry(copy.id.clone()).or_default().push(copy);
@@ -142,19 +120,16 @@ impl<'a> Comparison<'a> {
         let mut differing = Vec::new();
         while !pending.is_empty() {
             for event in read_some(groups, self.views.stream, &mut pending).await? {
-                let has_earlier_deletion = event.versions.iter().rev().skip(1).any(|(it, _)| it.deleted);
                 for copy in by_id.remove(&event.id).unwrap_or_default() {
                     let mut entities = event
                         .rows()
                         .filter_map(|it| self.projection.entity(&event.id_values, it));
-                    let is_lost = copy.state().index > event.last_stored_write();
                     let difference = Difference {
-                        is_lost,
-                        may_have_erased_row: is_recovered && has_earlier_deletion && !is_lost,
+                        is_lost: copy.state().index > event.last_stored_write(),
                         is_ahead: copy.state().index > event.last_write(),
                         is_unknown: !entities.any(|it| it == copy.scanned.entity),
                     };
-                    if difference.is_missing() || difference.is_invalid() {
+                    if difference.is_lost || difference.is_unknown {
                         differing.push((copy, difference));
                     }
                 }

@@ -52,7 +52,7 @@ pub(super) async fn read(access: Access) {
 /// Compares all views with the model, and with each other. No derivation, erasure or recovery may be in progress.
 pub(super) fn recount(cluster: &mut Cluster) {
     cluster.tally.count("recounts");
-    let checked = check_events(cluster).and_then(|uncertain| check_groups(cluster, uncertain));
+    let checked = check_events(cluster).and_then(|()| check_groups(cluster));
     if let Err((property, details)) = checked {
         cluster.fail(property, details);
     }
@@ -130,8 +130,7 @@ fn check_read(
     check_entity(cluster, group, (view, installed), entity, &rows)
 }
 
-/// Checks each event, and returns the number of those that were erased after their stream had lost them.
-fn check_events(cluster: &mut Cluster) -> Result<u64, Violation> {
+fn check_events(cluster: &mut Cluster) -> Result<(), Violation> {
     let control = Arc::clone(&cluster.control);
     let nothing: Shown = control.declared().map(|(view, _)| (view, Vec::new())).collect();
     let mut shown: BTreeMap<i64, Shown> = cluster
@@ -164,12 +163,10 @@ fn check_events(cluster: &mut Cluster) -> Result<u64, Violation> {
         }
     }
     let mut kept = 0;
-    let mut uncertain = 0;
     for (id, shown) in shown {
         let fate = recount::check(&cluster.model, id, cluster.floors(id), &shown);
         let fate = fate.map_err(|details| ("recount", details))?;
         kept += u64::from(fate == Fate::Kept);
-        uncertain += u64::from(fate == Fate::Uncertain);
         cluster.tally.count(match fate {
             Fate::Intact => "intact events",
             Fate::Rebuilt => "rebuilt events",
@@ -193,11 +190,11 @@ fn check_events(cluster: &mut Cluster) -> Result<u64, Violation> {
             format!("{kept} are kept, but {reported} were reported"),
         ));
     }
-    Ok(uncertain)
+    Ok(())
 }
 
 /// Checks the invariants of the state machine, and that no record names an erased card.
-fn check_groups(cluster: &Cluster, uncertain: u64) -> Result<(), Violation> {
+fn check_groups(cluster: &Cluster) -> Result<(), Violation> {
     for (group, hosted) in &cluster.groups {
         let state = &hosted.data.state;
         if let Some(violation) = covey_plan::invariants::violations(state).first() {
@@ -212,12 +209,12 @@ fn check_groups(cluster: &Cluster, uncertain: u64) -> Result<(), Violation> {
                 {
                     true
                 }
-                // A view may keep an event that was erased after its stream had lost it; see the limitations in the README.
+                // A recovered view keeps the replaced rows that have the card as a column; see the limitations in the README.
                 (
                     Key::Latest(_, view) | Key::History(_, view, _) | Key::Replaced(_, view, _),
                     Record::Row(row),
                 ) => {
-                    let is_checked = uncertain == 0 || *view == cluster.control.stream().id;
+                    let is_checked = cluster.losses == 0 || *view == cluster.control.stream().id;
                     is_checked && row.values.contains(&value)
                 }
                 _ => false,
