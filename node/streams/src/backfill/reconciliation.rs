@@ -171,6 +171,8 @@ impl Reconciliation {
         if let Some(group) = count.groups.get(count.position) {
             let page = Page::read(groups, *group, stream.id, count.from.clone()).await?;
             let kept = count_kept(groups, stream, &page).await?;
+            // A group hides the events of a child before the split is published. This waits for that, so that the count begins again.
+            groups.children(*group).await?;
             count.add(page, history, kept);
             return Ok(false);
         }

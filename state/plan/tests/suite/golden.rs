@@ -42,11 +42,12 @@ const RELEASED_NAMES: [(&str, &str); 6] = [
 ];
 
 /// The fields of later cluster versions, when they are unset. The golden files of version 4 do not have them.
-const UNSET_LATER_FIELDS: [&str; 4] = [
+const UNSET_LATER_FIELDS: [&str; 5] = [
     ", deployment: None, champion_features: false, incarnation: None",
     ", cause: None, retested_by: None",
     ", action: None",
     ", trained_until: None",
+    ", streams: {}",
 ];
 
 /// `Debug` output as the golden files have it.
