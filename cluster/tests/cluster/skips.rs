@@ -116,7 +116,10 @@ async fn entry_that_a_majority_applies_is_not_skipped_and_its_hold_is_released()
     let index = position.index;
     eventually("one replica stops, and two continue", || {
         let applied = cluster.nodes.iter().filter(|node| node.number(&name) == Some(7));
-        follower.host().stopped_at(GROUP).filter(|_| applied.count() == 2)
+        if applied.count() != 2 {
+            return None;
+        }
+        follower.host().stopped_at(GROUP)
     })
     .await;
     let survey = leader.host().survey_entry(GROUP, index).await;
