@@ -33,6 +33,7 @@ use covey_state::row::RowVersion;
 use covey_state::rows::history;
 use covey_state::rows::last_copies::{EventCopy, LostEvent};
 use covey_state::{Fault, GroupId, Row, StateReader, ViewId};
+use covey_streams::erased::search::{ErasedPage, ErasedSearch};
 use covey_streams::events::{self, StoredEvents};
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +107,8 @@ pub enum Query {
     Events(ViewId, Vec<EntityKey>),
     /// Since cluster version 5: a derived view's copies of these events, each named by its entity and its event key.
     Copies(ViewId, Vec<(EntityKey, EntityKey)>),
+    /// Since cluster version 5: the events and rows of a stream or a derived view that the suppression list covers.
+    Erased(Box<ErasedSearch>),
 }
 
 /// A group's reply. The variant matches the query.
@@ -145,6 +148,8 @@ pub enum Reply {
     LostEvents(StoredEvents, BTreeMap<usize, LostEvent>),
     /// See [`Query::Copies`].
     Copies(Vec<Option<EventCopy>>),
+    /// See [`Query::Erased`].
+    Erased(ErasedPage),
 }
 
 impl Query {
@@ -171,6 +176,7 @@ impl Query {
             | Self::Traces(_)
             | Self::Rows(..)
             | Self::Events(..)
+            | Self::Erased(_)
             | Self::Copies(..)
             | Self::Current(_) => 0,
             Self::Bulk(query) => query.reply_bytes(),
@@ -194,6 +200,7 @@ impl Query {
             | Self::Letters { .. }
             | Self::LetterDetails(_)
             | Self::NewRows(_)
+            | Self::Erased(_)
             | Self::Traces(_) => Vec::new(),
         }
     }
@@ -215,6 +222,7 @@ impl Query {
             | Self::Traces(_)
             | Self::Current(_)
             | Self::FilteredNearest(_)
+            | Self::Erased(_)
             | Self::Bulk(_)
             | Self::Nearest(_) => None,
         }
@@ -272,6 +280,7 @@ fn execute_query(
             }
         }
         Query::Copies(id, keys) => Reply::Copies(events::read_copies(view, *id, keys)?),
+        Query::Erased(search) => Reply::Erased(search.run(view)?),
         Query::Bulk(query) => Reply::Bulk(query.execute(view, through, reserve)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),

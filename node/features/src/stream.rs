@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::{GroupId, ViewId};
+use covey_state::{GroupId, Position, Timestamp, ViewId};
 use covey_streams::backfill::{self, Backfill};
 use covey_streams::expiry::{self, Expiry};
 use covey_streams::outbox::{self, OutboxId, Written};
-use covey_streams::{Error, Groups as _};
+use covey_streams::{Error, Groups as _, erased};
 pub use covey_streams::{Projection, StreamEvent, source_of, stored};
 use futures::future::BoxFuture;
 
@@ -34,6 +35,26 @@ pub async fn read_some(
 pub async fn drain(ctx: &Context, stream: ViewId, group: GroupId) -> Result<(), Failure> {
     let groups = NodeGroups::internal(ctx);
     Ok(outbox::drain(&groups, OutboxId { stream, group }).await?)
+}
+
+/// See [`erased::erase_lost_versions`].
+pub async fn erase_lost_versions(
+    ctx: &Context,
+    catalog: &ControlState,
+    stream: &InstalledView,
+) -> Result<Vec<Position>, Failure> {
+    Ok(erased::erase_lost_versions(&NodeGroups::internal(ctx), catalog, stream).await?)
+}
+
+/// See [`erased::erase_tombstoned`].
+pub async fn erase_tombstoned(
+    ctx: &Context,
+    catalog: &ControlState,
+    stream: &InstalledView,
+    group: GroupId,
+    since: Timestamp,
+) -> Result<(), Failure> {
+    Ok(erased::erase_tombstoned(&NodeGroups::internal(ctx), catalog, stream, group, since).await?)
 }
 
 /// See [`Written::derive`]. Only the deadline is the caller's, because derived rows are neither audited nor charged to it.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_features::{backfill, load};
+use covey_features::{backfill, load, stream};
 use covey_membership::recovery::has_quorum;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -96,6 +96,9 @@ async fn repair(ctx: &Context, group: GroupId, as_of: Timestamp) -> Result<(), F
         .filter(|it| ![GroupId::CONTROL, group].contains(it));
     let since = as_of.plus_micros(-ERASURE_MICROS_MAX);
     suppression::repeat_since(ctx, &erasing.clone().skipping(others.collect()), since).await?;
+    for view in views.iter().filter(|it| it.definition.stores_stream()) {
+        stream::erase_tombstoned(ctx, &catalog, view, group, as_of).await?;
+    }
     load::cleanup::clear_unknown_ids(ctx, group).await?;
     for view in views {
         backfill::finish(ctx, group, view.id).await?;

@@ -19,9 +19,11 @@ use covey_state::{ClusterFeature, GroupId, ViewId};
 use tokio::time::Instant;
 
 use self::reconciliation::Reconciliation;
+pub use self::walk::Place;
 use self::walk::Walk;
+pub(crate) use self::walk::first_place;
 use crate::derive::{Work, derive};
-use crate::{Error, Groups, Projection};
+use crate::{Catalog, Error, Groups, Projection};
 
 /// How long one pass runs before the next one takes its turn. Also the retry interval.
 pub const TURN: Duration = Duration::from_secs(1);
@@ -64,7 +66,7 @@ impl Backfill {
                 let id = views.stream.id;
                 let pass = previous.reconciliations.remove(&id);
                 let pass = pass.filter(|it| it.is_current(cluster, &views));
-                let mut pass = pass.unwrap_or_else(|| Reconciliation::new(cluster, &views));
+                let mut pass = pass.unwrap_or_else(|| Reconciliation::new(&*catalog, cluster, &views));
                 let reconciled = pass.take_turn(groups, &*catalog, cluster, &views).await;
                 result = result.and(logged(views.stream, reconciled));
                 self.reconciliations.insert(id, pass);
@@ -72,6 +74,15 @@ impl Backfill {
         }
         result
     }
+}
+
+/// Whether a recovered group of the stream may still have erased events, which a new view must not receive.
+fn awaits_repair(catalog: &dyn Catalog, cluster: &Cluster, stream: &InstalledView) -> bool {
+    let groups = catalog.slots().groups(stream.span);
+    let is_listed = groups
+        .iter()
+        .any(|it| cluster.recoveries.repairs.contains_key(it));
+    is_listed && cluster.version.supports(ClusterFeature::StreamRecovery)
 }
 
 /// Begins or continues the pass for a view that is being installed, and activates the view at its end.
@@ -91,6 +102,9 @@ async fn fill(
             Walk::new(view.id, stream, cluster.history(), columns)
         }
     };
+    if awaits_repair(&*groups.catalog(), cluster, stream) {
+        return Ok(walk);
+    }
     let end = Instant::now() + TURN;
     while !walk.is_finished() && Instant::now() < end {
         let groups = &*groups.renewed();

@@ -7,9 +7,11 @@ use std::time::Duration;
 use covey_proto::retry::RetryPolicy;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::machine::validation::conflict;
 use covey_state::rows::derivation::{LogTime, StreamCommand};
+use covey_state::topology::Cluster;
 use covey_state::value::Value;
-use covey_state::{GroupId, Position, Rejection, ViewId};
+use covey_state::{ClusterFeature, GroupId, Position, Rejection, ViewId};
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
@@ -82,10 +84,48 @@ async fn derive_with(groups: &dyn Groups, catalog: &dyn Catalog, work: &Work<'_>
         .collect::<Result<_, _>>()?;
     let mut pending = if projections.is_empty() { Vec::new() } else { work.ids.to_vec() };
     while !pending.is_empty() {
-        let events = read_some(groups, stream, &mut pending).await?;
+        let mut events = read_some(groups, stream, &mut pending).await?;
+        backdate_unrepaired(groups, catalog, stream, &mut events)?;
         send(groups, catalog, &projections, &events, work.dropped, &mut derived).await?;
     }
     Ok(derived)
+}
+
+/// Dates the events of a recovered group that awaits its repair back to the time of its data, because it lacks the erasures since then. A
+/// copy with a later time would count as pushed after them, and return to the stream.
+fn backdate_unrepaired(
+    groups: &dyn Groups,
+    catalog: &dyn Catalog,
+    stream: &InstalledView,
+    events: &mut [StreamEvent],
+) -> Result<(), Error> {
+    let Some(cluster) = catalog.cluster() else {
+        return Ok(());
+    };
+    if cluster.version.lacks(ClusterFeature::StreamRecovery) {
+        return Ok(());
+    }
+    // Every node knows of a recovery before its groups serve reads again.
+    if groups.catalog().cluster().map(Cluster::history) != Some(cluster.history()) {
+        return Err(conflict(
+            "cluster",
+            &cluster.name,
+            "the history that the node saw",
+            "another",
+        )
+        .into());
+    }
+    let repairs = &cluster.recoveries.repairs;
+    if repairs.is_empty() {
+        return Ok(());
+    }
+    for event in events {
+        let group = catalog.slots().group_of_entity(stream.span, &event.id);
+        if let Some(since) = repairs.get(&group) {
+            event.time = event.time.min(*since);
+        }
+    }
+    Ok(())
 }
 
 /// Sends events to the groups of the views. After a split, only the rejected rows are sent again, because starting over could fail

@@ -15,6 +15,7 @@ use covey_state::{Command, GroupId, Key, Position, Record, Rejection, ViewId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::erased::search::{ErasedPage, ErasedSearch};
 use crate::events::StoredEvents;
 use crate::{Catalog, Error};
 
@@ -80,6 +81,9 @@ pub trait Groups: Send + Sync {
         view: ViewId,
         events: Vec<(EntityKey, EntityKey)>,
     ) -> Call<'_, Vec<Option<EventCopy>>>;
+
+    /// Runs a search linearizably in a group.
+    fn find_erased(&self, group: GroupId, search: ErasedSearch) -> Call<'_, ErasedPage>;
 
     /// Proposes a command under a new request ID, and waits until the group has applied it.
     fn propose(&self, group: GroupId, command: Command) -> Call<'_, Applied>;

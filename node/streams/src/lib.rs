@@ -9,6 +9,7 @@
 pub mod backfill;
 mod catalog;
 mod derive;
+pub mod erased;
 mod error;
 pub mod events;
 pub mod expiry;

@@ -58,6 +58,7 @@ PAYMENTS = {
     "deleted": Payment(True, [("lost", "safe")], [DELETED], ()),
     "deleted in the stream": Payment(False, [("lost", "lost")], [DELETED], ()),
     "erased": Payment(True, [("erased", "lost")], [], ()),
+    "moved to the erased card": Payment(True, [("safe", "lost")], [("erased", "lost")], ()),
     "new and erased": Payment(True, [], [("erased", "safe")], ()),
 }
 

@@ -140,6 +140,16 @@ pub enum Erasure {
         #[n(1)]
         index: u64,
     },
+    /// Versions of events in a derived view. If an event's current version is among them, all its versions are erased. Needs cluster
+    /// version 5.
+    #[n(25)]
+    DerivedVersions {
+        #[n(0)]
+        view: ViewId,
+        /// The versions, by entity and [event key](Key::Event).
+        #[cbor(n(1), with = "crate::machine::packed")]
+        versions: BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>,
+    },
 }
 
 /// The location of one day's predictions from one flush; see [`Key::Served`].

@@ -36,6 +36,9 @@ pub struct RecoveryNotes {
     pub outcome: Option<Outcome>,
     /// In a stream, the log index at which the event was first rebuilt. It may lack versions from before the rebuilt one.
     pub rebuilt_at: Option<u64>,
+    /// In a derived view, the created time of the stream's last version, if the entity has later ones. Those only end versions that the
+    /// stream has lost.
+    pub last_created_time: Option<Timestamp>,
 }
 
 /// A version of an event that an entity of a view does not have.
@@ -205,15 +208,16 @@ impl Event {
         matches!(self.outcome(), Some(Outcome::Rebuilt { .. }))
     }
 
-    /// Replaces the [`RecoveryNotes::absences`]. Most events have none, and need no notes.
-    pub fn set_absences(&mut self, absences: Vec<Absence>) {
-        self.notes = if absences.is_empty() {
-            None
-        } else {
-            Some(Box::new(RecoveryNotes {
-                absences,
-                ..RecoveryNotes::default()
-            }))
+    /// Notes how a view's versions differ from the stream's, of which the last has this created time. Most events need no notes.
+    pub fn note_differences(&mut self, absences: Vec<Absence>, last_created_time: Timestamp) {
+        let has_later = self
+            .current()
+            .is_some_and(|it| it.row.created_time > last_created_time);
+        let notes = RecoveryNotes {
+            absences,
+            last_created_time: has_later.then_some(last_created_time),
+            ..RecoveryNotes::default()
         };
+        self.notes = (notes != RecoveryNotes::default()).then(|| Box::new(notes));
     }
 }

@@ -16,6 +16,10 @@ use crate::topology::{Cluster, Placement};
 
 /// The number of histories before the previous one whose ends are remembered.
 const EARLIER_HISTORIES_MAX: usize = 16;
+/// The number of finished repairs that are remembered.
+const FINISHED_REPAIRS_MAX: usize = 256;
+/// How far the clock that dates a backup or a replica may be ahead of the control group's.
+const SKEW_MICROS_MAX: i64 = 1_000_000;
 
 /// What recoveries have left in the cluster's record.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -39,6 +43,22 @@ pub struct Recoveries {
     #[n(5)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     pub streams: BTreeMap<ViewId, StreamRecovery>,
+    /// The last repairs that have ended, oldest first. Since cluster version 5.
+    #[n(6)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub finished_repairs: Vec<FinishedRepair>,
+}
+
+/// The repair of a recovered group. A copy of the group from before its end may lack the erasures that it repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct FinishedRepair {
+    #[n(0)]
+    pub group: GroupId,
+    /// The time with which [`Recoveries::repairs`] listed the group.
+    #[n(1)]
+    pub since: Timestamp,
+    #[n(2)]
+    pub ended_at: Timestamp,
 }
 
 /// The recovery of a stored stream and of the views that are derived from it.
@@ -185,5 +205,26 @@ impl Recoveries {
     /// Whether there has been none.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Remembers a repair, in place of the oldest one if there are too many.
+    pub fn add_finished(&mut self, repair: FinishedRepair) {
+        self.finished_repairs.push(repair);
+        let excess = self.finished_repairs.len().saturating_sub(FINISHED_REPAIRS_MAX);
+        self.finished_repairs.drain(..excess);
+    }
+
+    /// The time from which a copy of a group needs a repair. It is the copy's time `as_of`, unless the copy may be from an earlier repair
+    /// of that group or of one that it was split from.
+    pub fn unrepaired_since(&self, slots: &SlotTable, group: GroupId, as_of: Timestamp) -> Timestamp {
+        let parent = |group: &GroupId| slots.origin(*group).map(|cut| cut.parent);
+        let lineage: Vec<GroupId> = std::iter::successors(Some(group), parent).collect();
+        let mut since = as_of;
+        for repair in &self.finished_repairs {
+            if lineage.contains(&repair.group) && as_of <= repair.ended_at.plus_micros(SKEW_MICROS_MAX) {
+                since = since.min(repair.since);
+            }
+        }
+        since
     }
 }

@@ -81,10 +81,20 @@ impl Erase {
         }
         let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
         let reply = if self.rewrite_datasets {
-            client.features().erase_and_rewrite(request).await?
+            client.features().erase_and_rewrite(request).await
         } else {
-            client.features().erase_entities(request).await?
+            client.features().erase_entities(request).await
         };
+        let reply = reply.map_err(|status| {
+            // An erasure that lacks a group fails after it has changed the others.
+            let may_be_partial = status.code() == tonic::Code::FailedPrecondition;
+            let error = CliError::from(status);
+            if may_be_partial {
+                error.after_partial_change("an erasure is safe to repeat")
+            } else {
+                error
+            }
+        })?;
         print(reply.get_ref(), Mode::Erased, output);
         // A new backup would hold the entities too.
         check_rewrites(reply.get_ref())?;

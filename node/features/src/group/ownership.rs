@@ -29,7 +29,7 @@ pub(super) fn has_moved(
         Query::Copies(_, events) => events.iter().any(|(entity, _)| !state.shard.owns(entity)),
         Query::Events(_, ids) => ids.iter().any(|id| !state.shard.owns(id)),
         // Dead letters and predictions never move, and an erasure searches former owners too.
-        Query::Letters { .. } | Query::LetterDetails(_) | Query::Traces(_) => false,
+        Query::Letters { .. } | Query::LetterDetails(_) | Query::Traces(_) | Query::Erased(_) => false,
         Query::Point
         | Query::Spine(_)
         | Query::History(..)

@@ -95,6 +95,7 @@ impl UsageRecorder {
             | Query::Rows(..)
             | Query::Events(..)
             | Query::Copies(..)
+            | Query::Erased(_)
             | Query::Current(_) => {
                 return None;
             }

@@ -10,6 +10,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::rows::last_copies::EventCopy;
 use covey_state::{Command, GroupId, Key, Record, ViewId};
+use covey_streams::erased::search::{ErasedPage, ErasedSearch};
 use covey_streams::events::StoredEvents;
 use covey_streams::{Applied, Call, Catalog, Groups, Scan};
 use tokio::time::Instant;
@@ -124,6 +125,23 @@ impl Groups for NodeGroups {
                 Some((Reply::Copies(copies), _)) => Ok(copies),
                 _ => Err(Failure::internal(
                     "reading copies",
+                    "unexpected reply type from a group",
+                )),
+            }
+        })
+    }
+
+    fn find_erased(&self, group: GroupId, search: ErasedSearch) -> Call<'_, ErasedPage> {
+        let bounds = Bounds::fresh(Consistency::Linearizable);
+        let queries = vec![(group, bounds, Query::Erased(Box::new(search)))];
+        call(async move {
+            match run_queries(&self.ctx, &self.caller.attempt(), queries)
+                .await?
+                .pop()
+            {
+                Some((Reply::Erased(page), _)) => Ok(page),
+                _ => Err(Failure::internal(
+                    "searching for erased rows",
                     "unexpected reply type from a group",
                 )),
             }

@@ -10,7 +10,7 @@ use covey_runtime::error::Failure;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::governance::erasure::Erasure;
 use covey_state::machine::output::CommandOutput;
-use covey_state::{Command, GroupId, RequestId};
+use covey_state::{Command, GroupId, Position, RequestId};
 use uuid::Uuid;
 
 use super::Run;
@@ -113,6 +113,11 @@ impl Report {
         }
     }
 
+    /// Records a log entry that has erased something, which the nodes must purge.
+    pub(super) fn add_position(&mut self, position: Position) {
+        self.positions.insert(position.group, position.index);
+    }
+
     /// Adds to the count of the erased items of one kind in an object.
     pub(super) fn record(
         &mut self,
@@ -191,6 +196,7 @@ fn listed(erasure: &Erasure) -> usize {
         Erasure::Notice { .. } => 0,
         Erasure::SkippedEntry { .. } => 1,
         Erasure::Versions { versions, .. } => versions.len(),
+        Erasure::DerivedVersions { versions, .. } => versions.len(),
         Erasure::Rewrite { versions, .. } => versions.len(),
         Erasure::Rows { .. } | Erasure::RowsUntil { .. } | Erasure::Dataset { .. } | Erasure::Job { .. } => 1,
     }

@@ -142,6 +142,12 @@ pub(super) async fn erase(
             tombstones::write(run, stream, &found.by_entity).await?;
             erase_found(run, stream, &views, &found, report).await?;
         }
+        // Without all groups, the erasure stays pending and is repeated.
+        if !run.options.dry_run && run.caller.skipped().is_empty() {
+            for position in stream::erase_lost_versions(run.ctx, run.catalog, stream).await? {
+                report.add_position(position);
+            }
+        }
     }
     Ok(())
 }

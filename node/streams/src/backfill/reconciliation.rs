@@ -1,6 +1,6 @@
 //! Reconciles a stream with its views after a restore or a recovery; see [`covey_state::rows::last_copies`].
 //!
-//! 1. Each view returns the [copies](super::copies) that the stream has lost, and drops the events that were erased.
+//! 1. Each view returns the [copies](super::copies) that the stream has lost, and drops the events and the [rows](crate::erased) that were erased.
 //! 2. The stream settles those events, and all its events are derived again.
 //! 3. The rebuilt and the kept events are counted, and the control group records the result. The views are then complete.
 //!
@@ -22,6 +22,8 @@ use super::TURN;
 use super::copies::Comparison;
 use super::walk::{Page, Place, ScannedEvent, Walk, first_place};
 use crate::derive::{Work, derive};
+use crate::erased::ViewSweep;
+use crate::erased::search::Selection;
 use crate::groups::propose;
 use crate::{Catalog, Error, Groups, read_some};
 
@@ -34,6 +36,7 @@ pub(super) struct Reconciliation {
     /// The IDs of the stream's views when the pass began.
     members: Vec<ViewId>,
     views: VecDeque<(ViewId, Walk)>,
+    sweep: ViewSweep,
     stream: Walk,
     count: Option<Count>,
 }
@@ -50,17 +53,21 @@ struct Count {
 }
 
 impl Reconciliation {
-    pub(super) fn new(cluster: &Cluster, views: &StreamViews<'_>) -> Self {
+    pub(super) fn new(catalog: &dyn Catalog, cluster: &Cluster, views: &StreamViews<'_>) -> Self {
         let rebuilds = cluster.version.supports(ClusterFeature::StreamRecovery);
         let history = cluster.history();
         let walk = |view: &InstalledView| Walk::new(view.id, view, history, u64::from(rebuilds));
-        // A view that was created after the loss has only what the stream gave it.
-        let older = views.derived.iter().filter(|it| it.derived_in != Some(history));
+        // A view that was created after the loss has no last copy, but may have received erased events before the stream's repair.
+        let compared = views
+            .derived
+            .iter()
+            .filter(|it| rebuilds || it.derived_in != Some(history));
         Self {
             rebuilds,
             has_barrier: false,
             members: views.members().map(|it| it.id).collect(),
-            views: older.map(|view| (view.id, walk(view))).collect(),
+            views: compared.map(|view| (view.id, walk(view))).collect(),
+            sweep: ViewSweep::new(catalog, views, Selection::All),
             stream: walk(views.stream),
             count: None,
         }
@@ -91,6 +98,8 @@ impl Reconciliation {
             let groups = &*groups.renewed();
             if !self.views.is_empty() {
                 self.compare_page(groups, catalog, cluster, views).await?;
+            } else if !self.sweep.is_finished() {
+                self.sweep.step(groups, catalog, views.stream).await?;
             } else if !self.stream.is_finished() {
                 self.derive_page(groups, views.stream, cluster.history()).await?;
             } else if !self.rebuilds || self.count_page(groups, views.stream, cluster.history()).await? {

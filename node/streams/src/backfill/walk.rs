@@ -13,7 +13,7 @@ use crate::{Error, Groups, Scan};
 const STEP_RECORDS: usize = 8_192;
 
 /// The entity, view and event key at which a page begins.
-pub(super) type Place = (EntityKey, ViewId, EntityKey);
+pub type Place = (EntityKey, ViewId, EntityKey);
 
 /// A walk whose position in each group is stored there, as a [`DerivationCursor`].
 pub(super) struct Walk {
@@ -135,6 +135,6 @@ impl Page {
 }
 
 /// Where a group's first page begins.
-pub(super) const fn first_place() -> Place {
+pub(crate) const fn first_place() -> Place {
     (EntityKey(Vec::new()), ViewId::new(0), EntityKey(Vec::new()))
 }

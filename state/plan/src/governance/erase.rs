@@ -36,6 +36,9 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Versions { view, versions } => {
             crate::rows::derivation::erase_versions(draft, *view, versions)?
         }
+        Erasure::DerivedVersions { view, versions } => {
+            crate::rows::derivation::erase_derived_versions(draft, *view, versions)?
+        }
         Erasure::DeadLetters { view, letters } => dead_letters(draft, *view, letters)?,
         Erasure::Predictions { place: position, ids } => predictions(draft, position, ids)?,
         Erasure::Outcomes { deployment, outcomes } => self::outcomes(draft, deployment, outcomes)?,

@@ -219,18 +219,7 @@ pub(crate) fn erase_versions(
         let Some(stored) = draft.get::<Event>(&key)?.filter(|it| it.is_retained(oldest)) else {
             continue;
         };
-        let mut remaining = stored.without_versions();
-        for version in stored.versions() {
-            if erased.contains(&version.row) && stored.current() != Some(version) {
-                draft.delete(Key::Replaced(id.clone(), view, Reverse(version.row)));
-                remaining.insert(EventVersion {
-                    deleted: true,
-                    ..*version
-                });
-            } else {
-                remaining.insert(*version);
-            }
-        }
+        let mut remaining = erase_replaced(draft, view, id, &stored, erased);
         last_copies::erase_versions(draft, view, id, &mut remaining, erased);
         draft.put(key, remaining);
         events.push(id.clone());
@@ -238,6 +227,66 @@ pub(crate) fn erase_versions(
     let count = events.len();
     enqueue(draft, view, events, Vec::new());
     Ok(count)
+}
+
+/// Erases versions of a derived view's events, and returns the number of changed events. One whose current version is among them is
+/// erased whole. Any other keeps its other versions, which may be their last copies.
+pub(crate) fn erase_derived_versions(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    versions: &BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>,
+) -> Result<usize, PlanError> {
+    check_limit(
+        versions.len(),
+        ERASURE_BATCH_MAX,
+        "events that are erased at once",
+    )?;
+    let head = require_head(draft, view)?;
+    ensure(head.is_derived(), "view", || {
+        format!("`{}` is not derived from a stored stream", head.definition.name)
+    })?;
+    check_owned(draft, versions.keys().map(|(entity, _)| entity))?;
+    let oldest = head.stored_since(draft.now);
+    let mut whole = BTreeSet::new();
+    let mut count = 0;
+    for ((entity, event), erased) in versions {
+        let key = Key::Event(entity.clone(), view, event.clone());
+        let Some(stored) = draft.get::<Event>(&key)?.filter(|it| it.is_retained(oldest)) else {
+            continue;
+        };
+        if stored.current().is_some_and(|it| erased.contains(&it.row)) {
+            whole.insert((entity.clone(), event.clone()));
+            continue;
+        }
+        let remaining = erase_replaced(draft, view, entity, &stored, erased);
+        count += usize::from(remaining != stored);
+        draft.put(key, remaining);
+    }
+    Ok(count + erase_events(draft, view, &whole)?)
+}
+
+/// Deletes the rows of those `erased` versions that are replaced, and returns the event with deletions in their places.
+fn erase_replaced(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    entity: &EntityKey,
+    stored: &Event,
+    erased: &BTreeSet<RowVersion>,
+) -> Event {
+    let mut remaining = stored.without_versions();
+    remaining.derived_from = stored.derived_from;
+    for version in stored.versions() {
+        if erased.contains(&version.row) && stored.current() != Some(version) {
+            draft.delete(Key::Replaced(entity.clone(), view, Reverse(version.row)));
+            remaining.insert(EventVersion {
+                deleted: true,
+                ..*version
+            });
+        } else {
+            remaining.insert(*version);
+        }
+    }
+    remaining
 }
 
 /// Gives events of a derived view the versions that they have in the stream.

@@ -46,7 +46,8 @@ pub(super) fn store(draft: &mut Draft<'_>, stream: ViewId, copies: &Copies) -> R
         let mut event = event.unwrap_or_default();
         let before = read_merged(draft, stream, id, &event, oldest)?;
         let mut merged = before.clone();
-        for copy in copies {
+        for mut copy in copies {
+            place_after_stored(&mut copy, &event);
             for version in copy.versions {
                 merge(&mut merged, copy.state, version);
             }
@@ -198,6 +199,25 @@ fn read_merged(
         merged.insert((lost.state, version.created_time), version);
     }
     Ok(merged)
+}
+
+/// Gives a copy's last version the created time of the stream's version that it follows, if its own is earlier.
+///
+/// That happens if the stream lacked its version at the time of the write, and a later recovery has brought it back.
+fn place_after_stored(copy: &mut EventCopy, event: &Event) {
+    let stored = event.versions();
+    if stored.iter().any(|it| it.row.log_index >= copy.state) {
+        return;
+    }
+    let Some((last, current)) = copy.versions.last_mut().zip(event.current()) else {
+        return;
+    };
+    // Before cluster version 5, a view noted only that the event had left an entity, and none of its later versions.
+    let has_time = stored.iter().any(|it| it.row.created_time == last.created_time);
+    let may_be_move = last.content == Content::Deletion && has_time;
+    if !may_be_move {
+        last.created_time = last.created_time.max(current.row.created_time);
+    }
 }
 
 /// Adds what one copy knows about a version. A row overrides a deletion, which may only be a move that an old view did not note.

@@ -7,7 +7,8 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::{conflict, ensure};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
-use covey_state::topology::recovery::{Loss, Reconciliation, RecoveryCommand};
+use covey_state::topology::recovery::{FinishedRepair, Loss, Reconciliation, RecoveryCommand};
+use covey_state::topology::split::SlotTable;
 use covey_state::topology::{Node, NodeState, Placement};
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -32,12 +33,16 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
             };
             let tracks_repeats =
                 !loss.nodes.is_empty() && draft.version.supports(ClusterFeature::StreamRecovery);
+            let slots = draft.get::<SlotTable>(&Key::SlotTable)?.unwrap_or_default();
             for (group, as_of) in data_groups() {
+                let mut as_of = *as_of;
+                if tracks_repeats {
+                    as_of = recoveries.unrepaired_since(&slots, *group, as_of);
+                }
                 // A group that is lost again keeps what it lacked, and gets another time, so that the interrupted repair does not count.
-                let as_of = match recoveries.repairs.get(group) {
-                    Some(listed) if tracks_repeats => (*listed).min(*as_of).plus_micros(-1),
-                    _ => *as_of,
-                };
+                if tracks_repeats && let Some(listed) = recoveries.repairs.get(group) {
+                    as_of = as_of.min(*listed).plus_micros(-1);
+                }
                 recoveries.repairs.insert(*group, as_of);
             }
             if let Some(as_of) = data_groups().map(|(_, as_of)| *as_of).min() {
@@ -50,9 +55,16 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
         }
         RecoveryCommand::Repaired(group, as_of) => {
             let recoveries = &mut cluster.recoveries;
-            recoveries
-                .repairs
-                .retain(|other, at| (other, &*at) != (group, as_of));
+            if recoveries.repairs.get(group) == Some(as_of) {
+                recoveries.repairs.remove(group);
+                if draft.version.supports(ClusterFeature::StreamRecovery) {
+                    recoveries.add_finished(FinishedRepair {
+                        group: *group,
+                        since: *as_of,
+                        ended_at: draft.now,
+                    });
+                }
+            }
         }
         RecoveryCommand::Reconciled {
             stream,

@@ -111,7 +111,22 @@ impl Control {
         self.execute(Command::Recover(RecoveryCommand::Begin(loss).into()));
     }
 
-    fn repair(&mut self) {
+    /// Like [`Self::lose`], as `covey recover groups` does it. Returns the minutes before the test from which the group is repaired.
+    fn recover(&mut self, group: u64, minutes: i64) -> i64 {
+        let group = GroupId::new(group);
+        let node = NodeId::new(self.cluster().next_node);
+        self.execute(Command::RegisterNode(samples::node(node.get())));
+        let loss = Loss {
+            nodes: [node].into(),
+            groups: [(group, ago(minutes))].into(),
+            history: 1_000 + u128::from(self.0.index),
+            ..Loss::default()
+        };
+        self.execute(Command::Recover(RecoveryCommand::Begin(loss).into()));
+        minutes_ago(self.cluster().recoveries.repairs[&group])
+    }
+
+    pub(super) fn repair(&mut self) {
         for (group, as_of) in self.cluster().recoveries.repairs {
             self.execute(Command::Recover(RecoveryCommand::Repaired(group, as_of).into()));
         }
@@ -240,6 +255,19 @@ fn a_second_recovery_adds_to_the_first_and_invalidates_its_pass() {
     control.reconcile(control.cluster().history(), 0);
     control.lose(&[(1, 2)]);
     assert_eq!(control.incomplete(VIEW), [(1, 2)]);
+}
+
+#[test]
+fn a_copy_from_before_the_end_of_a_repair_needs_that_repair_too() {
+    for (version, since) in [(ClusterVersion::V4, 5), (ClusterVersion::V5, 600)] {
+        let mut control = Control::new(version);
+        assert_eq!(control.recover(2, 600), 600);
+        control.repair();
+        assert_eq!(control.recover(1, 5), 5);
+        assert_eq!(control.recover(2, 5), since);
+        control.repair();
+        assert_eq!(control.recover(2, -5), -5);
+    }
 }
 
 #[test]

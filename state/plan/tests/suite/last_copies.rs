@@ -433,6 +433,76 @@ fn a_view_keeps_a_correction_that_its_stream_has_lost() {
     }
 }
 
+/// Erases the versions at these positions from an event that has had the amounts 10 and 20.
+pub(super) fn erased_derived_versions(positions: &[usize]) -> (TestGroup, Command) {
+    let mut group = TestGroup::after([Command::InstallSchema(by_card())]);
+    run(
+        &mut group,
+        [derive(derived(1, 3, 10, None)), derive(derived(2, 4, 20, None))],
+    );
+    let record = group.get(&Key::Event(EntityKey::text("c1"), BY_CARD, id()));
+    let event = Event::try_from(record.unwrap()).unwrap();
+    let versions = positions.iter().map(|it| event.versions()[*it].row);
+    let erasure = Command::Erase(Erasure::DerivedVersions {
+        view: BY_CARD,
+        versions: [((EntityKey::text("c1"), id()), versions.collect())].into(),
+    });
+    assert_eq!(replaced_rows(&group), 1);
+    run(&mut group, [erasure.clone(), erasure.clone()]);
+    (group, erasure)
+}
+
+#[test]
+fn erasing_a_replaced_row_of_a_view_keeps_its_last_copy() {
+    let (mut group, _) = erased_derived_versions(&[0]);
+    assert_eq!(replaced_rows(&group), 0);
+    // The earlier state stays outdated.
+    run(&mut group, [derive(derived(3, 3, 10, None))]);
+    assert_eq!(copy_of(&group), [card_copy()]);
+}
+
+#[test]
+fn erasing_the_current_row_of_a_view_erases_its_event() {
+    let (group, _) = erased_derived_versions(&[1]);
+    let keys = Vec::from_iter(group.map.entries().map(|(key, _)| key));
+    let is_event = |key: &&Key| {
+        matches!(
+            key,
+            Key::Event(..) | Key::Latest(..) | Key::History(..) | Key::Replaced(..)
+        )
+    };
+    assert!(!keys.iter().any(is_event), "{keys:?}");
+}
+
+#[test]
+fn a_lost_write_wins_over_an_earlier_one_with_a_later_event_time() {
+    for (content, expected) in [
+        (complete_row("c2", 20), vec![complete("c2", 20)]),
+        (Content::Deletion, vec![]),
+    ] {
+        let mut group = recovered([push(9, complete("c1", 10), &[])]);
+        run(&mut group, [returned(LOST, vec![(0, content)]), settled()]);
+        assert_eq!(stored(&group), expected);
+    }
+}
+
+#[test]
+fn a_copy_omits_the_versions_that_only_end_a_lost_one() {
+    for (deleted, expected) in [(vec![], card_copy()), (vec![0], Content::Unknown)] {
+        let mut lost = derived(1, LOST, 10, Some(BTreeSet::new()));
+        let (mut rows, _) = lost.rows.unpack().unwrap();
+        rows[0].created_time = at(9);
+        lost.rows = PackedRows::new(&rows, &[]).unwrap();
+        let rewritten = DerivedRows {
+            deleted: deleted.into_iter().collect(),
+            ..derived(2, RESTART, 20, Some(BTreeSet::new()))
+        };
+        let mut group = TestGroup::after([Command::InstallSchema(by_card())]);
+        run(&mut group, [derive(lost), derive(rewritten)]);
+        assert_eq!(copy_of(&group), [expected]);
+    }
+}
+
 #[test]
 fn a_copy_distinguishes_a_deletion_from_a_move() {
     let mut group = TestGroup::after([Command::InstallSchema(by_card())]);

@@ -247,6 +247,7 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
         Of::Receipts { receipts: _ } => (DeploymentOutputs, Nothing),
         Of::RowsUntil { view: _, entity: _, until: _ } => (Suppression, Nothing),
         Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } | Of::Notice { projects: _ } => (StoredStreams, Nothing),
+        Of::DerivedVersions { view: _, versions: _ } => (StreamRecovery, Nothing),
         Of::SkippedEntry { group, index } => return facts(SkippedEntries.since(), alter("delete skipped entry").on_all(Cluster).detail(entry_name(*group, *index)), Nothing),
         Of::Rewrite { name: _, versions } => (Suppression, Files(versions.iter().flat_map(dataset_files).collect())),
     };

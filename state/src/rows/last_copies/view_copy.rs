@@ -58,6 +58,9 @@ pub fn read_copy(
         };
         versions.insert(copied.created_time, copied);
     }
+    if let Some(last) = event.notes.as_ref().and_then(|notes| notes.last_created_time) {
+        versions.retain(|created_time, _| *created_time <= last);
+    }
     Ok(Some(EventCopy {
         state: state.index,
         read_at: state.time,

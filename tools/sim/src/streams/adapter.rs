@@ -6,6 +6,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::rows::last_copies::EventCopy;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
+use covey_streams::erased::search::{ErasedPage, ErasedSearch};
 use covey_streams::events::{self, StoredEvents};
 use covey_streams::{Applied, Call, Catalog, Error, Groups, Scan};
 use futures::future::try_join_all;
@@ -125,6 +126,10 @@ impl Groups for Access {
             }
             Ok(events::read_copies(&data.state, view, &events).expect(IN_MEMORY))
         }))
+    }
+
+    fn find_erased(&self, group: GroupId, search: ErasedSearch) -> Call<'_, ErasedPage> {
+        Box::pin(self.read(group, move |data| Ok(search.run(&data.state).expect(IN_MEMORY))))
     }
 
     fn propose(&self, group: GroupId, command: Command) -> Call<'_, Applied> {

@@ -209,14 +209,7 @@ fn check_groups(cluster: &Cluster) -> Result<(), Violation> {
                 {
                     true
                 }
-                // A recovered view keeps the replaced rows that have the card as a column; see the limitations in the README.
-                (
-                    Key::Latest(_, view) | Key::History(_, view, _) | Key::Replaced(_, view, _),
-                    Record::Row(row),
-                ) => {
-                    let is_checked = cluster.losses == 0 || *view == cluster.control.stream().id;
-                    is_checked && row.values.contains(&value)
-                }
+                (_, Record::Row(row)) => row.values.contains(&value),
                 _ => false,
             };
             if let Some((key, _)) = state.entries().find(names_card) {

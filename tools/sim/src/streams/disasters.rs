@@ -7,11 +7,11 @@ use covey_state::entity::EntityKey;
 use covey_state::governance::restore::{plan_restore, reconcile_splits};
 use covey_state::topology::NodeSpec;
 use covey_state::topology::recovery::{Loss, RecoveryCommand};
-use covey_state::{Command, GroupId, NodeId, Timestamp};
+use covey_state::{Command, GroupId, Key, NodeId, StateReader as _, Timestamp};
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, Sim};
-use super::group::{Control, Group, IN_MEMORY};
+use super::group::{Group, IN_MEMORY};
 use super::model::Version;
 use super::schema::View;
 use super::{checks, node};
@@ -38,15 +38,6 @@ pub(super) enum Source<'a> {
     /// A surviving replica that has lagged since these snapshots.
     Replica(&'a Backup),
     Empty,
-}
-
-impl Backup {
-    /// Whether a group can be recovered from it. A group that awaited its repair lacks erasures from before the backup's time, which a
-    /// recovery does not repeat; see the limitations in the README.
-    pub(super) fn can_fill_groups(&self) -> bool {
-        let control = Control::read(&self.groups[&GroupId::CONTROL]);
-        self.finished_erasures.is_empty() || control.cluster_record().recoveries.repairs.is_empty()
-    }
 }
 
 /// Copies the control group, and then each data group after a pause of up to `gap_ms_max`. No group may split meanwhile.
@@ -130,6 +121,8 @@ pub(super) async fn lose(sim: &Sim, lost: &BTreeMap<GroupId, Source<'_>>) {
                 data.copies
                     .limit(|event, view| cluster.floors(event).get(&view).copied());
                 cluster.has_outdated_rows = true;
+                limit_acknowledgments(cluster);
+                forget_returned_deletions(cluster);
             }
             cluster.note(name, format_args!("{group}@{}", data.index));
             cluster.host(*group, data);
@@ -192,6 +185,38 @@ fn surviving_data(cluster: &Cluster, group: GroupId, backup: Option<&Backup>) ->
         data.narrow(shard_state, source != group);
     }
     data
+}
+
+/// Forgets the acknowledgments of versions that neither the stream nor the view has any more. An earlier recovery has announced their
+/// loss. If an older backup returns one to the stream, the view receives it only in the reconciliation.
+fn limit_acknowledgments(cluster: &mut Cluster) {
+    for ((event, view), version) in std::mem::take(&mut cluster.model.acknowledged) {
+        let floors = cluster.floors(event);
+        let newest = floors.get(&View::Payments).max(floors.get(&view));
+        if let Some(newest) = newest {
+            cluster
+                .model
+                .acknowledged
+                .insert((event, view), version.min(*newest));
+        }
+    }
+}
+
+/// Forgets the deletions that an earlier reconciliation has moved from a view to the stream, which had lost the event's entity.
+fn forget_returned_deletions(cluster: &mut Cluster) {
+    for hosted in cluster.groups.values_mut() {
+        let Group { state, copies, .. } = &mut hosted.data;
+        copies.forget(|id, view, entity, version| {
+            let event = &cluster.model.events[&id];
+            let Some(installed) = cluster.control.view(view).filter(|it| it.is_derived()) else {
+                return false;
+            };
+            let key = Key::Event(entity.clone(), installed.id, EntityKey::integer(id));
+            event.is_exposed()
+                && event.versions[version].is_deletion
+                && state.get(&key).expect(IN_MEMORY).is_none()
+        });
+    }
 }
 
 /// Tells the model what the groups still have.

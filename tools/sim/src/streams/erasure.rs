@@ -14,7 +14,7 @@ use covey_state::row::RowVersion;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::{Command, GroupId, Key, Record, Rejection, Timestamp, Value, ViewId};
 use covey_streams::outbox::{self, OutboxId};
-use covey_streams::{Catalog as _, Error, Groups as _, Projection, StreamEvent, read_some};
+use covey_streams::{Catalog as _, Error, Groups as _, Projection, StreamEvent, erased, read_some};
 
 use super::group::{Control, Group};
 use super::network::Access;
@@ -82,6 +82,14 @@ impl<'a> Run<'a> {
     }
 
     async fn erase(&self) -> Result<(), Error> {
+        self.erase_found().await?;
+        if self.only.is_none() {
+            erased::erase_lost_versions(self.access, &*self.control, self.control.stream()).await?;
+        }
+        Ok(())
+    }
+
+    async fn erase_found(&self) -> Result<(), Error> {
         let lost = self.suppress_lost().await?;
         for view in self.card_views() {
             self.erase_rows(view).await?;

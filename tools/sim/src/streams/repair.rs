@@ -3,7 +3,7 @@
 use covey_state::time_span::HOUR;
 use covey_state::topology::recovery::RecoveryCommand;
 use covey_state::{Command, GroupId, Timestamp};
-use covey_streams::{Error, Groups as _};
+use covey_streams::{Error, Groups as _, erased};
 
 use super::erasure;
 use super::network::Access;
@@ -38,6 +38,7 @@ async fn repair(access: &Access, group: GroupId, as_of: Timestamp) -> Result<(),
             .await?;
     }
     erasure::repeat(access, Some(group), as_of.plus_micros(-HOUR)).await?;
+    erased::erase_tombstoned(access, &*control, control.stream(), group, as_of).await?;
     if repairs.len() == 1 {
         erasure::repeat(access, None, Timestamp::MAX).await?;
     }

@@ -190,9 +190,8 @@ impl Scenario {
                 for _ in 0..cluster.pick(&[1, 1, 2]) {
                     let source = match (cluster.rng.gen_range(0, 4), cluster.rng.pick(&self.backups)) {
                         (0, _) => Source::Empty,
-                        (1..=3, Some(backup)) if backup.can_fill_groups() => Source::Backup(backup),
-                        _ if replicas.can_fill_groups() => Source::Replica(&replicas),
-                        _ => Source::Empty,
+                        (1..=3, Some(backup)) => Source::Backup(backup),
+                        _ => Source::Replica(&replicas),
                     };
                     lost.insert(cluster.pick(&groups), source);
                 }

@@ -55,6 +55,11 @@ impl fmt::Display for Entry<'_> {
                     .keys()
                     .try_for_each(|id| write!(f, " #{} ;", key_text(id)))
             }
+            Command::Erase(Erasure::DerivedVersions { view, versions }) => {
+                write!(f, "erase versions in {view}")?;
+                let mut events = versions.keys();
+                events.try_for_each(|(entity, id)| write!(f, " #{} {};", key_text(id), key_text(entity)))
+            }
             other => write!(f, "{:.COMMAND_CHARACTERS_MAX$}", format!("{other:?}")),
         }
     }

@@ -70,9 +70,12 @@ pub(in crate::rows) fn resolve(
             known.index != state.index || (notes_backfills && known.time < head.changed_at)
         });
         let notes = update.event.notes.take();
-        update
-            .event
-            .set_absences(target.absences(&versions, update.oldest));
+        if let Some(deletions) = target.deletions {
+            let absences = target.absences(&versions, deletions, update.oldest);
+            update
+                .event
+                .note_differences(absences, versions[count - 1].created_time);
+        }
         update.follow(&mut versions, target.deleted, &declared, ranker, &mut ordinal);
         if update.new.is_empty() && (is_later || update.event.notes != notes) {
             draft.put(update.key.clone(), update.event.clone());
@@ -90,10 +93,7 @@ pub(in crate::rows) fn resolve(
 
 impl Target<'_> {
     /// Those of an event's versions that the view does not store as rows.
-    fn absences(&self, versions: &[Row], oldest: Timestamp) -> Vec<Absence> {
-        let Some(deletions) = self.deletions else {
-            return Vec::new();
-        };
+    fn absences(&self, versions: &[Row], deletions: &BTreeSet<u32>, oldest: Timestamp) -> Vec<Absence> {
         let is_absent = |row: &&Row| self.deleted.contains(&row.ordinal) || row.event_time < oldest;
         let absence = |row: &Row| Absence {
             event_time: row.event_time,

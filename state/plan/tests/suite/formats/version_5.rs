@@ -86,6 +86,14 @@ fn recovered_cluster() -> Vec<u8> {
     minicbor::to_vec(control.0.get(&Key::Cluster).expect("it is stored")).expect("records can be encoded")
 }
 
+/// The record of a cluster with a finished repair.
+fn repaired_cluster() -> Vec<u8> {
+    let mut control = Control::new(ClusterVersion::V5);
+    control.lose(&[(1, 10)]);
+    control.repair();
+    minicbor::to_vec(control.0.get(&Key::Cluster).expect("it is stored")).expect("records can be encoded")
+}
+
 fn repair_order() -> Command {
     let event = (EntityKey::text("c1"), EntityKey::integer(9));
     Command::Stream(StreamCommand::RepairOrder(samples::VIEW, [event].into()))
@@ -128,6 +136,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         (
             "ReportDrift.skipped",
             alert(Err("the monitor has no pipeline".to_owned())),
+        ),
+        (
+            "Erase.DerivedVersions",
+            last_copies::erased_derived_versions(&[0]).1,
         ),
         ("Recover.Reconciled", reconciled()),
         (
@@ -235,6 +247,10 @@ pub(super) fn encodings() -> Lines {
     lines.insert(
         ["record", "Cluster.stream_recoveries", "numbered"].map(str::to_owned),
         hex::encode(recovered_cluster()),
+    );
+    lines.insert(
+        ["record", "Cluster.finished_repairs", "numbered"].map(str::to_owned),
+        hex::encode(repaired_cluster()),
     );
     lines
 }

@@ -66,21 +66,22 @@ pub(in crate::streams) fn check(
 impl Recount<'_> {
     fn fate(&self) -> Option<Fate> {
         if self.event.erasure == Some(Erasure::Whole) {
-            // A stream's backup may have only versions from before the event had the card. They look like any other event.
-            let may_return = self.event.is_exposed() && self.floors.contains_key(&View::Payments);
-            if self.is_absent() || !may_return {
-                return self.is_absent().then_some(Fate::Erased);
-            }
+            return self.is_absent().then_some(Fate::Erased);
         }
         if self.event.erasure == Some(Erasure::Uncertain) {
-            // An erasure searches only the stream and the card's own views. Other views may keep an event that the stream had lost.
-            let is_searched = |view: View| view == View::Payments || view.key() == Field::Card;
-            return (!self.shows_erased_row(is_searched)).then_some(Fate::Uncertain);
-        }
-        if self.shows_erased_row(|_| true) {
-            return None;
+            // A copy without the card may be all that is left of the event. Nothing then links it to the card.
+            return (!self.shows_erased_row(has_card)).then_some(Fate::Uncertain);
         }
         let floor = self.floors.values().max().copied();
+        if self.shows_erased_row(|_| true) {
+            // An event that survived the erasure has no tombstone. If it then loses its later versions, an old backup of a view without
+            // the card may have the erased one, and nothing links that to the card.
+            let mut shown = self.shown.values().flatten();
+            let is_last =
+                shown.all(|it| !self.model.is_erased(&self.event.versions[*it]) || floor < Some(*it));
+            let is_unlinked = self.event.is_exposed() && is_last && !self.shows_erased_row(has_card);
+            return is_unlinked.then_some(Fate::Uncertain);
+        }
         let mut candidates = floor.unwrap_or_default()..self.event.versions.len();
         let Some(version) = candidates.find(|it| self.is_explained_by(*it)) else {
             return (floor.is_none() && self.is_absent()).then_some(Fate::Lost);
@@ -105,10 +106,10 @@ impl Recount<'_> {
         self.shown.values().all(Vec::is_empty)
     }
 
-    fn shows_erased_row(&self, is_searched: impl Fn(View) -> bool) -> bool {
+    fn shows_erased_row(&self, is_selected: impl Fn(View) -> bool) -> bool {
         let is_erased = |version: &Version| self.model.is_erased(&self.event.versions[*version]);
-        let mut searched = self.shown.iter().filter(|(view, _)| is_searched(**view));
-        searched.any(|(_, versions)| versions.iter().any(is_erased))
+        let mut selected = self.shown.iter().filter(|(view, _)| is_selected(**view));
+        selected.any(|(_, versions)| versions.iter().any(is_erased))
     }
 
     /// Whether the views are as they must be if this is the last surviving version.
@@ -162,6 +163,10 @@ impl Recount<'_> {
         let write = &self.event.versions[version];
         write.is_deletion || self.model.is_erased(write)
     }
+}
+
+fn has_card(view: View) -> bool {
+    view.fields().any(|it| it == Field::Card)
 }
 
 #[cfg(test)]

@@ -1,0 +1,237 @@
+//! Erases what a recovery has brought back, where a search of the stream for the erased key cannot find it. Since cluster version 5.
+//!
+//! For example, payment 7 was corrected from card 1 to card 2, and card 1 was then erased. A view that has the card as a column is
+//! recovered from an older backup, and has the row with card 1 again. The stream no longer links the payment to that card, so each group
+//! [searches](search) its own rows with its copy of the suppression list.
+//!
+//! Invariant: a view loses no row whose keys the stream has in the same event, and no copy that it has yet to return to the stream.
+
+pub mod search;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use covey_state::catalog::InstalledView;
+use covey_state::catalog::completeness::StreamViews;
+use covey_state::catalog::stream::Field;
+use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::governance::erasure::Erasure;
+use covey_state::row::{Row, RowVersion};
+use covey_state::value::Value;
+use covey_state::{ClusterFeature, Command, GroupId, Position, Rejection, Timestamp, ViewId};
+
+use self::search::{ErasedCopy, ErasedSearch, Selection};
+use crate::backfill::{Place, first_place};
+use crate::groups::GroupWalk;
+use crate::{Catalog, Error, Groups, StreamEvent, read_some};
+
+/// A pass over the views of a stream that have another entity's join keys as columns. It erases the rows of erased entities.
+pub(crate) struct ViewSweep {
+    selection: Selection,
+    /// The remaining views, each with its remaining groups.
+    views: VecDeque<(ViewId, GroupWalk)>,
+    /// Where the next page of the current group begins.
+    from: Place,
+}
+
+impl ViewSweep {
+    pub(crate) fn new(catalog: &dyn Catalog, views: &StreamViews<'_>, selection: Selection) -> Self {
+        let entity_keys = catalog.entity_keys(views.stream);
+        let mut pending = VecDeque::new();
+        for view in &views.derived {
+            let mut fields = entity_keys.iter().filter_map(|it| view.key_fields(it)).flatten();
+            let has_key_column = fields.any(|it| matches!(it, Field::Column(_)));
+            if has_key_column && catalog.version().supports(ClusterFeature::StreamRecovery) {
+                pending.push_back((view.id, GroupWalk::of_span(view.span)));
+            }
+        }
+        Self {
+            selection,
+            views: pending,
+            from: first_place(),
+        }
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.views.is_empty()
+    }
+
+    /// Handles one page, and returns the position of its erasure if it had one. After a failure, the next step repeats the page.
+    pub(crate) async fn step(
+        &mut self,
+        groups: &dyn Groups,
+        catalog: &dyn Catalog,
+        stream: &InstalledView,
+    ) -> Result<Option<Position>, Error> {
+        let Some((view, walk)) = self.views.front_mut() else {
+            return Ok(None);
+        };
+        let Some((view, group)) = catalog.view_by_id(*view).zip(walk.current()) else {
+            self.views.pop_front();
+            return Ok(None);
+        };
+        let search = ErasedSearch {
+            view: view.id,
+            entity_keys: catalog.entity_keys(stream),
+            selection: self.selection,
+            from: self.from.clone(),
+        };
+        let page = groups.find_erased(group, search.clone()).await?;
+        let versions = unknown_versions(groups, stream, view, &search.entity_keys, page.found).await?;
+        let mut position = None;
+        if !versions.is_empty() {
+            let erasure = Erasure::DerivedVersions {
+                view: view.id,
+                versions,
+            };
+            position = erase(groups, group, erasure).await?;
+            if position.is_none() {
+                return Ok(None);
+            }
+        }
+        if page.next.is_none() {
+            walk.advance(groups).await?;
+        }
+        self.from = page.next.unwrap_or_else(first_place);
+        Ok(position)
+    }
+}
+
+/// The last step of an erasure in a stream, if that has ever been recovered: its views may have versions that it has lost. `catalog` is
+/// from before the erasure was listed. Returns the positions of the commands.
+pub async fn erase_lost_versions(
+    groups: &dyn Groups,
+    catalog: &dyn Catalog,
+    stream: &InstalledView,
+) -> Result<Vec<Position>, Error> {
+    let mut positions = Vec::new();
+    let Some(cluster) = catalog.cluster() else {
+        return Ok(positions);
+    };
+    // A recovery may also have begun during the erasure.
+    let current = groups.renewed().sync_catalog().await?;
+    let recoveries = current.cluster().map(|it| &it.recoveries.streams);
+    if !recoveries.is_some_and(|it| it.contains_key(&stream.id)) {
+        return Ok(positions);
+    }
+    let views = StreamViews::new(stream, current.views().values());
+    // A reconciled stream has every current row of its views, so the erasure has found those there.
+    let selection = if views.awaits_reconciliation(cluster) {
+        Selection::All
+    } else {
+        Selection::Replaced
+    };
+    let mut sweep = ViewSweep::new(&*current, &views, selection);
+    while !sweep.is_finished() {
+        positions.extend(sweep.step(&*groups.renewed(), &*current, stream).await?);
+    }
+    Ok(positions)
+}
+
+/// Erases from a recovered group the stream's events that were erased after `since`, the time of its data. It may have only their versions
+/// from before they had the erased key. The group must have the current suppression list.
+pub async fn erase_tombstoned(
+    groups: &dyn Groups,
+    catalog: &dyn Catalog,
+    stream: &InstalledView,
+    group: GroupId,
+    since: Timestamp,
+) -> Result<(), Error> {
+    if catalog.version().lacks(ClusterFeature::StreamRecovery) {
+        return Ok(());
+    }
+    let mut next = Some(first_place());
+    while let Some(from) = next.clone() {
+        let groups = &*groups.renewed();
+        let search = ErasedSearch {
+            view: stream.id,
+            entity_keys: catalog.entity_keys(stream),
+            selection: Selection::Tombstoned { since },
+            from,
+        };
+        let page = groups.find_erased(group, search).await?;
+        let events: BTreeSet<_> = page.found.into_iter().map(|it| (it.entity, it.event)).collect();
+        if !events.is_empty() {
+            let view = stream.id;
+            if erase(groups, group, Erasure::Events { view, events })
+                .await?
+                .is_none()
+            {
+                continue;
+            }
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
+/// Returns `None` if the group has split since its search. The page must then be read again.
+async fn erase(groups: &dyn Groups, group: GroupId, erasure: Erasure) -> Result<Option<Position>, Error> {
+    let result = groups.propose(group, Command::Erase(erasure)).await;
+    if let Err(Error::Rejected(Rejection::Moved(_))) = result {
+        return Ok(None);
+    }
+    Ok(Some(result?.position))
+}
+
+/// The found versions whose keys are in no row of the stream's event. The stream has the others because they were pushed after the erasure,
+/// or because the erasure has yet to reach it.
+async fn unknown_versions(
+    groups: &dyn Groups,
+    stream: &InstalledView,
+    view: &InstalledView,
+    entity_keys: &[Vec<String>],
+    found: Vec<ErasedCopy>,
+) -> Result<BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>, Error> {
+    let mut fields = KeyFields::default();
+    for names in entity_keys {
+        if let Some((in_stream, in_view)) = stream.key_fields(names).zip(view.key_fields(names)) {
+            fields.in_stream.extend(in_stream);
+            fields.in_view.extend(in_view);
+        }
+    }
+    let mut by_id = BTreeMap::<EntityKey, Vec<ErasedCopy>>::new();
+    for copy in found {
+        if let Some(id) = stream.event_id(view, &copy.entity, &copy.event) {
+            by_id.entry(id).or_default().push(copy);
+        }
+    }
+    let mut pending: Vec<EntityKey> = by_id.keys().cloned().collect();
+    let mut versions = BTreeMap::new();
+    while !pending.is_empty() {
+        for event in read_some(groups, stream, &mut pending).await? {
+            for copy in by_id.remove(&event.id).unwrap_or_default() {
+                let unknown = copy
+                    .rows
+                    .iter()
+                    .filter(|it| !fields.is_in(&event, &copy.entity, it));
+                let unknown: BTreeSet<RowVersion> = unknown.map(Row::version).collect();
+                // The reconciliation decides whether a later state returns to the stream, and searches the view afterwards.
+                if !unknown.is_empty() && copy.state <= event.last_write() {
+                    versions.insert((copy.entity, copy.event), unknown);
+                }
+            }
+        }
+    }
+    Ok(versions)
+}
+
+/// Where a stream and one of its views have the same join keys.
+#[derive(Default)]
+struct KeyFields {
+    in_stream: Vec<Field>,
+    in_view: Vec<Field>,
+}
+
+impl KeyFields {
+    /// Whether a row of the stream's event has the keys of an entity's row in the view.
+    fn is_in(&self, event: &StreamEvent, entity: &EntityKey, row: &Row) -> bool {
+        let key: Vec<Value> = entity.0.iter().map(Value::from).collect();
+        let wanted = key_parts(&self.in_view, &key, &row.values);
+        let mut rows = event.rows();
+        rows.any(|values| key_parts(&self.in_stream, &event.id_values, values) == wanted)
+    }
+}
+
+fn key_parts(fields: &[Field], key: &[Value], values: &[Value]) -> Vec<Option<KeyPart>> {
+    fields.iter().map(|it| it.value(key, values).key_part()).collect()
+}
