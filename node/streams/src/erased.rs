@@ -67,6 +67,7 @@ impl ViewSweep {
         };
         let Some((view, group)) = catalog.view_by_id(*view).zip(walk.current()) else {
             self.views.pop_front();
+            self.from = first_place();
             return Ok(None);
         };
         let search = ErasedSearch {

@@ -146,6 +146,11 @@ pub(super) async fn erase(
         if !run.options.dry_run && run.caller.skipped().is_empty() {
             for position in stream::erase_lost_versions(run.ctx, run.catalog, stream).await? {
                 report.add_position(position);
+                let subject = (ObjectKind::View, stream.definition.name.as_str());
+                let nothing = Erasure::Receipts {
+                    receipts: BTreeSet::new(),
+                };
+                purge_ancestors(run, position.group, subject, nothing, report).await?;
             }
         }
     }

@@ -40,7 +40,7 @@ pub enum Selection {
     Replaced,
     /// Also the current ones.
     All,
-    /// In a stream, the events whose tombstones are later than this time and than their last write.
+    /// In a stream, the events whose tombstones are later than this time, their last write and their event time.
     Tombstoned { since: Timestamp },
 }
 
@@ -201,7 +201,10 @@ impl ErasedSearch {
             is_partial: false,
             entity_keys: &self.entity_keys,
         };
-        let since = since.max(Timestamp::from_micros(last_index));
+        // An event that occurred after its tombstone is another one, which has reused the ID.
+        let rows = event.versions().iter().filter(|it| !it.deleted);
+        let occurred = rows.map(|it| it.row.event_time).max().unwrap_or(Timestamp::MIN);
+        let since = since.max(Timestamp::from_micros(last_index)).max(occurred);
         Ok(!write.erased_since(group, since)?.is_empty())
     }
 }

@@ -31,17 +31,20 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
                     .iter()
                     .filter(|(group, _)| **group != GroupId::CONTROL)
             };
-            let tracks_repeats =
-                !loss.nodes.is_empty() && draft.version.supports(ClusterFeature::StreamRecovery);
+            let tracks_repeats = draft.version.supports(ClusterFeature::StreamRecovery);
             let slots = draft.get::<SlotTable>(&Key::SlotTable)?.unwrap_or_default();
             for (group, as_of) in data_groups() {
                 let mut as_of = *as_of;
                 if tracks_repeats {
                     as_of = recoveries.unrepaired_since(&slots, *group, as_of);
                 }
-                // A group that is lost again keeps what it lacked, and gets another time, so that the interrupted repair does not count.
+                // A group that is listed again keeps what it lacked.
                 if tracks_repeats && let Some(listed) = recoveries.repairs.get(group) {
-                    as_of = as_of.min(*listed).plus_micros(-1);
+                    as_of = as_of.min(*listed);
+                    // After another loss it gets another time, so that the interrupted repair does not count.
+                    if !loss.nodes.is_empty() {
+                        as_of = as_of.plus_micros(-1);
+                    }
                 }
                 recoveries.repairs.insert(*group, as_of);
             }

@@ -271,6 +271,14 @@ fn a_copy_from_before_the_end_of_a_repair_needs_that_repair_too() {
 }
 
 #[test]
+fn a_group_that_is_listed_again_without_lost_nodes_keeps_its_earlier_time() {
+    let mut control = Control::new(ClusterVersion::V5);
+    assert_eq!(control.recover(2, 600), 600);
+    control.lose(&[(2, 5)]);
+    assert_eq!(control.cluster().recoveries.repairs[&GroupId::new(2)], ago(600));
+}
+
+#[test]
 fn only_groups_that_are_split_off_after_a_loss_inherit_it() {
     let mut control = Control::new(ClusterVersion::V5);
     control.split(2, 1, 1);
