@@ -22,6 +22,7 @@ use covey_state::machine::validation::wrong_state;
 use covey_state::topology::Cluster;
 use covey_state::topology::recovery::StreamRecovery;
 use covey_state::{GroupId, Timestamp};
+use tokio::time::Instant;
 
 use crate::consistency::{Freshness, ReadPoints};
 use crate::lookup::{self, Vectors};
@@ -29,22 +30,24 @@ use crate::lookup::{self, Vectors};
 /// How long before its deadline a read stops waiting at most, so that its error reaches the client.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The incomplete views that a read has touched, each with the time before which it has all events.
+/// The incomplete views that a read has touched.
 #[derive(Debug, Default)]
-pub(crate) struct Gaps(BTreeMap<String, Timestamp>);
+pub(crate) struct Gaps {
+    /// For each view, the time before which it has all events.
+    since: BTreeMap<String, Timestamp>,
+    /// The groups in which they are incomplete.
+    groups: BTreeSet<GroupId>,
+    /// Whether one of these groups still had to repeat erasures when the read began.
+    may_hold_erased: bool,
+}
 
 impl Gaps {
     /// Those of a read of all entities of these views.
     pub(crate) fn of_views(catalog: &ControlState, views: &[&str]) -> Self {
         let mut gaps = Self::default();
         for view in views {
-            for since in catalog
-                .incomplete_views()
-                .get(*view)
-                .into_iter()
-                .flat_map(BTreeMap::values)
-            {
-                gaps.add(view, *since);
+            for (group, since) in catalog.incomplete_views().get(*view).into_iter().flatten() {
+                gaps.add(catalog, view, *group, *since);
             }
         }
         gaps
@@ -68,8 +71,8 @@ impl Gaps {
                 continue;
             };
             let touched: BTreeSet<GroupId> = lookup::groups_read(plan, read, rows, vectors, &catalog.slots)?;
-            for since in touched.iter().filter_map(|group| groups.get(group)) {
-                gaps.add(name, *since);
+            for (group, since) in touched.iter().filter_map(|group| groups.get_key_value(group)) {
+                gaps.add(catalog, name, *group, *since);
             }
         }
         Ok(gaps)
@@ -84,14 +87,23 @@ impl Gaps {
         freshness: &Freshness,
         read_point: &mut ReadPoints,
     ) -> Result<bool, Failure> {
-        if self.0.is_empty() {
+        let Some(first) = self.since.keys().next() else {
             return Ok(true);
-        }
+        };
         if freshness.is_strict() {
-            let views: Vec<&str> = self.0.keys().map(String::as_str).collect();
+            let views: Vec<&str> = self.since.keys().map(String::as_str).collect();
             // Boxed, so that the future of a read is small.
             Box::pin(wait(ctx, caller, &views)).await?;
             return Ok(false);
+        }
+        if self.may_hold_erased {
+            let is_repaired =
+                |catalog: &ControlState| !self.groups.iter().any(|it| may_hold_erased(catalog, *it));
+            return match Box::pin(ctx.control.wait_for(is_repaired, end_of_wait(caller))).await {
+                Ok(_) => Ok(false),
+                Err(Failure::DeadlineExceeded { .. }) => Err(unrepaired(first)),
+                Err(failure) => Err(failure),
+            };
         }
         self.report(ctx, caller, read_point);
         Ok(true)
@@ -99,7 +111,7 @@ impl Gaps {
 
     /// Adds the views and the time since their loss to a read point, and to the response headers.
     pub(crate) fn report(&self, ctx: &Context, caller: &Caller, read_point: &mut ReadPoints) {
-        for (view, since) in &self.0 {
+        for (view, since) in &self.since {
             let is_known = since.micros() > 0;
             let staleness = if is_known { elapsed(ctx, *since) } else { Duration::MAX };
             read_point.staleness = read_point.staleness.max(staleness);
@@ -109,10 +121,22 @@ impl Gaps {
         }
     }
 
-    fn add(&mut self, view: &str, since: Timestamp) {
-        let earliest = self.0.entry(view.to_owned()).or_insert(since);
+    fn add(&mut self, catalog: &ControlState, view: &str, group: GroupId, since: Timestamp) {
+        let earliest = self.since.entry(view.to_owned()).or_insert(since);
         *earliest = since.min(*earliest);
+        self.groups.insert(group);
+        self.may_hold_erased |= may_hold_erased(catalog, group);
     }
+}
+
+/// Whether a recovered group may have events that the cluster has erased, because its repair has not ended.
+fn may_hold_erased(catalog: &ControlState, group: GroupId) -> bool {
+    let cluster = catalog.cluster.as_ref();
+    catalog.has_suppressions && cluster.is_some_and(|it| it.recoveries.repairs.contains_key(&group))
+}
+
+fn end_of_wait(caller: &Caller) -> Instant {
+    caller.deadline - REPLY_TIME_MAX.min(caller.remaining() / 2)
 }
 
 /// The stored names of the views that a plan reads.
@@ -127,9 +151,8 @@ pub async fn wait(ctx: &Context, caller: &Caller, views: &[&str]) -> Result<(), 
         let incomplete = catalog.incomplete_views();
         views.iter().find(|view| incomplete.contains_key(**view))
     };
-    let until = caller.deadline - REPLY_TIME_MAX.min(caller.remaining() / 2);
     let is_complete = |catalog: &ControlState| first_incomplete(catalog).is_none();
-    let Err(failure) = ctx.control.wait_for(is_complete, until).await else {
+    let Err(failure) = ctx.control.wait_for(is_complete, end_of_wait(caller)).await else {
         return Ok(());
     };
     match first_incomplete(&ctx.control.current()) {
@@ -222,6 +245,14 @@ fn recovery_of<'a>(catalog: &'a ControlState, view: &str) -> Option<&'a StreamRe
 fn unavailable(view: &str) -> Failure {
     let reason = "it is incomplete after a recovery, until its stream has been reconciled with its views; retry when `covey status` \
         no longer lists it, or use an online read with `local` consistency";
+    Failure::Unavailable {
+        what: format!("view `{view}`"),
+        source: Some(reason.into()),
+    }
+}
+
+fn unrepaired(view: &str) -> Failure {
+    let reason = "its recovered group is still repeating erasures; retry when `covey status` lists no recovering group";
     Failure::Unavailable {
         what: format!("view `{view}`"),
         source: Some(reason.into()),

@@ -91,7 +91,7 @@ impl RecoverGroups {
             .cluster()
             .recover_groups(with_long_timeout(request))
             .await?;
-        load_all(&client, &choices, &slots).await?;
+        load_all(&client, &plan, &choices, &slots).await?;
         print(&plan, &choices, access.output);
         wait_until_repaired(&client, self.wait.duration()).await?;
         if plan.streams.iter().any(|it| !it.incomplete_views.is_empty()) {
@@ -125,7 +125,13 @@ impl RecoverGroups {
     }
 }
 
-async fn load_all(client: &Client, choices: &[Choice], slots: &SlotTable) -> Result<(), CliError> {
+async fn load_all(
+    client: &Client,
+    plan: &v1::RecoveryPlan,
+    choices: &[Choice],
+    slots: &SlotTable,
+) -> Result<(), CliError> {
+    let reconciled_streams = recover_groups::reconciled_streams(plan);
     if choices
         .iter()
         .any(|(_, source)| matches!(source, Some(Source::Backup(_))))
@@ -139,7 +145,7 @@ async fn load_all(client: &Client, choices: &[Choice], slots: &SlotTable) -> Res
             Some(Source::Replica) | None => continue,
         };
         let group = GroupId::new(lost.group);
-        let loaded = recover_groups::load(client, group, slots, point).await;
+        let loaded = recover_groups::load(client, group, slots, &reconciled_streams, point).await;
         let node = loaded.map_err(|error| to_cli_error(error, HINT).during(&format!("loading {group}")))?;
         print_notice(&format!("loaded {group} on {node}"));
     }

@@ -16,7 +16,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use covey_backup::RestorePoint;
 use covey_cli_core::output::warn;
 use covey_client::Client;
-use covey_features::stream::source_of;
+use covey_features::stream::{self, source_of};
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
 use covey_state::access::project::{DEFAULT_PROJECT, Scope, project_of};
@@ -289,7 +289,9 @@ impl Origin<'_> {
         for group in groups {
             let scratch = Scratch::new()?;
             let state = scratch.restore(self.point, group, &self.catalog.slots)?;
-            for (stream, ids) in erase_listed_events(&state, &self.catalog, &self.list)? {
+            for (stream, ids) in
+                erase_listed_events(&state, &self.catalog, stream::stored(&self.catalog), &self.list)?
+            {
                 *erased.entry(stream).or_default() += ids.len() as u64;
             }
             for (view, _) in views {
@@ -360,7 +362,9 @@ impl Origin<'_> {
         for group in streams.flat_map(|it| self.catalog.slots.groups(it.span)) {
             let scratch = Scratch::new()?;
             let state = scratch.restore(self.point, group, &self.catalog.slots)?;
-            for (stream, ids) in erase_listed_events(&state, &self.catalog, &self.list)? {
+            for (stream, ids) in
+                erase_listed_events(&state, &self.catalog, stream::stored(&self.catalog), &self.list)?
+            {
                 erased.entry(stream).or_default().extend(ids);
             }
         }

@@ -1,6 +1,7 @@
 //! The client side of a recovery in a running cluster: chooses the source of each lost group, and sends it those from backups.
 //!
-//! Invariant: a group is sent without the rows of entities that the cluster has erased since the backup.
+//! Invariant: a group is sent without the rows of entities that the cluster has erased since the backup. The exception is a stream that
+//! the cluster reconciles: only its rows lead from an erased entity to the copies in other entities' views, so the repair erases them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,13 +11,14 @@ use covey_backup::encryption::Keys;
 use covey_backup::store::Store;
 use covey_backup::{Backup, FileChunks, RestorePoint};
 use covey_client::{Client, with_long_timeout};
+use covey_features::stream::stored;
 use covey_membership::backup::export;
 use covey_proto::v1;
 use covey_proto::v1::load_group_part::Part;
 use covey_state::governance::erasure::files;
 use covey_state::rows::suppression::ListFile;
 use covey_state::topology::split::{Cut, SlotTable};
-use covey_state::{GroupId, Key, StateReader as _, Timestamp};
+use covey_state::{ClusterVersion, GroupId, Key, StateReader as _, Timestamp};
 use covey_storage::GroupState;
 use covey_storage::artifacts::CHUNK_BYTES;
 use futures::channel::mpsc;
@@ -150,11 +152,22 @@ pub(crate) async fn suppression_list(client: &Client) -> anyhow::Result<ListFile
     Ok(ListFile::parse(content.as_bytes())?)
 }
 
+/// The streams that the cluster withholds from reads until it has repeated its erasures in them.
+pub(crate) fn reconciled_streams(plan: &v1::RecoveryPlan) -> BTreeSet<&str> {
+    if plan.cluster_version < ClusterVersion::V5.get() {
+        return BTreeSet::new();
+    }
+    let streams = plan.streams.iter();
+    let incomplete = streams.filter(|it| it.incomplete_views.contains(&it.stream));
+    incomplete.map(|it| it.stream.as_str()).collect()
+}
+
 /// Restores a group in a temporary store, or creates it empty, and sends it to the cluster. Returns the node that has it.
 pub(crate) async fn load(
     client: &Client,
     group: GroupId,
     slots: &SlotTable,
+    reconciled_streams: &BTreeSet<&str>,
     point: Option<&RestorePoint>,
 ) -> anyhow::Result<String> {
     let scratch = Scratch::new()?;
@@ -163,7 +176,9 @@ pub(crate) async fn load(
             let state = scratch.restore(point, group, slots)?;
             let (catalog, applied) = scratch.catalog(point)?;
             let list = unapplied(suppression_list(client).await?, &applied);
-            erase_listed_events(&state, &catalog, &list)?;
+            let streams =
+                stored(&catalog).filter(|it| !reconciled_streams.contains(it.definition.name.as_str()));
+            erase_listed_events(&state, &catalog, streams, &list)?;
             erase_listed(&state, &list)?;
             state
         }

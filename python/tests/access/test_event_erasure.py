@@ -64,6 +64,20 @@ def ids(client: covey.Client, view: str) -> list[int]:
     return sorted(set(client.history(view)["id"].to_pylist()))
 
 
+def test_an_erasure_right_after_a_correction_leaves_no_key_in_a_table_file(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    client, secret = cluster.client, "Zq7Xw9Kv3"
+    client.push("payments", [{**event(it, "c"), "shop": secret} for it in (3, 4)])
+    # The erasure finds this push in the outbox, and derives it again.
+    client.push("payments", [event(3, "c")])
+    client.erase({"shop": [secret]})
+    assert ids(client, "shops") == [1, 2, 3]
+    files = list(tmp_path.rglob("*.sst"))
+    assert files
+    assert [it for it in files if secret[1:].encode() in it.read_bytes()] == []
+
+
 def test_an_ambiguous_id_needs_its_entity(cluster: Cluster) -> None:
     client, views = cluster.client, ("payments", "shops", "clicks", "visits", "users")
     client.apply(*stream("clicks"), *stream("visits", "visit", [Column("id", "int64"), *COLUMNS]))

@@ -94,6 +94,9 @@ class Scenario:
         self.client.push("full", rows)
         self.client.push("thin", [{**row, "fee": 1} for row in rows])
 
+    def erase(self) -> None:
+        self.shell.run(f"covey feature erase --entity card={self.keys['erased']}")
+
     def read(self, stream: str, kind: str, keys: list[int], consistency: str = "linearizable") -> Any:
         return self.client.features(f"{stream}_{kind}", {kind: keys}, consistency=consistency)
 
@@ -178,12 +181,12 @@ def scenario(shell: Shell) -> Iterator[Scenario]:
         client.log_model(model, name="risk", service="full_card", example=[{"full_card__total": 1}])
         shell.run("covey backup create backups")
         scenario.push([scenario.row(name, -1) for name, it in PAYMENTS.items() if it.after])
-        shell.run(f"covey feature erase --entity card={scenario.keys['erased']}")
         yield scenario
 
 
 def test_a_recovery_keeps_every_last_copy_and_does_what_its_dry_run_says(scenario: Scenario) -> None:
     shell = scenario.shell
+    scenario.erase()
     shell.kill(1)
     plans = {it["stream"]: it for it in shell.json(RECOVER)["streams"]}
     for stream, missing in [("full", []), ("thin", ["fee"])]:
@@ -223,6 +226,33 @@ def test_a_recovery_keeps_every_last_copy_and_does_what_its_dry_run_says(scenari
     scenario.push(again)
     latest = {place: {it["payment"]: it for it in rows + again} for place, rows in expected.items()}
     scenario.check({place: list(rows.values()) for place, rows in latest.items()})
+
+
+def test_a_version_that_was_erased_after_the_backup_does_not_return_to_another_view(
+    scenario: Scenario,
+) -> None:
+    shell, client = scenario.shell, scenario.client
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}
+    payment, erased, other, shop = [key for key in groups if 1 in groups[key]][:4]
+    first = {"payment": payment, "card": erased, "shop": shop, "amount": 666, "event_time": "2026-01-01"}
+    client.push("full", [{**first, "created_time": "2026-01-02"}])
+    shell.run("covey backup create later")
+    client.push("full", [{**first, "card": other, "amount": 1, "created_time": "2026-01-04"}])
+    shell.run(f"covey feature erase --entity card={erased}")
+    # A fenced cluster cannot repeat the erasure, so even a local read must not be served.
+    shell.run("covey mirror fence")
+    shell.kill(1)
+    shell.run("covey recover groups --from-backup later --lost-nodes n2 --accept-loss --wait 0s")
+    for service, key in [("full", f"payment={payment}"), ("full_shop", f"shop={shop}")]:
+        command = f"covey feature get {service} --entity {key} --consistency local --timeout 1s"
+        assert "repeating erasures" in shell.run(command, code=3)
+    shell.run("covey mirror fence --lift")
+    # The correction had no copy outside the lost group.
+    for time in ("2026-01-03", "2026-01-05"):
+        read = client.features("full_shop", {"shop": [shop]}, time=time, consistency="linearizable")
+        assert read["full_shop__total"].to_pylist() == [0], time
+    for view in ("full", "full_card", "full_shop"):
+        assert 666 not in client.history(view)["amount"].to_pylist(), view
 
 
 def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Scenario) -> None:
@@ -272,8 +302,9 @@ def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Sc
 
     shell.run("covey mirror fence --lift")
     expected = scenario.remaining()
-    scenario.check(expected)
     total = sum(row["amount"] for row in expected["card"] if row["card"] == lost)
     assert build.result()["full_card__total"].to_pylist() == [total]
     wait_until(lambda: shell.json("covey status")["views_incomplete"] == 0)
     assert scenario.read("full", "card", [lost], "local").incomplete_views == []
+    scenario.erase()
+    scenario.check(expected)

@@ -222,7 +222,9 @@ async fn erase_found(
             }
             walk.advance(&run.ctx.groups, run.caller).await?;
         }
-        erase_events(run, view, &found.events_in(stream_now, view)?, report).await?;
+        let events = found.events_in(stream_now, view)?;
+        erase_events(run, view, &events, report).await?;
+        erase_leftovers(run, view, &events, report).await?;
     }
     // This lists the remaining events in the outbox again, so that they return to the views.
     erase_versions(run, stream, &found.replaced, report).await?;
@@ -418,6 +420,30 @@ async fn erase_events(
         report,
     )
     .await
+}
+
+/// Erases the records that a view keeps per entity, for those of the entities that have no events left.
+///
+/// An outbox entry that is derived during the erasure creates them again, and they outlast their events. No row is as old as the
+/// cutoff, so an event that was pushed meanwhile stays in the view, as it does in the stream.
+async fn erase_leftovers(
+    run: &Run<'_>,
+    view: &InstalledView,
+    events: &Events,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let with_events: BTreeSet<&EntityKey> = events.iter().map(|(entity, _)| entity).collect();
+    let own = run.target.views.iter().filter(|(it, _)| it.id == view.id);
+    let entities = own.flat_map(|(_, keys)| keys);
+    for entity in entities.filter(|it| with_events.contains(it)) {
+        let erasure = |_: &[(&EntityKey, ())]| Erasure::RowsUntil {
+            view: view.id,
+            entity: entity.clone(),
+            until: Timestamp::MIN,
+        };
+        propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await?;
+    }
+    Ok(())
 }
 
 async fn erase_versions(

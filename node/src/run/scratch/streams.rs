@@ -23,10 +23,11 @@ pub(in crate::run) type EventIds = BTreeMap<ViewId, ErasedEvents>;
 
 const WHOLE: Timestamp = Timestamp::MAX;
 
-/// Erases the versions that refer to a listed entity, up to the time of its erasure. Returns the events that had one.
-pub(in crate::run) fn erase_listed_events(
+/// Erases the versions in `streams` that refer to a listed entity, up to the time of its erasure. Returns the events that had one.
+pub(in crate::run) fn erase_listed_events<'a>(
     state: &GroupState,
     catalog: &ControlState,
+    streams: impl Iterator<Item = &'a InstalledView>,
     list: &ListFile,
 ) -> anyhow::Result<EventIds> {
     let mut ids = EventIds::new();
@@ -35,7 +36,7 @@ pub(in crate::run) fn erase_listed_events(
     }
     let kept = kept_rows(state)?;
     let mut erasures = Vec::new();
-    for stream in covey_features::stream::stored(catalog) {
+    for stream in streams {
         let mut keys = stream.entity_keys(catalog.entities.values(), catalog.views.values());
         keys.push(stream.join_keys.iter().map(|key| key.name.clone()).collect());
         let keys: Vec<_> = keys
