@@ -12,6 +12,7 @@ pub mod dead_letter;
 pub mod derivation;
 pub mod dropped;
 pub mod event;
+pub mod event_rules;
 pub mod history;
 pub mod last_copies;
 pub mod marks;

@@ -40,6 +40,7 @@ pub use upload::entity_batcher::{
     CompactBatch, EntityBatcher, LANE_BYTES, LANES_MAX, Lane, Released, RowSink, SlotClass, SpillingBatcher,
     TaggedBatch,
 };
+pub use upload::event_columns::EventColumns;
 pub use upload::row_filter::{EVENT_TIME, FilteredBatch, IngestFilter};
 pub use writers::regroup::regroup;
 pub use writers::{chunks, encode, footer};

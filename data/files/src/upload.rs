@@ -2,4 +2,5 @@
 
 pub(crate) mod duplicates;
 pub(crate) mod entity_batcher;
+pub(crate) mod event_columns;
 pub(crate) mod row_filter;

@@ -14,7 +14,7 @@ use std::pin::Pin;
 
 use covey_auth::work::ChangeAccess;
 use covey_datasets::dataset;
-use covey_features::{catalog, load, nearest, profile, push};
+use covey_features::{catalog, examples, load, nearest, profile, push};
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::{Inference, TableDecoder, TableFormat};
 use covey_http::masking;
@@ -32,13 +32,13 @@ use covey_state::governance::lineage::Owner;
 use covey_state::jobs::dataset::{DatasetSpec, Spine};
 use covey_state::rows::suppression::ListFile;
 use covey_state::{Digest, ViewId};
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 use uuid::Uuid;
 
-use self::pushes::{broken_stream, parse_push, push_reply};
+use self::pushes::{broken_stream, parse_push, push_reply, with_masked};
 use crate::conversion::{self, destination_types};
 
 /// The maximum message size, which allows for large pushes.
@@ -162,7 +162,7 @@ impl Features for FeaturesApi {
             None => None,
         };
         let batch = parse_push(request, converted, &caller, caller.request_id)?;
-        let outcome = push::push(&self.ctx, &caller, batch).await?;
+        let outcome = push::push(&self.ctx, &caller, with_masked(batch, &extensions)).await?;
         Ok(Response::new(push_reply(&self.ctx, outcome, &extensions)))
     }
 
@@ -192,6 +192,7 @@ impl Features for FeaturesApi {
             let push = parse_push(batch, converted, memory.1, Uuid::new_v4().as_u128())?;
             Ok(Some((push, (batches, decoders))))
         });
+        let batches = batches.map_ok(|push| with_masked(push, &extensions));
         let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
         Ok(Response::new(push_reply(&self.ctx, outcome, &extensions)))
     }
@@ -345,6 +346,21 @@ impl Features for FeaturesApi {
             Ok(v1::ReadRowsReply { rows })
         });
         Ok(Response::new(Box::pin(replies)))
+    }
+
+    type SurveyExamplesStream = Pin<Box<dyn Stream<Item = Result<v1::ExampleSurvey, Status>> + Send>>;
+
+    async fn survey_examples(
+        &self,
+        request: Request<v1::SurveyExamplesRequest>,
+    ) -> Result<Response<Self::SurveyExamplesStream>, Status> {
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let request = request.into_inner();
+        let view = request.view.clone();
+        let is_hidden = |column: &str| pii_policy.hides_in_view(&view, column);
+        let totals = examples::survey(&self.ctx, &caller, request, &is_hidden).await?;
+        Ok(Response::new(Box::pin(totals.map_err(Status::from))))
     }
 
     type BuildDatasetStream = Pin<Box<dyn Stream<Item = Result<v1::BuildDatasetProgress, Status>> + Send>>;

@@ -74,7 +74,13 @@ fn check_searches(
         let view = if search.filter.is_empty() { None } else { catalog.views.get(&search.view) };
         // The search itself rejects an invalid filter.
         let filtered = view.and_then(|view| nearest::filter_columns(view, &search.filter).ok());
-        let mut columns = filtered.into_iter().flatten().chain([search.column.clone()]);
+        let keys = catalog
+            .views
+            .get(&search.view)
+            .into_iter()
+            .flat_map(|it| &it.join_keys);
+        let columns = filtered.into_iter().flatten().chain([search.column.clone()]);
+        let mut columns = columns.chain(keys.map(|key| key.name.clone()));
         if let Some(column) = columns.find(|column| pii_policy.hides_in_view(&search.view, column)) {
             return Err(denied(&column));
         }

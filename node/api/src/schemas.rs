@@ -47,17 +47,19 @@ pub(crate) async fn visible(
         .services
         .iter()
         .filter(|service| used.contains(&service.name));
-    let selected: BTreeSet<&String> = services
-        .flat_map(|service| &service.views)
-        .map(|it| &it.view)
-        .collect();
+    let control = context.control.current();
+    let mut selected: BTreeSet<&str> = BTreeSet::new();
+    for service in services {
+        selected.extend(service.views.iter().map(|it| it.view.as_str()));
+        selected.extend(control.events_of(service));
+    }
     catalog.views.retain(|view| {
         let name = &view.definition.name;
         let is_available = visibility.covers(ObjectKind::View, name)
             || visibility
                 .rules()
                 .is_view_available(name, visibility.scope().project());
-        selected.contains(name) || is_available && visibility.describes(ObjectKind::View, name)
+        selected.contains(name.as_str()) || is_available && visibility.describes(ObjectKind::View, name)
     });
     let keyed: BTreeSet<&String> = catalog.views.iter().map(|view| &view.definition.entity).collect();
     catalog

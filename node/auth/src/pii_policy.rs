@@ -12,6 +12,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::catalog::FeatureView;
 use covey_state::governance::lineage::{Catalog, Owner, PiiColumn, Provenance};
 use parking_lot::Mutex;
 
@@ -121,6 +122,35 @@ impl PiiPolicy {
     /// Whether a current or former column or aggregate of a view is hidden.
     pub fn hides_in_view(&self, view: &str, feature: &str) -> bool {
         self.hides(Owner::View(view), feature)
+    }
+
+    /// Like [`Self::hides_in_view`], for a request that returns no value of the column. Nothing is audited.
+    pub fn would_hide_in_view(&self, view: &str, feature: &str) -> bool {
+        self.0.as_ref().is_some_and(|scope| {
+            let sources = scope.catalog().pii_sources(Owner::View(view), feature);
+            let mut columns = sources
+                .iter()
+                .map(|it| Object::named(ObjectKind::Column, it.to_string()));
+            columns.any(|column| !scope.may_read(&column))
+        })
+    }
+
+    /// Whether the IDs of an object's events are hidden, because they are generated from a hidden column.
+    pub fn hides_event_ids(&self, provenance: &Provenance) -> bool {
+        let scope = self.0.as_ref();
+        scope.is_some_and(|scope| scope.hides_any(&scope.catalog().event_id_sources(provenance)))
+    }
+
+    /// Whether a view's column is a generated key of its stream. It inherits the marks of its parts, and needs none of its own.
+    pub fn inherits_marks(&self, view: &FeatureView, column: &str) -> bool {
+        let scope = self.0.as_ref();
+        scope.is_some_and(|scope| {
+            let catalog = scope.catalog();
+            let stored = catalog.views.get(&view.name);
+            let keeps_marks = stored
+                .is_none_or(|it| it.definition.stream == view.stream && it.pii_columns(column).is_empty());
+            keeps_marks && catalog.is_generated_key(view, column)
+        })
     }
 
     /// Whether the stored values of a request feature are hidden by its service's own mark.

@@ -157,6 +157,14 @@ async fn mask(
     if pii_policy.hidden_label(&provenance).is_some() {
         found.labels.fill_with(|| None);
     }
+    if pii_policy.hides_event_ids(&provenance) {
+        found.rows.ids.fill(String::new());
+        for column in &mut found.rows.keys {
+            if pii_policy.hides(Owner::Stored(&provenance), &column.name) {
+                column.values.fill(Value::Null);
+            }
+        }
+    }
     Ok(())
 }
 

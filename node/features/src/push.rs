@@ -29,6 +29,7 @@ mod packing;
 mod partial;
 mod prepare;
 mod routing;
+mod rules;
 mod sequence;
 mod summary;
 mod suppression;
@@ -58,6 +59,7 @@ pub use prepare::{Prepared, prepare, reserve};
 pub use routing::entity_key;
 pub use summary::{PushSummary, ViewCounts};
 pub use trace::SourceTrace;
+pub use warnings::warning_code;
 
 /// The maximum number of rows in a request.
 pub const PUSH_ROWS_MAX: usize = 100_000;

@@ -50,6 +50,8 @@ pub struct Scan {
     pages: Option<Pages>,
     /// Replaces `groups` and `pages` in a scan of versions.
     versions: Option<versions::VersionPages>,
+    /// The positions of the join keys that are returned as null.
+    masked_keys: Vec<usize>,
     /// The names and types of the page's columns.
     values: Vec<(String, DataType)>,
     page: SpinePage,
@@ -109,6 +111,7 @@ impl Scan {
             },
             values: self::columns(&view).split_off(view.join_keys.len() + 1),
             complete_at: None,
+            masked_keys: Vec::new(),
             groups: None,
             memory: ctx.memory.requests.reserve(caller.holder(), READING, 0)?,
             ctx: ctx.clone(),
@@ -202,6 +205,9 @@ impl Scan {
                 .iter_mut()
                 .zip(values)
                 .for_each(|(column, value)| column.push(value));
+        }
+        for position in &self.masked_keys {
+            columns[*position].fill(Value::Null);
         }
         columns
     }

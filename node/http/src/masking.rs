@@ -231,7 +231,10 @@ pub fn check_marks(
                 return Err(pii_policy.deny_change(ObjectKind::View, &view.name, reason));
             }
         }
-        let unmarked = view.columns.iter().filter(|column| !column.pii);
+        let unmarked = view
+            .columns
+            .iter()
+            .filter(|it| !it.pii && !pii_policy.inherits_marks(view, &it.name));
         if let Some(column) = unmarked.into_iter().find(|column| is_hidden(&column.name)) {
             let view = &view.name;
             let column = &column.name;

@@ -22,10 +22,12 @@ use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_features::schema::{self, Destination};
-use covey_files::{Batch, ColumnSelection, FileReadError, FormatOptions, RowDecoder, RowLocation};
+use covey_files::{
+    Batch, ColumnSelection, EventColumns, FileReadError, FormatOptions, RowDecoder, RowLocation,
+};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
+use covey_runtime::control::{ControlState, EventRoles};
 use covey_runtime::error::{Failure, chain};
 use covey_sources::Address;
 use covey_state::catalog::{InstalledView, stream};
@@ -179,12 +181,19 @@ pub(crate) async fn decode_messages(
 }
 
 /// Decodes the raw content of file rows again. Each row's [`RowLocation::row`] is its index in `rows`.
-pub(crate) fn decode_rows(source: &Source, view: &InstalledView, rows: &[&str]) -> Result<Batch, Failure> {
+pub(crate) fn decode_rows(
+    context: &Context,
+    source: &Source,
+    view: &InstalledView,
+    rows: &[&str],
+) -> Result<Batch, Failure> {
     let mut decoder = RowDecoder::for_replay(columns(source, view), &file_options(source)?);
     for (row, raw) in (0..).zip(rows) {
         decoder.push_bytes(RowLocation { row, line: 0 }, raw.as_bytes(), &[]);
     }
-    Ok(for_view(source, view, decoder.finish()))
+    let mut batch = decoder.finish();
+    derived_columns(&context.control.current(), view).complete(&mut batch.names, &mut batch.columns);
+    Ok(for_view(source, view, batch))
 }
 
 /// Drops the columns that the `rename` of a stream's source produces for its other views.
@@ -210,6 +219,20 @@ fn declared_schema(catalog: &ControlState, source: &Source) -> Option<Arc<Instal
 fn columns(source: &Source, view: &InstalledView) -> ColumnSelection {
     let renames = source.rename.clone().into_iter().collect();
     ColumnSelection::for_view(&view.join_keys, view.definition.pushed_columns(), renames)
+}
+
+/// The roles of the view's columns, if it is a stream that has them and the cluster applies their rules.
+fn event_roles<'a>(catalog: &'a ControlState, view: &InstalledView) -> Option<&'a EventRoles> {
+    if catalog.version().lacks(ClusterFeature::EventRules) {
+        return None;
+    }
+    catalog.event_roles(view)
+}
+
+/// The columns that a source need not have, because they follow from its others.
+fn derived_columns(catalog: &ControlState, view: &InstalledView) -> EventColumns {
+    let roles = event_roles(catalog, view);
+    roles.map(|it| it.columns.clone()).unwrap_or_default()
 }
 
 /// The format options of a source's files.

@@ -24,6 +24,7 @@ impl ControlState {
             revisions: &self.revisions,
             deployments: &self.deployments,
             derived: &self.derived,
+            key_parts: self.key_parts(),
         }
     }
 }

@@ -97,6 +97,25 @@ async fn event_profiles_expose_pii(caller: &Client) -> bool {
     exposed[0]
 }
 
+async fn surveys_expose_pii(caller: &Client) -> bool {
+    let request = v1::SurveyExamplesRequest {
+        view: "people".to_owned(),
+        label: "income".to_owned(),
+        ..v1::SurveyExamplesRequest::default()
+    };
+    let mut totals = caller
+        .features()
+        .survey_examples(request)
+        .await
+        .unwrap()
+        .into_inner();
+    let mut examples = 0;
+    while let Some(survey) = totals.message().await.unwrap() {
+        examples = survey.examples;
+    }
+    examples > 0
+}
+
 /// Checks feature store responses.
 async fn features_expose_pii(caller: &Client, call: &str) -> bool {
     match call {
@@ -128,6 +147,7 @@ async fn features_expose_pii(caller: &Client, call: &str) -> bool {
             !income.masked
         }
         "covey.v1.Features/ProfileEvents" => event_profiles_expose_pii(caller).await,
+        "covey.v1.Features/SurveyExamples" => surveys_expose_pii(caller).await,
         "covey.v1.Features/FindNearest" => {
             let request = v1::FindNearestRequest {
                 view: "people".to_owned(),

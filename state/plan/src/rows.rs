@@ -185,7 +185,7 @@ fn store_checked(
     }
     let letters = letters::put(draft, schemas.written, write, checked.sent, &rejected)?;
 
-    let identity = RowIdentity::new(draft, schemas.written, write.supplied())?;
+    let identity = RowIdentity::new(draft, schemas.written, write)?;
     for ValidRow { row, .. } in &mut batch.rows {
         schemas.written.narrow(&mut row.values);
         identity.trim(&mut row.values);

@@ -20,6 +20,7 @@ mod drift;
 mod dry_run;
 mod erasure;
 mod event_order;
+mod event_rules;
 mod events;
 mod evolution;
 mod formats;

@@ -218,6 +218,7 @@ fn push(version: ClusterVersion, is_partial: bool, marks: &RowMarks) -> Facts<'s
         version.max(needs([
             (PartialUpdates, is_partial),
             (EventIdentity, !marks.is_empty()),
+            (EventRules, marks.rules.is_some()),
         ])),
         write("push"),
         Nothing,

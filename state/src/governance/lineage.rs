@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::catalog::revision::ServiceRevision;
-use crate::catalog::{FeatureService, InstalledView};
+use crate::catalog::{FeatureService, FeatureView, InstalledView};
 use crate::jobs::dataset::DatasetSpec;
 use crate::serving::deployment::DeploymentRecord;
 use crate::serving::outputs::parse_logged_name;
@@ -59,6 +59,8 @@ pub struct Catalog<'a> {
     pub deployments: &'a BTreeMap<String, DeploymentRecord>,
     /// The second names of the [`crate::Key::Derived`] keys, by their first name.
     pub derived: &'a BTreeMap<String, Vec<String>>,
+    /// By stored stream, the columns that its join key is generated from.
+    pub key_parts: &'a BTreeMap<String, Vec<String>>,
 }
 
 /// A list of names that is kept under [`crate::Key::Derived`] after the definition that held them has changed.
@@ -126,6 +128,22 @@ impl<'a> Catalog<'a> {
         let mut trace = Trace::new(self);
         trace.request_feature(service, feature, &BTreeSet::new());
         trace.finish()
+    }
+
+    /// The PII columns that the IDs of an object's events expose, because those IDs are generated from them.
+    pub fn event_id_sources(self, provenance: &Provenance) -> BTreeSet<PiiColumn> {
+        let mut trace = Trace::new(self);
+        for stream in &provenance.spines {
+            trace.key_parts(stream);
+        }
+        trace.finish()
+    }
+
+    /// Whether a view has this field from a stream that generates it as its join key.
+    pub fn is_generated_key(self, view: &FeatureView, field: &str) -> bool {
+        let stream = view.stream.as_ref().filter(|it| self.key_parts.contains_key(*it));
+        let stream = stream.and_then(|it| self.views.get(it));
+        stream.is_some_and(|it| it.join_keys.iter().any(|key| key.name == field))
     }
 
     /// The names of the request features in any definition of an object's services.

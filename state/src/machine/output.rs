@@ -34,6 +34,15 @@ pub enum RowWarning {
     /// It was dropped, because its entity was erased after its event time.
     #[n(2)]
     Suppressed,
+    /// It was not merged, because its event is stored with another event time. Since cluster version 5.
+    #[n(3)]
+    OtherEventTime,
+    /// It was merged, except for a late value that differs from the stored one. Since cluster version 5.
+    #[n(4)]
+    KeptValue,
+    /// It was not merged, because its event is deleted. Since cluster version 5.
+    #[n(5)]
+    StaysDeleted,
 }
 
 /// The rows of a push whose event the view already had, by position.

@@ -46,6 +46,8 @@ pub(crate) mod event {
     const UPLOADED: u8 = 3;
     /// The postcard-encoded event, followed by both of these as optional values, and its [`Event::notes`].
     const NOTED: u8 = 4;
+    /// The postcard-encoded event, followed by all three as optional values, and its [`Event::source_row`].
+    const SOURCED: u8 = 5;
 
     /// Writes an event as one byte string.
     pub(crate) fn encode<C, W: Write>(
@@ -53,6 +55,11 @@ pub(crate) mod event {
         encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), encode::Error<W::Error>> {
+        if let Some(row) = &event.source_row {
+            let fields = (event, event.derived_from, &event.uploads, &event.notes, row);
+            let bytes = postcard::to_extend(&fields, vec![SOURCED]);
+            return encoder.bytes(&bytes.map_err(encode::Error::message)?)?.ok();
+        }
         let bytes = match (event.derived_from, &event.uploads, &event.notes) {
             (None, None, None) => return super::encode(event, encoder, context),
             (Some(state), None, None) => postcard::to_extend(&(event, state), vec![DERIVED]),
@@ -87,6 +94,15 @@ pub(crate) mod event {
                 event.derived_from = state;
                 event.uploads = uploads;
                 event.notes = Some(notes);
+                event
+            }
+            Some((&SOURCED, body)) => {
+                let (mut event, state, uploads, notes, row): (Event, _, _, _, _) =
+                    postcard::from_bytes(body).map_err(decode::Error::message)?;
+                event.derived_from = state;
+                event.uploads = uploads;
+                event.notes = notes;
+                event.source_row = Some(row);
                 event
             }
             Some(_) | None => return super::decode(decoder, context),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::rows::derivation::LogTime;
+use crate::rows::event_rules::SourceRow;
 use crate::rows::last_copies::RecoveryNotes;
 use crate::rows::read::RowVisibility;
 use crate::rows::tie_rank::entry_index;
@@ -38,6 +39,9 @@ pub struct Event {
     /// What lets a stream [recover](crate::rows::last_copies) the event from its views. Since cluster version 5.
     #[serde(skip)]
     pub notes: Option<Box<RecoveryNotes>>,
+    /// In a stream with [rules](crate::rows::event_rules), the row that a source has last sent. Since cluster version 5.
+    #[serde(skip)]
+    pub source_row: Option<Box<SourceRow>>,
 }
 
 /// When an entity's event in a view was last replaced. Reads as of a later time need only history.
@@ -89,6 +93,11 @@ impl Event {
     pub(crate) fn current_as_of(&self, visibility: &RowVisibility) -> Option<&EventVersion> {
         let mut newest_first = self.versions.iter().rev();
         newest_first.find(|version| visibility.is_visible(version.row))
+    }
+
+    /// Drops the version at this position of [`Self::versions`].
+    pub fn remove(&mut self, position: usize) {
+        self.versions.remove(position);
     }
 
     /// Adds a version. Returns the one that had to be dropped because of [`VERSIONS_MAX`].

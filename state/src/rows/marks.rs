@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 
+use crate::rows::event_rules::EventRules;
+
 /// Marks that decide whether a row repeats or replaces a stored one. Since cluster version 4.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct RowMarks {
@@ -21,6 +23,9 @@ pub struct RowMarks {
     /// Without one, the request is a whole upload.
     #[n(3)]
     pub upload: Option<Upload>,
+    /// For a stored stream that has such rules. Since cluster version 5.
+    #[n(4)]
+    pub rules: Option<Box<EventRules>>,
 }
 
 /// One attempt to write an input, such as a file, in any number of requests. The rows of each event arrive in order.
@@ -61,6 +66,10 @@ impl Upload {
 
 impl RowMarks {
     pub fn is_empty(&self) -> bool {
-        self.timed.is_empty() && !self.is_recorded && self.entity_keys.is_empty() && self.upload.is_none()
+        self.timed.is_empty()
+            && !self.is_recorded
+            && self.entity_keys.is_empty()
+            && self.upload.is_none()
+            && self.rules.is_none()
     }
 }

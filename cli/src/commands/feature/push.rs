@@ -350,6 +350,8 @@ impl Push {
         }
         let (producer, sequence) = page.producer.unwrap_or_default();
         let request = v1::PushRequest {
+            merge: false,
+            restores_deleted: false,
             view: self.view.clone(),
             rows: Some(if bulk { page.rows.into_bulk_table() } else { page.rows.into_table() }),
             producer,

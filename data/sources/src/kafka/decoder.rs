@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use covey_files::{ColumnSelection, FileReadError, FormatOptions};
+use covey_files::{ColumnSelection, EventColumns, FileReadError, FormatOptions};
 use covey_state::rows::dead_letter::RawMessage;
 use covey_state::rows::source::{Envelope, MessageFormat};
 
@@ -24,6 +24,8 @@ pub struct DecoderConfig {
     pub envelope: Option<Envelope>,
     /// The join keys and the event key, which together identify an event. Empty if events cannot be deleted.
     pub identity: Vec<String>,
+    /// The columns that follow from others.
+    pub derived: EventColumns,
 }
 
 /// Why a batch cannot be decoded yet.

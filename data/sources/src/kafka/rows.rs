@@ -99,6 +99,7 @@ impl Draft {
         if !config.units.agree(builder.rows.inferred_units()) {
             return Self::new(config, payloads, partition, messages);
         }
+        config.derived.complete(&mut batch.names, &mut batch.columns);
         let warnings = builder.warnings(&batch);
         batch.bad_rows.append(&mut rejected);
         Self {

@@ -4,7 +4,7 @@ use covey_auth::{PiiPolicy, Visibility};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::catalog::{Column, FeatureView};
+use covey_state::catalog::{Column, Entity, FeatureView};
 use covey_state::governance::lifecycle::Declarations;
 
 /// Rejects a view that begins to take a field which the caller may not read in the stream.
@@ -14,6 +14,9 @@ pub(super) fn check(
     visibility: &Visibility,
     pii_policy: &PiiPolicy,
 ) -> Result<(), Failure> {
+    for entity in &declared.entities {
+        check_key_parts(catalog, entity, pii_policy)?;
+    }
     for stream in declared.views.iter().filter(|it| it.stores_stream()) {
         check_renames(catalog, stream, pii_policy)?;
     }
@@ -54,6 +57,23 @@ pub(super) fn check(
                 column.name
             );
             return Err(pii_policy.deny_change(ObjectKind::View, &view.name, reason));
+        }
+    }
+    Ok(())
+}
+
+/// An entity's description says which columns a generated key is made of, and so which marks it inherits.
+fn check_key_parts(catalog: &ControlState, entity: &Entity, pii_policy: &PiiPolicy) -> Result<(), Failure> {
+    for stream in catalog.streams_losing_key_parts(entity) {
+        let name = &stream.definition.name;
+        let mut keys = stream.join_keys.iter();
+        if let Some(key) = keys.find(|key| pii_policy.hides_in_view(name, &key.name)) {
+            let reason = format!(
+                "its description declares that `{}` is made of a PII column of `{name}`: only users who may read that column may \
+                 change the declaration",
+                key.name
+            );
+            return Err(pii_policy.deny_change(ObjectKind::Entity, &entity.name, reason));
         }
     }
     Ok(())

@@ -1,19 +1,22 @@
 //! Wire conversions for push requests and responses.
 
+use std::collections::BTreeSet;
+
 use covey_features::push::{
-    ClientPush, Conversion, Copies, PushId, PushSummary, WriteMode, timed_rows, with_created_times,
+    ClientPush, Conversion, Copies, PushId, PushSummary, WriteMode, timed_rows, warning_code,
+    with_created_times,
 };
-use covey_http::admission::ErrorFilter;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::Unpacked;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
-use covey_state::ViewId;
 use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX, is_upload};
 use covey_state::rows::marks::{Deferral, Upload};
+use covey_state::{ClusterFeature, ViewId};
 use tonic::{Code, Extensions, Status};
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
@@ -61,6 +64,8 @@ pub(crate) fn parse_push(
         upload_id,
         restores_events,
         deferred_token,
+        merge,
+        restores_deleted,
     } = request;
     let may_have_nulls = explicit_created_times || converted.is_some();
     let (rows, conversion) = match converted {
@@ -109,7 +114,8 @@ pub(crate) fn parse_push(
         id,
         destination: view,
         rows,
-        mode: write_mode(load, partial)?,
+        mode: with_merge(write_mode(load, partial)?, merge, restores_deleted)?,
+        masked: BTreeSet::new(),
         copies: copy_numbers(copies, view_copies),
         bulk,
         timed,
@@ -129,6 +135,30 @@ fn write_mode(load: u32, partial: bool) -> Result<WriteMode, Failure> {
             Err(Failure::invalid("partial", reason))
         }
     }
+}
+
+fn with_merge(mode: WriteMode, merge: bool, restores_deleted: bool) -> Result<WriteMode, Failure> {
+    match (mode, merge, restores_deleted) {
+        (_, false, false) => Ok(mode),
+        (_, false, true) => Err(Failure::invalid("restores_deleted", "it needs `merge`")),
+        (WriteMode::Complete, true, false) => Ok(WriteMode::Merge),
+        (WriteMode::Complete, true, true) => Ok(WriteMode::MergeRestoring),
+        (_, true, _) => Err(Failure::invalid(
+            "merge",
+            "it cannot be combined with `load` or `partial`",
+        )),
+    }
+}
+
+/// Lists the columns of a merge that are masked for the caller.
+pub(crate) fn with_masked(mut push: ClientPush, extensions: &Extensions) -> ClientPush {
+    if push.mode.writer().merges() {
+        let pii_policy = Guard::pii_policy(extensions);
+        let names = push.rows.names().iter();
+        let masked = names.filter(|name| pii_policy.would_hide_in_view(&push.destination, name));
+        push.masked = masked.cloned().collect();
+    }
+    push
 }
 
 /// A client may send both kinds of numbers to a stream, which uses only those of its views.
@@ -160,6 +190,8 @@ fn upload(id: u64, is_restore: bool, token: u64) -> Result<Option<Upload>, Failu
 pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &Extensions) -> v1::PushReply {
     ErrorFilter::apply_to_all(extensions, outcome.rejected.iter_mut().map(|(_, reason)| reason));
     let suppressed = outcome.suppressed();
+    let corrected = outcome.corrected();
+    let version = ctx.control.current().version();
     let rejected = outcome.rejected.into_iter().map(|(row, reason)| v1::RefusedRow {
         row,
         reason: format_timestamps(&reason),
@@ -168,6 +200,7 @@ pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &E
         .warnings
         .into_iter()
         .map(|(message, rows)| v1::RowWarning {
+            code: warning_code(&message).to_owned(),
             message,
             rows: rows.count,
             first_row: rows.first,
@@ -185,6 +218,8 @@ pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &E
         present: outcome.present,
         suppressed,
         compared: outcome.compared,
+        corrected,
+        supports_merge: version.supports(ClusterFeature::EventRules),
         supports_bulk: outcome.supports_bulk,
         supports_partial: outcome.supports_partial,
         supports_created_times: outcome.supports_created_times,

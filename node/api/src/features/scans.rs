@@ -36,6 +36,7 @@ pub(super) async fn begin(
     let waiting = caller.clone().with_deadline(Instant::now() + INCOMPLETE_WAIT_MAX);
     completeness::wait(ctx, &waiting, &[&request.view]).await?;
     let mut scan = Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await?;
+    scan.mask_keys(|key| pii_policy.hides_in_view(&request.view, key));
     if !request.columns.is_empty() {
         let known = scan.columns();
         if let Some(name) = request

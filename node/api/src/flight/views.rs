@@ -111,6 +111,7 @@ pub(super) async fn read(session: &Session, rows: &TicketRows) -> Result<Replies
     let selection = (rows.view.as_str(), scope, ticket::times(rows));
     let mut scan = Scan::begin(&session.ctx, &session.caller, selection, is_hidden).await?;
     scan.retain_columns(is_wanted);
+    scan.mask_keys(|key| session.pii_policy.hides_in_view(&rows.view, key));
     // The scan would pin its log indexes only once the stream has started, and wait for the whole deadline.
     if rows.snapshot.is_none() && session.ctx.groups.degraded().is_some() {
         let roots = scan.view().span.roots().collect();

@@ -91,6 +91,12 @@ async fn add_entities(
     let columns = scan.columns();
     // The join keys precede the event time.
     let keys = columns.iter().take_while(|(name, _)| name != EVENT_TIME).count();
+    if let Some((name, _)) = columns[..keys]
+        .iter()
+        .find(|(name, _)| policy.hides_in_view(view, name))
+    {
+        return Err(hidden_error(name));
+    }
     for (name, _) in columns.iter().skip(keys + 1).filter(|(name, _)| is_wanted(name)) {
         if policy.hides_in_view(view, name) {
             return Err(hidden_error(name));

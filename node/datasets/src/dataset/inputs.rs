@@ -290,7 +290,13 @@ fn masked(
         .into_iter()
         .filter(|name| view.is_some_and(|view| view.column(name).is_some()));
     let inputs: Vec<String> = inputs.map(str::to_owned).collect();
-    let names = plan.names.iter().chain(&inputs).chain(&spec.keep);
+    let keys = view.into_iter().flat_map(|view| &view.join_keys);
+    let names = plan
+        .names
+        .iter()
+        .chain(&inputs)
+        .chain(&spec.keep)
+        .chain(keys.map(|key| &key.name));
     let owner = Owner::Dataset(spec, provenance);
     let masked: BTreeSet<&String> = names
         .chain(&spec.label)

@@ -31,6 +31,9 @@ pub async fn find(
     check_visible(&request.column, &is_hidden)?;
     let view = schema::usable(ctx, caller, &request.view).await?;
     vector_column(&view, &request.column)?;
+    for key in &view.join_keys {
+        check_visible(&key.name, &is_hidden)?;
+    }
     if let Some(filter) = Filter::cached(ctx, &view, &request.filter)? {
         filter
             .names()

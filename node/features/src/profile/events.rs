@@ -65,6 +65,7 @@ pub fn compute<'a>(
         let everything = (view, ScanScope::History, Timestamp::MIN..Timestamp::MAX);
         let mut scan = Scan::begin(ctx, caller, everything, is_masked).await?;
         scan.retain_columns(is_wanted);
+        scan.mask_keys(|key| is_hidden(Owner::View(view), key));
         let mut columns = Vec::new();
         for (name, data_type) in scan.columns() {
             let masked = is_masked(&name);

@@ -8,6 +8,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::row::IncomingRow;
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
+use covey_state::rows::event_rules::{EventRules, Writer};
 use covey_state::rows::marks::{Deferral, RowMarks, Upload};
 use covey_state::slot::slot_of;
 use covey_state::{ClusterFeature, ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
@@ -39,11 +40,16 @@ pub(super) struct ViewRows<'a> {
     pub(super) upload: Option<Upload>,
     /// For a view of a stream, whether it skips each row.
     pub(super) skipped: Option<&'a [bool]>,
+    /// What the rows mean for stored events, if the view is a stream with rules.
+    pub(super) writer: Writer,
+    /// See [`ClientPush::masked`](super::ClientPush::masked).
+    pub(super) masked: &'a BTreeSet<String>,
 }
 
 impl<'a> ViewRows<'a> {
     /// Rows that are all stored, with nulls in the omitted columns.
     pub(super) const fn new(rows: &'a TableRows) -> Self {
+        static NONE: BTreeSet<String> = BTreeSet::new();
         Self {
             rows,
             copies: &[],
@@ -53,6 +59,8 @@ impl<'a> ViewRows<'a> {
             is_recorded: false,
             upload: None,
             skipped: None,
+            writer: Writer::Push,
+            masked: &NONE,
         }
     }
 }
@@ -78,6 +86,8 @@ pub(super) struct RowMetadata {
     upload: Option<Upload>,
     /// See [`RowMarks::entity_keys`].
     pub(super) entity_keys: Vec<Vec<String>>,
+    /// See [`RowMarks::rules`].
+    pub(super) rules: Option<Box<EventRules>>,
     /// The group that stores the rows without a valid join key.
     pub(super) keyless: Option<GroupId>,
     pub(super) version: ClusterVersion,
@@ -96,6 +106,7 @@ impl RowMetadata {
             is_recorded: false,
             upload: None,
             entity_keys: Vec::new(),
+            rules: None,
             keyless: None,
             version,
         }
@@ -248,6 +259,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
         is_recorded: metadata.is_recorded,
         entity_keys: metadata.entity_keys.clone(),
         upload: metadata.upload,
+        rules: metadata.rules.clone(),
     };
     let rows = std::mem::take(&mut part.rows);
     let omitted = metadata.omitted.clone();

@@ -1,6 +1,6 @@
 //! The input of the gateway: unchecked rows, with the options that their origin supports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_files::BadCell;
@@ -8,6 +8,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::catalog::InstalledView;
 use covey_state::rows::dead_letter::ReplayedRow;
+use covey_state::rows::event_rules::Writer;
 use covey_state::rows::marks::Upload;
 
 use super::{PushId, SourceTrace};
@@ -40,6 +41,8 @@ pub struct ClientPush {
     /// The upload that this request belongs to. `None` if the request is the whole input.
     pub upload: Option<Upload>,
     pub conversion: Conversion,
+    /// For a merge, the columns that the client may not read.
+    pub masked: BTreeSet<String>,
 }
 
 /// How a client's rows change their view.
@@ -51,6 +54,10 @@ pub enum WriteMode {
     Partial,
     /// The rows go to this open load, which replaces all rows of the view when it ends.
     Load(ViewId),
+    /// The rows correct their events from their arrival on; see [`Writer::Merge`].
+    Merge,
+    /// Like [`Self::Merge`], and deleted events return; see [`Writer::Restore`].
+    MergeRestoring,
 }
 
 /// Copy numbers, which make an input safe to push again under any ID.
@@ -96,6 +103,8 @@ pub struct ReplayedLetters {
     pub copies: Vec<u32>,
     /// Whether the rows were rejected from a partial push.
     pub partial: bool,
+    /// [`Writer::Source`] if a source has decoded the rows again, and otherwise [`Writer::Push`].
+    pub writer: Writer,
 }
 
 /// One batch of a source.
@@ -130,6 +139,17 @@ pub enum Redelivery {
     DistinctEvents { bulk: bool },
 }
 
+impl WriteMode {
+    /// What such rows mean for the stored events of a stream with rules.
+    pub const fn writer(self) -> Writer {
+        match self {
+            Self::Complete | Self::Partial | Self::Load(_) => Writer::Push,
+            Self::Merge => Writer::Merge,
+            Self::MergeRestoring => Writer::Restore,
+        }
+    }
+}
+
 impl ClientPush {
     /// A push that stores every row, with nulls in the omitted columns.
     pub fn new(id: PushId, destination: String, rows: TableRows) -> Self {
@@ -143,6 +163,7 @@ impl ClientPush {
             timed: Vec::new(),
             upload: None,
             conversion: Conversion::default(),
+            masked: BTreeSet::new(),
         }
     }
 }

@@ -8,6 +8,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Purpose};
 use covey_runtime::rows::TableRows;
 use covey_state::catalog::stream;
+use covey_state::rows::event_rules::Writer;
 use covey_state::rows::marks::Deferral;
 use futures::future::BoxFuture;
 
@@ -19,7 +20,7 @@ use super::view_write::ViewWrite;
 use super::warnings::Warnings;
 use super::{
     ClientPush, Copies, PUSH_ROWS_MAX, Push, PushId, RecordedEvents, Redelivery, ReplayedLetters,
-    SourceBatch, WriteMode, fanout, limit, partial,
+    SourceBatch, WriteMode, fanout, limit, partial, rules,
 };
 use crate::load;
 use crate::schema::{self, Destination};
@@ -105,17 +106,24 @@ pub(super) async fn prepare_reserved(
     Ok(prepared)
 }
 
-async fn from_client(ctx: &Context, caller: &Caller, push: ClientPush) -> Result<Prepared, Failure> {
+async fn from_client(ctx: &Context, caller: &Caller, mut push: ClientPush) -> Result<Prepared, Failure> {
     check_size(&push.rows)?;
     let name = &push.destination;
     let destination = match push.mode {
         WriteMode::Load(load) => Destination::view(load::schema(ctx, caller, name, load).await?),
-        WriteMode::Complete | WriteMode::Partial => schema::destination(ctx, caller, name).await?,
+        WriteMode::Complete | WriteMode::Partial | WriteMode::Merge | WriteMode::MergeRestoring => {
+            schema::destination(ctx, caller, name).await?
+        }
     };
-    let version = ctx.control.current().version();
+    let catalog = ctx.control.current();
+    let version = catalog.version();
+    push.rows = rules::with_derived_columns(&catalog, &destination.schema, push.rows)?;
+    let writer = push.mode.writer();
     let input = ViewRows {
         bulk: push.bulk,
-        partial: push.mode == WriteMode::Partial,
+        partial: push.mode == WriteMode::Partial || writer.merges(),
+        writer,
+        masked: &push.masked,
         timed: &push.timed,
         upload: push.upload,
         ..ViewRows::new(&push.rows)
@@ -150,9 +158,14 @@ async fn from_client(ctx: &Context, caller: &Caller, push: ClientPush) -> Result
     })
 }
 
-async fn from_recording(ctx: &Context, caller: &Caller, events: RecordedEvents) -> Result<Prepared, Failure> {
+async fn from_recording(
+    ctx: &Context,
+    caller: &Caller,
+    mut events: RecordedEvents,
+) -> Result<Prepared, Failure> {
     check_size(&events.rows)?;
     let destination = schema::destination(ctx, caller, &events.destination).await?;
+    events.rows = rules::with_derived_columns(&ctx.control.current(), &destination.schema, events.rows)?;
     let input = ViewRows {
         is_recorded: true,
         ..ViewRows::new(&events.rows)
@@ -166,6 +179,7 @@ async fn from_replay(ctx: &Context, caller: &Caller, replay: ReplayedLetters) ->
     let input = ViewRows {
         copies: &replay.copies,
         partial: replay.partial,
+        writer: replay.writer,
         ..ViewRows::new(&replay.rows)
     };
     let write = ViewWrite::new(ctx, view, input, Some(Trace::Replay(replay.letters)))?;
@@ -182,6 +196,7 @@ fn from_source(ctx: &Context, batch: SourceBatch<'_>) -> Result<Prepared, Failur
         let mut input = ViewRows {
             timed: &table.timed,
             skipped: table.skipped.as_deref(),
+            writer: Writer::Source,
             ..ViewRows::new(&table.rows)
         };
         match &table.redelivery {

@@ -12,11 +12,13 @@ use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::machine::output::CommandOutput;
 use covey_state::producer::{PROJECT_PREFIX, is_upload};
+use covey_state::row::DELETED;
 use covey_state::rows::sequence_claim::{RowsDigest, SequenceClaim};
 use covey_state::slot::slot_of;
 use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, RequestId};
 use futures::future::try_join_all;
 
+use super::mapping::CREATED_TIME;
 use super::{ClientPush, PushId, WriteMode, routing};
 use crate::schema::Destination;
 
@@ -99,7 +101,16 @@ fn claimant(view: &InstalledView, producer: &str) -> String {
 /// Covers the values, and the way they are cut into parts: the same rows in other parts would be stored twice.
 fn digest(push: &ClientPush) -> RowsDigest {
     let mut shape = routing::cutting_inputs(&push.rows, push.bulk);
-    shape.push(u8::from(push.mode == WriteMode::Partial));
+    shape.push(match push.mode {
+        WriteMode::Complete | WriteMode::Load(_) => 0,
+        WriteMode::Partial => 1,
+        WriteMode::Merge => 2,
+        WriteMode::MergeRestoring => 3,
+    });
+    // No catalog selects these columns, so a retry cannot gain or lose one.
+    for name in [DELETED, CREATED_TIME] {
+        shape.push(u8::from(push.rows.names().iter().any(|it| it == name)));
+    }
     let names = push.rows.names().iter().map(String::as_str);
     let columns = push.rows.columns().iter().map(Vec::as_slice);
     RowsDigest::new(&shape, names.zip(columns))
@@ -165,6 +176,18 @@ mod tests {
                 expected,
                 "{bytes} bytes"
             );
+        }
+    }
+
+    #[test]
+    fn an_added_column_is_a_retry_unless_it_changes_what_the_rows_mean() {
+        for (name, expected) in [
+            ("paid", Verdict::Write),
+            (DELETED, Verdict::Ignore),
+            (CREATED_TIME, Verdict::Ignore),
+        ] {
+            let wider = push(vec![ids(1), (name, vec![Value::Bool(true)])]);
+            assert_eq!(second_use(&push(vec![ids(1)]), &wider), expected, "{name}");
         }
     }
 

@@ -74,6 +74,11 @@ impl PushSummary {
             .sum()
     }
 
+    /// For a merge, how many of the written rows changed a stored event.
+    pub fn corrected(&self) -> u64 {
+        self.known.values().filter(|corrects| **corrects).count() as u64
+    }
+
     /// The number of rows that were dropped because their entity is on the suppression list.
     pub fn suppressed(&self) -> u64 {
         self.warnings

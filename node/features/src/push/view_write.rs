@@ -13,6 +13,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::rows::event_rules::Writer;
 use covey_state::{ClusterFeature, Value};
 use futures::stream::{self, StreamExt};
 
@@ -20,7 +21,7 @@ use super::commands::{RowMetadata, ViewRows, split_into_parts};
 use super::routing::{self, Part};
 use super::trace::Trace;
 use super::warnings::{AffectedRows, PendingWarnings, SUPPRESSED, Warnings};
-use super::{Copies, PushId, PushSummary, ViewCounts, fanout, fragments, partial, suppression};
+use super::{Copies, PushId, PushSummary, ViewCounts, fanout, fragments, partial, rules, suppression};
 use crate::completeness;
 use crate::schema::Destination;
 use crate::stream::derive_written;
@@ -65,10 +66,13 @@ impl ViewWrite {
             let mut write = Self::split(ctx, Arc::new(view.with_optional(&omitted)), input, trace)?;
             write.metadata.omitted = omitted;
             write.metadata.partial = true;
+            rules::warn_about_masked(&mut write.warnings, input.rows, input.masked);
             return Ok(write);
         }
         let mut write = Self::split(ctx, view, input, trace)?;
-        if let Some(message) = partial::omission_warning(&write.view, input.rows) {
+        if write.metadata.rules.is_some() && input.writer == Writer::Source {
+            write.metadata.omitted = partial::omitted(&write.view, input.rows);
+        } else if let Some(message) = partial::omission_warning(&write.view, input.rows) {
             let is_skipped = |row: usize| input.skipped.is_some_and(|skipped| skipped[row]);
             let has_values = |row: &usize| !is_skipped(*row) && !write.metadata.deleted.contains(row);
             write
@@ -95,6 +99,7 @@ impl ViewWrite {
         if view.definition.stores_stream() {
             metadata.entity_keys = view.entity_keys(catalog.entities.values(), catalog.views.values());
         }
+        metadata.rules = rules::of(&catalog, &view, &input)?.map(Box::new);
         let events = view
             .definition
             .stores_stream()

@@ -25,6 +25,13 @@ pub(super) const SUPPRESSED: &str = "suppressed: the entity was erased after the
 pub(super) const REUSED_SEQUENCE: &str = "ignored: the producer has used this sequence number for other rows; push new rows under a \
                                           new number, and retry a failed push with its original rows";
 
+/// The messages for the rows that a merge does not apply in full.
+const OTHER_EVENT_TIME: &str =
+    "not merged: the event is stored with another event time; delete it first, or use a new ID";
+const KEPT_VALUE: &str = "the event keeps the stored value of a late column, because the time of the new one is only an estimate; \
+                          update the event to change it";
+const STAYS_DELETED: &str = "not merged: the event was deleted; restore deleted events to bring it back";
+
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AffectedRows {
@@ -77,12 +84,25 @@ impl PendingWarnings {
     }
 }
 
+/// The stable code of a warning that clients act on; empty for any other.
+pub fn warning_code(message: &str) -> &'static str {
+    match message {
+        OTHER_EVENT_TIME => "other_event_time",
+        KEPT_VALUE => "kept_value",
+        STAYS_DELETED => "stays_deleted",
+        _ => "",
+    }
+}
+
 /// The message for a warning from a group.
 pub(super) fn message(warning: RowWarning, view: &FeatureView) -> &'static str {
     match warning {
         RowWarning::Superseded if view.event_key.is_empty() => TIED,
         RowWarning::Superseded => SUPERSEDED,
         RowWarning::Suppressed => SUPPRESSED,
+        RowWarning::OtherEventTime => OTHER_EVENT_TIME,
+        RowWarning::KeptValue => KEPT_VALUE,
+        RowWarning::StaysDeleted => STAYS_DELETED,
         RowWarning::DiffersByNull => {
             "stored as an additional event, although a stored row differs only by a null in an added column; windows count both"
         }

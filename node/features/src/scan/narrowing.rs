@@ -38,6 +38,13 @@ impl Scan {
         self.values = values;
     }
 
+    /// Returns null for the hidden join keys. Only a key that is generated from a PII column can be hidden.
+    pub fn mask_keys(&mut self, is_hidden: impl Fn(&str) -> bool) {
+        let keys = self.view.join_keys.iter().enumerate();
+        let hidden = keys.filter(|(_, key)| is_hidden(&key.name));
+        self.masked_keys = hidden.map(|(position, _)| position).collect();
+    }
+
     /// Appends the column `created_time`.
     pub fn add_created_time(&mut self) {
         self.page.columns.push(CREATED_TIME_POSITION);

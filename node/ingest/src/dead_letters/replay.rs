@@ -19,6 +19,7 @@ use covey_state::partial::ColumnSet;
 use covey_state::record::DeadLetter;
 use covey_state::row::DELETED;
 use covey_state::rows::dead_letter::{LetterDetail, RawContent, RawMessage, ReplayedRow};
+use covey_state::rows::event_rules::Writer;
 use covey_state::rows::source::{Source, TableMode};
 use uuid::Uuid;
 
@@ -79,18 +80,20 @@ pub async fn replay(
     for (&(source, partition), (letters, messages)) in &inputs.messages {
         let batch = sources::decode_messages(ctx, &declared[source], &page.view, partition, messages).await?;
         let decoded = replay.accept(batch, letters);
-        replay.push(decoded).await?;
+        replay.push(decoded, Writer::Source).await?;
     }
     for (&source, (letters, rows)) in &inputs.file_rows {
-        let batch = sources::decode_rows(&declared[source], &page.view, rows)?;
+        let batch = sources::decode_rows(ctx, &declared[source], &page.view, rows)?;
         let mut decoded = replay.accept(batch, letters);
         decoded.restore_reader_columns(&page);
-        replay.push(decoded).await?;
+        replay.push(decoded, Writer::Source).await?;
     }
     // All rows of a push write the same columns.
     let is_alike = |one: &usize, next: &usize| written(&page, *one) == written(&page, *next);
     for letters in inputs.rows.chunk_by(is_alike) {
-        replay.push(Decoded::from_rows(&page, letters.to_vec())).await?;
+        replay
+            .push(Decoded::from_rows(&page, letters.to_vec()), Writer::Push)
+            .await?;
     }
     let tried = replay.outcomes.len() as u64;
     let superseded = replay.superseded;
@@ -274,7 +277,7 @@ impl Replay<'_> {
     }
 
     /// Pushes the rows that no group has accepted yet, and records the outcomes of their dead letters.
-    async fn push(&mut self, mut decoded: Decoded) -> Result<(), Failure> {
+    async fn push(&mut self, mut decoded: Decoded, writer: Writer) -> Result<(), Failure> {
         if decoded.letters.is_empty() {
             return Ok(());
         }
@@ -303,6 +306,7 @@ impl Replay<'_> {
             rows: decoded.columns.into_table()?,
             letters: replayed,
             partial,
+            writer,
         };
         let prepared = push::prepare(self.ctx, self.caller, Push::Replay(letters)).await?;
         let summary = PushSummary::total(push::commit(self.ctx, self.caller, prepared).await?);

@@ -14,6 +14,7 @@ use covey_cluster::Consistency;
 use covey_features::schema::{self, Destination};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::EventRoles;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::encode;
 use covey_sources::kafka::InferredUnits;
@@ -48,6 +49,8 @@ pub(super) struct IngestSession {
     pub(super) view: Arc<InstalledView>,
     /// See [`Destination::members`].
     pub(super) members: Vec<Arc<InstalledView>>,
+    /// The roles of the view's columns. If it has any, the source changes only the values that have changed in its rows.
+    pub(super) roles: Option<EventRoles>,
     /// The ID of the cluster's [history](covey_state::topology::recovery).
     pub(super) cluster: u128,
     /// The partitions that this node reads.
@@ -118,6 +121,7 @@ impl IngestSession {
             )));
         }
         Ok(Self {
+            roles: super::event_roles(&catalog, &view).cloned(),
             view,
             members,
             cluster: catalog.cluster.as_ref().map_or(0, Cluster::history),

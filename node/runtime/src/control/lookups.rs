@@ -12,6 +12,7 @@ use covey_state::governance::lineage::{Owner, PiiColumn};
 use covey_state::monitoring::monitor::Monitor;
 use parking_lot::Mutex;
 
+use super::event_roles::RolesByStream;
 use super::{ControlState, IncompleteViews};
 use crate::service_plan::ServicePlan;
 
@@ -31,6 +32,7 @@ pub struct Lookups {
     by_destination: OnceLock<ViewIndex>,
     by_local_name: OnceLock<ViewIndex>,
     pub(super) incomplete_views: OnceLock<IncompleteViews>,
+    pub(super) event_roles: OnceLock<RolesByStream>,
     /// For each service, the plan that was traced last.
     pii_features: Mutex<BTreeMap<String, (Arc<ServicePlan>, PiiFeatures)>>,
 }

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any, TypeAlias
-
-import numpy as np
 
 from ..definitions import Grid
 from ..errors import ConflictError, InvalidError, PermissionDeniedError, StateError, warn
@@ -23,13 +21,22 @@ from .expression import Expression
 from .grouping import Group
 from .names import checked_name, find_column, object_name, stored_name
 from .training_data import TrainingData
-from .versions import micros, now
+from .versions import now
 
 if TYPE_CHECKING:
     from .events import Events
 
 # The arguments `since` and `until`.
 Period: TypeAlias = tuple[Timestamp | None, Timestamp | None]
+
+
+@dataclass(frozen=True)
+class Examples:
+    """The examples of a training set."""
+
+    spine: wire.Spine
+    # Whether all labels are booleans, 0 or 1; `None` if they were not surveyed.
+    is_binary: bool | None = None
 
 
 def event_set(
@@ -77,39 +84,39 @@ def compile_features(target: Target, features: Iterable[Expression], name: str) 
     return compiler.finish(name, annotation(source=events.name, label=target.label, keys=target.keys))
 
 
-def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = False) -> wire.Spine:
+def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = False) -> Examples:
     """The examples in a period, which defaults to that of the labeled events."""
     (since, until), events, label = period, target.events, target.label
-    history = events.history(since=since, until=until)
-    times = micros(history[events.time])
-    labeled = times if label is None else times[np.asarray(history[label].is_valid(), bool)]
-    if not len(labeled):
+    start = None if since is None else timestamp_micros("since", since)
+    end = None if until is None else timestamp_micros("until", until)
+    found = hindsight.survey(target, (start, end))
+    if not found.examples:
         subject = "events" if label is None else f"events with a value of `{label}`"
         raise InvalidError(f"`{events.name}` has no {subject}", "store some, or change `since` and `until`")
-    first, last = int(labeled[0]), int(labeled[-1])
+    first, last = found.first_micros, found.last_micros
     if target.grid:
         length = duration_micros("period", target.grid.period)
-        start = first - first % length if since is None else timestamp_micros("since", since)
-        end = min(last + length, now()) if until is None else timestamp_micros("until", until)
-        end -= (end - start) % length if until is None else 0
-        return wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end))
-    examples = history.arrow if label is None else history.arrow.filter(history[label].is_valid())
-    hindsight.check_inputs(target, compiled, examples, strict=strict)
-    if missing := np.count_nonzero((times >= first) & (times <= last)) - len(labeled):
+        start = first - first % length if start is None else start
+        if end is None:
+            end = min(last + length, now())
+            end -= (end - start) % length
+        return Examples(wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end)))
+    if missing := hindsight.check(target, compiled, (first, last + 1), strict=strict).unlabeled:
         warn(
             f"{missing} events have no `{label}` and are left out; if only positives are reported, label the "
             "others too, or deploy with labels=covey.LabelPolicy(maturity=..., default=False) and retrain"
         )
-    return wire.Spine(view=wire.Spine.ViewSpine(view=events.name, from_micros=first, until_micros=last + 1))
+    view = wire.Spine.ViewSpine(view=events.name, from_micros=first, until_micros=last + 1)
+    return Examples(wire.Spine(view=view), found.is_binary)
 
 
 def build(
-    target: Target, compiled: Compiled, examples: wire.Spine, *, name: str = "", as_newest: bool = False
+    target: Target, compiled: Compiled, examples: Examples, *, name: str = "", as_newest: bool = False
 ) -> TrainingData:
     """Builds a training set. An identical version is reused: any, or with `as_newest` only the newest."""
     client, service = target.events.client, compiled.service.name
     label = "" if target.label is None else stored_name(target.label)
-    spec = wire.DatasetSpec(name=name or service, service=service, spine=examples, label=label)
+    spec = wire.DatasetSpec(name=name or service, service=service, spine=examples.spine, label=label)
     earlier = sorted(run(client, datasets.versions(spec.name)), key=lambda it: it.version)
     if any(it.spec.service != service for it in earlier):
         raise name_in_use("dataset", spec.name)
@@ -126,7 +133,7 @@ def build(
                 client.delete("dataset", spec.name, version)
             built = each
             break
-    return TrainingData(target, compiled, built)
+    return TrainingData(target, compiled, built, is_binary=examples.is_binary)
 
 
 def _content(manifest: wire.DatasetManifest) -> tuple[object, ...]:

@@ -149,4 +149,7 @@ def _changes(
     if annotated(stored) != annotated(service):
         raise name_in_use("service", service.name)
     service.description, service.owner, service.tags[:] = stored.description, stored.owner, stored.tags
-    return [*changes, wire.Definition(feature_service=service)]
+    # An unchanged definition is not applied, so it needs no permission to alter it.
+    if changes or service != catalog.services.get(service.name):
+        changes.append(wire.Definition(feature_service=service))
+    return changes

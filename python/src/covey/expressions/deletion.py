@@ -44,7 +44,9 @@ def delete_source(client: Client, name: str) -> None:
         for model in client.list("model")["name"].to_pylist()
         if (used := set(client.list("model", model)["service"].to_pylist())) and used <= set(services)
     ]
+    edges = [(user.partition("@")[0], used.partition("@")[0]) for user, used in client.lineage()]
     owned: dict[Kind, Iterable[str]] = {
+        "source": [name] if (f"source/{name}", f"view/{name}") in edges else [],
         "model": models,
         "dataset": datasets,
         "service": services,
@@ -52,7 +54,7 @@ def delete_source(client: Client, name: str) -> None:
         "entity": [*views, name],
     }
     objects = {f"{kind}/{it}" for kind, names in owned.items() for it in names}
-    edges = [(user.partition("@")[0], used.partition("@")[0]) for user, used in client.lineage()]
+
     # These are deleted with the model or view that they depend on.
     for part in ("alias/", "column/", "revision/"):
         objects |= {user for user, used in edges if used in objects and user.startswith(part)}

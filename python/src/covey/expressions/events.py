@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, overload
 
@@ -11,15 +12,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from .. import definitions
 from ..calls import checked
 from ..catalog.declared import EVENT_TIME
-from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError
+from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError, NotFoundError
 from ..frame import Frame
 from ..suggestions import search
 from ..values.arguments import is_scalar, listed
 from ..values.columns import TIMESTAMP
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
-from . import building, reading, storing, versions
+from . import building, merging, reading, storing, timing, versions
 from .columns import Field, JoinedTable
 from .expression import Expression, require
 from .grouping import Group
@@ -50,6 +52,7 @@ class Events(Source):
             time of its arrival, or the delay. Windows see the value only from then.
         types: The types of columns that should not be inferred, such as `{"zip": "string"}`.
         pii: The columns with personal data.
+        replace: Whether the rows are all events. Stored events that they lack are then deleted.
     """
 
     kind = "events"
@@ -66,17 +69,20 @@ class Events(Source):
         known: Mapping[Any, Duration] | None = None,
         types: Mapping[Any, str] | None = None,
         pii: Sequence[object] = (),
+        replace: bool = False,
     ) -> None:
         super().__init__(client, name)
+        # What storing the rows has changed; `None` without rows, and below cluster version 5.
+        self.report: merging.Report | None = None
         given = id if isinstance(id, list) else [id]
         parts = self._setting("id", None if id is None else [str(it) for it in given])
         self.time: str = self._setting("time", None if time is None else str(time))
         self.arrived: str | None = self._setting("arrived", None if arrived is None else str(arrived))
         if rows is None:
             self._require_stored()
-            if known or types or pii:
+            if known or types or pii or replace:
                 raise InvalidError(
-                    "`known`, `types` and `pii` have no effect without `rows`", "pass the rows"
+                    "`replace`, `known`, `types` and `pii` have no effect without `rows`", "pass the rows"
                 )
             return
         table, is_new = self.read(rows, types), not self.settings
@@ -90,9 +96,13 @@ class Events(Source):
         if is_new and (versions.micros(table[self.time]) > versions.now() + _FUTURE_MICROS_MAX).any():
             next_step = "drop those rows; for local times, use covey.with_conventions(rows, timezone=...)"
             raise InvalidError(f"time: `{self.time}` has times more than an hour in the future", next_step)
+        is_replacement = replace and not is_new
+        if is_replacement:
+            merging.check_replacement(table)
         self._declare(listed("pii", pii), is_stream=True)
-        times = pa.nulls(len(table), TIMESTAMP) if is_new else storing.stored_times(self, table)
-        storing.store(self, table, times)
+        if is_replacement:
+            merging.require_support(self, "`replace`")
+        self.report = merging.replace(self, table) if is_replacement else storing.store(self, table)
 
     @property
     def id(self) -> str:
@@ -159,7 +169,7 @@ class Events(Source):
         code = f"{self.name}.join({other.name if isinstance(other, Table) else other}, on={given})"
         if isinstance(other, Table):
             return JoinedTable(other, keys, prefix, code)
-        return replace(other, keys=keys, prefix=f"{prefix}_{other.prefix}", code=code)
+        return dataclasses.replace(other, keys=keys, prefix=f"{prefix}_{other.prefix}", code=code)
 
     @checked
     def training_set(
@@ -200,6 +210,38 @@ class Events(Source):
         storing.check_ids(self, table)
         columns = [it for it in table.column_names if it not in (self.time, self.arrived)]
         storing.update(self, table.select(columns), known)
+
+    @checked
+    def remove(self, rows: object) -> int:
+        """Deletes some events from all windows and later training sets, and returns their number.
+
+        Args:
+            rows: Rows with the events' IDs, or a list of IDs.
+        """
+        given = reading.ids_or_rows(self, self.id, rows)
+        if not given.num_rows:
+            return 0
+        needed = [it for it in given.column_names if it in (self.id, *self.settings["id"])]
+        table = storing.prepare(self, given.select(needed))
+        storing.check_ids(self, table)
+        merging.require_support(self, "`remove`")
+        times = timing.stored_times(self, table)
+        stored = pa.table({self.id: table[self.id], self.time: times}).filter(times.is_valid())
+        return merging.delete(self, stored)
+
+    def follow(self, address: str, **options: Any) -> None:
+        """Keeps storing the events of a directory, table, topic or database, through a source of this name.
+
+        Args:
+            address: A location that the nodes allow, such as `s3://bucket/payments`.
+            options: Those of `covey.Source`, such as `table`, `cursor` and `every`.
+        """
+        self.client.apply(definitions.Source(self.name, self.name, address, **options))
+
+    def unfollow(self) -> None:
+        """Removes the source of `follow`. The events remain."""
+        with contextlib.suppress(NotFoundError):
+            self.client.delete("source", self.name)
 
     def arrival_times(self, rows: pa.Table, time: Timestamp | None) -> versions.Times:
         """Resolves a `time` argument to microseconds for each row. No value arrives later than now."""

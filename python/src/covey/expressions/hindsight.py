@@ -1,39 +1,77 @@
-"""Detects inputs that were set after their event. An example has its event's current values."""
+"""Has the nodes survey the examples of a training set, and reports values that may leak the label."""
 
 from __future__ import annotations
 
-import pyarrow as pa
-
-from ..errors import InvalidError, warn
+from ..errors import InvalidError, PermissionDeniedError, UnsupportedError, warn
 from ..presentation.display import printable
 from ..suggestions.leaks import LeakWarning
-from . import storing, versions
+from ..transport import api, effects
+from ..wire import features_pb2 as wire
+from . import legacy
 from .compiler import Compiled, Target
-from .declaring import Catalog
+from .declaring import Catalog, run
 from .names import stored_name
 
 
-def check_inputs(target: Target, compiled: Compiled, examples: pa.Table, *, strict: bool) -> None:
+def survey(
+    target: Target, period: tuple[int | None, int | None], inputs: list[str] | None = None
+) -> wire.ExampleSurvey:
+    """Counts the events in a period of microseconds. With `inputs`, it also looks for leaks."""
+    request = wire.SurveyExamplesRequest(
+        view=target.events.name,
+        label="" if target.label is None else stored_name(target.label),
+        from_micros=period[0],
+        until_micros=period[1],
+        checks_leaks=inputs is not None,
+        inputs=[stored_name(it) for it in inputs or ()],
+    )
+    totals = wire.ExampleSurvey()
+    try:
+        run(target.events.client, effects.watch(api.SURVEY_EXAMPLES, request, totals.CopyFrom))
+    except (UnsupportedError, PermissionDeniedError):
+        # With authentication, older servers deny unknown calls.
+        return legacy.survey(target, period, inputs or [])
+    return totals
+
+
+def check(target: Target, compiled: Compiled, period: tuple[int, int], *, strict: bool) -> wire.ExampleSurvey:
     """Warns of an input that an event did not have when it could be scored, or if `strict` rejects it."""
     events, read = target.events, _request_columns(target, compiled)
-    columns = [it for it in events.columns if stored_name(it) in read and it not in (events.id, events.time)]
-    if not columns:
-        return
-    # Includes the rewrites of the first version, and of an update as of the same time.
-    first = versions.Stored(events, examples, storing.arrivals(events, examples) + 2 * versions.REWRITES_MAX)
-    for column in columns:
-        is_changed = first.found & first.differs(examples.select([column]), if_unreadable=False)
-        if len(changed := examples[events.id].filter(is_changed)):
-            kept = list(dict.fromkeys([*events.settings["id"], events.time, column]))
-            error = InvalidError(
-                f"`{column}` of {len(changed)} events, such as `{events.id}` {changed[0]}, was changed after "
-                "the event, so it may leak the label",
-                "read it only in windows over earlier events; or, if the new values were known at the time, "
-                f"call client.events({events.name!r}, events.history().arrow.select({kept}))",
+    inputs = [it for it in events.columns if stored_name(it) in read and it not in (events.id, events.time)]
+    names = {stored_name(it): it for it in events.columns}
+    found = survey(target, period, inputs if inputs or events.known or events.arrived else None)
+    for changed in found.changed:
+        column = names[changed.column]
+        kept = list(dict.fromkeys([*events.settings["id"], events.time, column]))
+        error = InvalidError(
+            f"`{column}` of {_counted(target, changed)} was changed after the event, so it may leak the "
+            "label",
+            "read it only in windows over earlier events; or, if the new values were known at the time, "
+            f"call client.events({events.name!r}, events.history().arrow.select({kept}))",
+        )
+        if strict:
+            raise error
+        warn(LeakWarning(printable(str(error), multiline=True)))
+    views = [it for it in compiled.views if it.stream == events.name]
+    in_windows = {column.name for view in views for column in view.columns}
+    for early in found.early:
+        column = names.get(early.column, early.column)
+        if early.column in in_windows or (views and column == events.arrived):
+            subject = "the arrival in " if column == events.arrived else ""
+            message = (
+                f"windows see {subject}`{column}` of {_counted(target, early)} too early: they were stored "
+                "with their own `created_time`, or by a source or push before cluster version 5; to correct "
+                "that, `remove` them, and store all events with replace=True"
             )
-            if strict:
-                raise error
-            warn(LeakWarning(printable(str(error), multiline=True)))
+            warn(LeakWarning(printable(message)))
+    return found
+
+
+def _counted(target: Target, column: wire.ExampleSurvey.Column) -> str:
+    example = ""
+    for _, value in column.first_event.ListFields():
+        example = f", such as `{target.events.id}` {value},"
+    return f"{column.events} events{example}"
 
 
 def _request_columns(target: Target, compiled: Compiled) -> set[str]:

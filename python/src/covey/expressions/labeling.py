@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Mapping
-from typing import Any
-
 import numpy as np
 import pyarrow as pa
 
-from ..errors import InvalidError
+from ..errors import InvalidError, PermissionDeniedError
 from ..observability.labeling import Labelled
-from ..values.arguments import is_scalar, listed, plain
+from ..values.arguments import plain
 from ..values.durations import Timestamp
-from ..values.tables import array
 from ..wire import labels_pb2, serving_pb2
 from . import forecasts, reading, storing, versions
 from .compiler import Target
@@ -30,7 +25,7 @@ def label(
     if column is None:
         raise InvalidError(f"`{spec.name}` was trained without a label", "pass `label` to `training_set`")
     key = _IMPRESSION if spec.HasField("retrieval") else events.id
-    rows = pa.table({key: array(key, listed("rows", given))}) if _is_ids(given) else events.read(given)
+    rows = reading.ids_or_rows(events, key, given)
     if not rows.num_rows:
         return Labelled(0, 0, 0, 0)
     if value is None and rows.column_names == [key] and events.columns[column] == "bool":
@@ -64,15 +59,8 @@ def store_defaults(target: Target, policy: labels_pb2.LabelPolicy, mature_until:
     if field and target.label is not None:
         history = events.history(until=mature_until).arrow
         rows = history.filter(history[target.label].is_null()).select([events.id])
+        if rows[events.id].null_count:
+            reason = f"`{events.id}` is masked for you, so the default label cannot be stored"
+            raise PermissionDeniedError(reason, "deploy with retrain=True, which retrains on the nodes")
         labels = pa.repeat(getattr(policy, field), len(rows)).cast(events.types[target.label])
         storing.update(events, rows.append_column(target.label, labels), np.full(len(rows), versions.now()))
-
-
-def _is_ids(given: Any) -> bool:
-    """Whether this is a list or column of IDs, rather than rows or a path."""
-    if isinstance(given, (str, os.PathLike, Mapping)) or hasattr(given, "columns"):
-        return False
-    # The index of a pandas row holds column names, and a column has its own name.
-    if hasattr(given, "iloc") and not isinstance(given.name, str):
-        return not all(isinstance(it, str) for it in given.index)
-    return all(map(is_scalar, listed("rows", given)))

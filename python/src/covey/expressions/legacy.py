@@ -1,14 +1,27 @@
-"""The protections of `Endpoint.retrain` for clusters below version 5, whose gates lack them."""
+"""What clusters below version 5 lack: merging and surveying events, and the protections of `retrain`."""
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from ..errors import StateError
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..errors import StateError, warn
+from ..values.columns import TIMESTAMP
+from ..wire import features_pb2 as wire
 from ..wire import registry_pb2, serving_pb2
+from . import reading, versions
+from .names import stored_name
+from .timing import arrivals, immediate, stored_times
+from .versions import micros
 
 if TYPE_CHECKING:
     from ..client import Client
+    from .compiler import Target
+    from .events import Events
 
 
 def check_no_rollout(deployment: serving_pb2.Deployment) -> None:
@@ -27,3 +40,75 @@ def restore_alias(client: Client, deployment: serving_pb2.Deployment, serving: i
     """Points the alias, with which the gate compares, to the version that serves after a rollback."""
     if deployment.rollout.refused:
         client.set_alias(deployment.spec.model, deployment.spec.alias, serving, reason="rollback")
+
+
+def store(events: Events, rows: pa.Table) -> None:
+    """Adds the new events, and corrects the others, by comparing them in the client."""
+    times = stored_times(events, rows)
+    is_new, is_same = np.asarray(times.is_null(), bool), versions.equal(times, rows[events.time])
+    if len(moved := rows[events.id].filter(~is_new & ~is_same)):
+        # Reads would see the earlier version until the new time, so an event would be in its own window.
+        warn(
+            f"{len(moved)} events, such as `{events.id}` {moved[0]}, are stored with another `{events.time}` "
+            f"and were left unchanged; use new IDs, or `delete()` the events and store them again"
+        )
+    at, since = micros(rows[events.time]), arrivals(events, rows)
+    if events.arrived is not None and rows.num_rows:
+        # The column keeps the first arrival. A later one is that of a correction.
+        first, now = versions.Stored(events, rows)[events.arrived], versions.now()
+        given = rows[events.arrived] if events.arrived in rows.column_names else first
+        received = pc.min_element_wise(given.cast(pa.int64()), now).cast(TIMESTAMP)
+        first = pc.if_else(is_new, received, first)
+        rows = reading.with_column(rows, events.arrived, first)
+        since = np.maximum(np.minimum(since, now), arrivals(events, rows))
+    values = immediate(events, rows)
+    versions.push(events, values.filter(is_new), at[is_new], since[is_new])
+    versions.write(events, values.filter(is_same), at[is_same], since[is_same])
+    _store_late(events, rows.filter(is_new | is_same))
+
+
+def _store_late(events: Events, rows: pa.Table) -> None:
+    """Stores the values of the `known` columns, for events that are stored."""
+    for column, known in events.known.items():
+        if column not in rows.column_names or not len(given := rows.filter(rows[column].is_valid())):
+            continue
+        at, now = micros(given[events.time]), versions.now()
+        if isinstance(known, str):
+            values, due = given.select(list(dict.fromkeys([events.id, column, known]))), micros(given[known])
+            is_exact = due <= now
+        else:
+            values, due = given.select([events.id, column]), at + known // timedelta(microseconds=1)
+            is_exact = due == at
+        # An estimated time must not let the rows of an old export replace a label that was reported since.
+        stored = versions.Stored(events, given)
+        current = stored[column]
+        is_written = is_exact | np.asarray(current.is_null())
+        if kept := np.count_nonzero(~is_written & ~versions.equal(current, given[column])):
+            warn(f"{kept} events keep their stored `{column}`; to change it, call `Events.update`")
+        # The suppression list drops an erased event, but not its late values, which lack the erased key.
+        is_written &= stored.found
+        since = np.maximum(arrivals(events, given), np.minimum(due, now))
+        versions.write(events, values.filter(is_written), at[is_written], since[is_written])
+
+
+def survey(target: Target, period: tuple[int | None, int | None], inputs: list[str]) -> wire.ExampleSurvey:
+    """Downloads the events of a period, and surveys them as newer nodes do."""
+    events, label = target.events, target.label
+    since, until = (None if it is None else np.datetime64(it, "us") for it in period)
+    history = events.history(since=since, until=until).arrow
+    examples = history if label is None else history.filter(history[label].is_valid())
+    found = wire.ExampleSurvey(examples=len(examples), unlabeled=len(history) - len(examples))
+    if not examples.num_rows:
+        return found
+    times = micros(examples[events.time])
+    found.first_micros, found.last_micros = int(times[0]), int(times[-1])
+    found.is_binary = label is not None and set(pc.unique(examples[label])[:3].to_pylist()) <= {0, 1}
+    if inputs:
+        # Includes the rewrites of the first version, and of an update as of the same time.
+        first = versions.Stored(events, examples, arrivals(events, examples) + 2 * versions.REWRITES_MAX)
+    for column in inputs:
+        is_changed = first.found & first.differs(examples.select([column]), if_unreadable=False)
+        if len(changed := examples[events.id].filter(is_changed)):
+            entry = found.changed.add(column=stored_name(column), events=len(changed))
+            entry.first_event.string_value = str(changed[0])
+    return found

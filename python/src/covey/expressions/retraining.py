@@ -120,7 +120,9 @@ def _current_data(
         compiled = building.compile_features(target, features, endpoint.service)
     if spec.HasField("retrieval"):
         log = wire.Spine(served=wire.Spine.ServedSpine(deployment=spec.name, recompute=True))
-        return building.build(target, compiled, log, name=f"{spec.name}_impressions", as_newest=True)
+        return building.build(
+            target, compiled, building.Examples(log), name=f"{spec.name}_impressions", as_newest=True
+        )
     until = None
     if spec.HasField("labels") and not target.grid:
         until = np.datetime64(versions.now() - spec.labels.maturity_micros, "us")

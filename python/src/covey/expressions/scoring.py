@@ -9,10 +9,10 @@ import pyarrow.compute as pc
 
 from ..catalog.declared import EVENT_TIME, deployment_inputs
 from ..deployments.serving import Predictions
-from ..errors import InvalidError, warn
+from ..errors import InvalidError, PermissionDeniedError, warn
 from ..frame import Frame
 from ..values.columns import TIMESTAMP
-from . import reading, storing, versions
+from . import reading, storing, timing, versions
 from .declaring import run
 from .names import find_column, stored_name, user_name
 
@@ -41,8 +41,14 @@ def record(
     rows = storing.prepare(events, given)
     storing.check_ids(events, rows)
     _require_inputs(events, endpoint, rows)
+    is_known = True
     if request_id is None:
-        stored = storing.stored_times(events, rows)
+        try:
+            stored = timing.stored_times(events, rows)
+        except PermissionDeniedError:
+            # An application may record events without reading any. The nodes then compare them.
+            is_known = False
+            stored = pa.chunked_array([pa.nulls(len(rows), TIMESTAMP)])
     elif events.arrived is not None:
         reason = f"`request_id` cannot be used, because `{events.name}` has `arrived`"
         raise InvalidError(reason, "omit it; an event is still stored and logged once")
@@ -55,15 +61,16 @@ def record(
         rows = rows.append_column(events.time, stored.fill_null(pa.scalar(versions.now(), TIMESTAMP)))
     storing.check_times(events, rows)
 
-    is_single_call = stored.null_count == len(rows) <= _RECORDED_MAX and events.arrived is None
+    is_single_call = is_known and stored.null_count == len(rows) <= _RECORDED_MAX and events.arrived is None
     has_late_values = any(it in rows.column_names for it in events.known)
     if request_id is not None or (is_single_call and not has_late_values):
-        sent = versions.completed(events, storing.immediate(events, rows))
+        sent = versions.completed(events, timing.immediate(events, rows))
         result = _predict(events, endpoint, sent, options | {"record": events.name, "request_id": request_id})
-        storing.store_late(events, rows)
+        if has_late_values:
+            storing.store(events, rows)
     else:
         # A read as of an event's time excludes the event, so storing first yields the same features.
-        storing.store(events, rows, stored)
+        storing.store(events, rows)
         rows = reading.with_column(rows, events.time, pc.coalesce(stored, rows[events.time]))
         result = _predict(events, endpoint, rows, options | {"consistency": "linearizable"})
     return presented(events, result, _ids(events, rows))

@@ -62,7 +62,7 @@ class Source(Guided):
     def read(self, rows: object, types: Mapping[Any, str] | None = None) -> pa.Table:
         """Reads rows or a file into an Arrow table, without storing them."""
         declared = self.columns | {str(name): kind for name, kind in (types or {}).items()}
-        return reading.read_rows(rows, [name for name, kind in declared.items() if kind == "string"])
+        return reading.read_rows(rows, declared)
 
     def to_yaml(self) -> str:
         """Its definitions and those of its derived views, for review and `covey apply`."""
@@ -103,6 +103,8 @@ class Source(Guided):
             if self.columns.get(name, kind) != kind:
                 reason = f"types: column `{name}` is stored as {self.columns[name]}, not {kind}"
                 raise InvalidError(reason, f"rename the column, or {self._start_over()}")
+        for name in (it for it in rows.column_names if it in self.columns and it not in stated):
+            self._warn_of_changed_type(name, rows[name])
         for name in (it for it in dict.fromkeys([*rows.column_names, *stated]) if it not in self.columns):
             next_step = f"pass types={{{name!r}: TYPE}}, or drop the column"
             if name in stated:
@@ -117,6 +119,23 @@ class Source(Guided):
                     self.columns[name] = inferred_type(name, mixed.with_typed(rows, [name])[name].type)
                 except InvalidError as error:
                     raise InvalidError(error.reason, next_step) from None
+
+    def _warn_of_changed_type(self, name: str, values: pa.ChunkedArray) -> None:
+        """Warns if numbers are stored as strings or the reverse. A model treats the two differently."""
+        kind = values.type.value_type if pa.types.is_dictionary(values.type) else values.type
+        stored = self.types[name]
+        if pa.types.is_string(stored):
+            is_changed = pa.types.is_integer(kind) or pa.types.is_floating(kind)
+        else:
+            is_text = pa.types.is_string(kind) or pa.types.is_large_string(kind)
+            is_category = is_text or pa.types.is_dictionary(values.type)
+            is_changed = is_category and (pa.types.is_integer(stored) or pa.types.is_floating(stored))
+        if is_changed and values.null_count < len(values):
+            warn(
+                f"column `{name}` is now {values.type}, but stays {self.columns[name]} in `{self.name}`; to "
+                f"confirm that, pass types={{{name!r}: {self.columns[name]!r}}}; to change it, rename the "
+                f"column, or {self._start_over()}"
+            )
 
     def _check_key(self, argument: str, column: object) -> str:
         name = find_column(argument, column, self.columns)

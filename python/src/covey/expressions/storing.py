@@ -1,8 +1,7 @@
-"""Stores events, and as later versions of them, the values that became known later."""
+"""Checks events and stores them, and sets columns of stored ones."""
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -10,9 +9,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..errors import InvalidError, warn
-from ..values.columns import TIMESTAMP
-from . import reading, versions
+from . import legacy, merging, reading, versions
 from .names import find_column
+from .timing import arrivals, stored_times
 from .versions import Times, micros
 
 if TYPE_CHECKING:
@@ -55,75 +54,12 @@ def check_times(events: Events, rows: pa.Table) -> None:
                 raise InvalidError(f"known: {missing} rows have `{column}` but no `{known}`", next_step)
 
 
-def stored_times(events: Events, rows: pa.Table) -> pa.ChunkedArray:
-    """The time of the stored event with each row's ID, or null."""
-    if not rows.num_rows:
-        return pa.chunked_array([], TIMESTAMP)
-    stored = versions.Stored(events, rows)
-    if stored[events.time].filter(stored.found).null_count:
-        # Another writer has set only `event_time`, which feature reads do not return.
-        history = events.history()
-        return history[events.time].take(pc.index_in(rows[events.id], history[events.id].combine_chunks()))
-    return stored[events.time]
-
-
-def arrivals(events: Events, rows: pa.Table) -> Times:
-    """When each event became visible to windows."""
-    times = [rows[it] for it in (events.time, events.arrived) if it in rows.column_names]
-    return np.asarray(pc.max_element_wise(*(it.cast(pa.int64()) for it in times)), np.int64)
-
-
-def immediate(events: Events, rows: pa.Table) -> pa.Table:
-    """The columns that are known when an event occurs."""
-    return rows.drop_columns([it for it in events.late_columns if it in rows.column_names])
-
-
-def store(events: Events, rows: pa.Table, times: pa.ChunkedArray) -> None:
-    """Adds the new events, and corrects the others. `times` is the result of `stored_times`."""
-    is_new, is_same = np.asarray(times.is_null(), bool), versions.equal(times, rows[events.time])
-    if len(moved := rows[events.id].filter(~is_new & ~is_same)):
-        # Reads would see the earlier version until the new time, so an event would be in its own window.
-        warn(
-            f"{len(moved)} events, such as `{events.id}` {moved[0]}, are stored with another `{events.time}` "
-            f"and were left unchanged; use new IDs, or `delete()` the events and store them again"
-        )
-    at, since = micros(rows[events.time]), arrivals(events, rows)
-    if events.arrived is not None and rows.num_rows:
-        # The column keeps the first arrival. A later one is that of a correction.
-        first, now = versions.Stored(events, rows)[events.arrived], versions.now()
-        given = rows[events.arrived] if events.arrived in rows.column_names else first
-        received = pc.min_element_wise(given.cast(pa.int64()), now).cast(TIMESTAMP)
-        first = pc.if_else(is_new, received, first)
-        rows = reading.with_column(rows, events.arrived, first)
-        since = np.maximum(np.minimum(since, now), arrivals(events, rows))
-    values = immediate(events, rows)
-    versions.push(events, values.filter(is_new), at[is_new], since[is_new])
-    versions.write(events, values.filter(is_same), at[is_same], since[is_same])
-    store_late(events, rows.filter(is_new | is_same))
-
-
-def store_late(events: Events, rows: pa.Table) -> None:
-    """Stores the values of the `known` columns, for events that are stored."""
-    for column, known in events.known.items():
-        if column not in rows.column_names or not len(given := rows.filter(rows[column].is_valid())):
-            continue
-        at, now = micros(given[events.time]), versions.now()
-        if isinstance(known, str):
-            values, due = given.select(list(dict.fromkeys([events.id, column, known]))), micros(given[known])
-            is_exact = due <= now
-        else:
-            values, due = given.select([events.id, column]), at + known // timedelta(microseconds=1)
-            is_exact = due == at
-        # An estimated time must not let the rows of an old export replace a label that was reported since.
-        stored = versions.Stored(events, given)
-        current = stored[column]
-        is_written = is_exact | np.asarray(current.is_null())
-        if kept := np.count_nonzero(~is_written & ~versions.equal(current, given[column])):
-            warn(f"{kept} events keep their stored `{column}`; to change it, call `Events.update`")
-        # The suppression list drops an erased event, but not its late values, which lack the erased key.
-        is_written &= stored.found
-        since = np.maximum(arrivals(events, given), np.minimum(due, now))
-        versions.write(events, values.filter(is_written), at[is_written], since[is_written])
+def store(events: Events, rows: pa.Table) -> merging.Report | None:
+    """Adds the new events, and corrects the others. Only clusters of version 5 report what changed."""
+    if merging.is_supported(events):
+        return merging.merge(events, rows)
+    legacy.store(events, rows)
+    return None
 
 
 def update(events: Events, rows: pa.Table, known: Times) -> None:

@@ -14,8 +14,9 @@ from ..calls import checked
 from ..catalog.declared import EVENT_TIME
 from ..definitions import Search
 from ..errors import InvalidError, NotFoundError
-from ..frame import Frame
+from ..frame import Frame, as_table
 from ..offline.datasets import TrainingSet
+from ..presentation.display import printable, table_html
 from ..registry.models import Logged
 from ..transport import api, effects
 from ..wire import definitions_pb2, registry_pb2
@@ -32,23 +33,71 @@ if TYPE_CHECKING:
 
 Parameters: TypeAlias = Mapping[str, float | str | None]
 HOLDOUT_FRACTION = 0.2
+# A larger training set stays on the nodes until its rows are used.
+_EAGER_ROWS_MAX = 100_000
 
 
 class TrainingData(TrainingSet):
     """For each example its ID or keys, its time, its features and its label, in the order of time."""
 
-    def __init__(self, target: Target, compiled: Compiled, manifest: wire.DatasetManifest) -> None:
+    def __init__(
+        self,
+        target: Target,
+        compiled: Compiled,
+        manifest: wire.DatasetManifest,
+        *,
+        is_binary: bool | None = None,
+    ) -> None:
         self.target, self.compiled, self.spec = target, compiled, manifest.spec
         self.client, events = target.events.client, target.events
-        rows = self.client.dataset(manifest.spec.name, manifest.version).arrow
+
         names = {stored_name(it): it for it in target.keys or events.keys} | {EVENT_TIME: events.time}
         names |= {it: it for it in ("horizon", "target_time") if target.grid} | compiled.inputs
         names |= {} if target.label is None else {manifest.spec.label: target.label}
-        columns = {name: rows[stored] for stored, name in names.items() if stored in rows.column_names}
-        super().__init__(pa.table(columns), manifest)
+        super().__init__(pa.table({}), manifest)
+        # The stored name of each column.
+        self._stored = {name: stored for stored, name in names.items() if stored in manifest.columns}
+        self._rows, self._is_binary, self._is_loaded = manifest.rows, is_binary, False
         self.label, self.timestamp = target.label, events.time
         # The names of the model's inputs.
         self.features = list(compiled.inputs.values())
+        # Its rows remain available if the training set is deleted.
+        if manifest.rows <= _EAGER_ROWS_MAX:
+            self._load()
+
+    @property
+    def arrow(self) -> pa.Table:
+        """The Arrow table. A large one is downloaded when it is first used."""
+        self._load()
+        return as_table(self._data)
+
+    @arrow.setter
+    def arrow(self, table: pa.Table) -> None:
+        self._data, self._is_loaded = table, True
+
+    @property
+    def columns(self) -> list[str]:
+        """The names of the columns."""
+        return super().columns if self._is_loaded else list(self._stored)
+
+    def to_pylist(self) -> list[dict[str, Any]]:
+        """The rows as dictionaries."""
+        self._load()
+        return super().to_pylist()
+
+    def __len__(self) -> int:
+        return super().__len__() if self._is_loaded else self._rows
+
+    def _repr_html_(self) -> str:
+        return super()._repr_html_() if self._is_loaded else table_html(self.columns, [], self._summary())
+
+    def _lines(self) -> list[str]:
+        return super()._lines() if self._is_loaded else [printable("  ".join(self.columns))]
+
+    def _load(self) -> None:
+        if not self._is_loaded:
+            rows = self.client.dataset(self.name, self.version).arrow
+            self.arrow = pa.table({name: rows[stored] for name, stored in self._stored.items()})
 
     @property
     def X(self) -> pandas.DataFrame:  # noqa: N802 (the convention of scikit-learn)
@@ -71,14 +120,22 @@ class TrainingData(TrainingSet):
         """The exclusive end of the period that the labels describe."""
         if self.spec.spine.HasField("grid"):
             return self.spec.spine.grid.until_micros
+        if self.spec.spine.HasField("view"):
+            return self.spec.spine.view.until_micros
         return int(micros(self[self.timestamp]).max()) + 1
 
     @property
     def default_algorithm(self) -> str:
         """Boosted trees: a classifier for booleans, strings, and 0 and 1, and otherwise a regressor."""
-        labels = self[self._label()]
-        has_classes = labels.type == pa.string() or set(pc.unique(labels)[:3].to_pylist()) <= {0, 1}
-        return "gradient_boosting" if has_classes and not self.target.grid else "gradient_boosting_regression"
+        label = self._label()
+        if self.target.grid:
+            has_classes = False
+        elif self._is_binary is not None:
+            has_classes = self._is_binary or self.target.events.columns[label] == "string"
+        else:
+            labels = self[label]
+            has_classes = labels.type == pa.string() or set(pc.unique(labels)[:3].to_pylist()) <= {0, 1}
+        return "gradient_boosting" if has_classes else "gradient_boosting_regression"
 
     @checked
     def train(

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..catalog.declared import CREATED_TIME, EVENT_TIME
-from ..errors import ConflictError
+from ..errors import ConflictError, warn
 from ..values.columns import TIMESTAMP
 from .names import stored_name
 from .reading import typed
@@ -54,6 +54,11 @@ class Stored:
             result |= np.where(np.asarray(is_readable), ~equal(self[name], rows[name]), if_unreadable)
         return result
 
+    def masked(self, rows: pa.Table) -> list[str]:
+        """Those columns of the rows that the caller may not read."""
+        names = (it for it in rows.column_names if it not in self._source.keys)
+        return [it for it in names if pc.any(pc.equal(self._statuses[self._feature(it)], "masked")).as_py()]
+
     def _feature(self, column: str) -> str:
         return f"{self._source.name}__{stored_name(column)}"
 
@@ -64,23 +69,40 @@ def write(source: Source, rows: pa.Table, occurred: Times, known: Times) -> None
         if not rows.num_rows:
             return
         stored = Stored(source, rows, known + REWRITES_MAX)
+        rows = _without_masked_nulls(rows, stored.masked(rows))
+        if rows.num_columns == len(source.keys):
+            return
         pending = stored.differs(rows, if_unreadable=not rewrite)
         if rewrite > 1:
             # A row that is missing even after a rewrite is suppressed, as the push has reported.
             pending &= stored.found
         rows, occurred, known = rows.filter(pending), occurred[pending], known[pending]
-        push(source, rows, occurred, known + rewrite, partial=True)
+        present = push(source, rows, occurred, known + rewrite, partial=True)
+        if present and not rewrite and (masked := stored.masked(rows)):
+            warn(
+                f"`{masked[0]}` is masked for you, and {present} rows repeat an earlier version; if that "
+                "column was changed since, it keeps the later value"
+            )
     reason = f"{rows.num_rows} rows of `{source.name}` were not changed, because other versions replace them"
     raise ConflictError(reason, "stop concurrent writers, or use `Client.push` with a later `created_time`")
 
 
-def push(source: Source, rows: pa.Table, occurred: Times, known: Times, *, partial: bool = False) -> None:
-    """Writes rows unconditionally."""
-    if rows.num_rows:
-        table = as_stored(rows if partial else completed(source, rows))
-        table = table.append_column(EVENT_TIME, timestamps(occurred))
-        table = table.append_column(CREATED_TIME, timestamps(known))
-        source.client.push(source.name, table, partial=partial, strict=True)
+def push(source: Source, rows: pa.Table, occurred: Times, known: Times, *, partial: bool = False) -> int:
+    """Writes rows unconditionally. Returns how many of them repeat a stored version."""
+    if not rows.num_rows:
+        return 0
+    table = as_stored(rows if partial else completed(source, rows))
+    table = table.append_column(EVENT_TIME, timestamps(occurred))
+    table = table.append_column(CREATED_TIME, timestamps(known))
+    return source.client.push(source.name, table, partial=partial, strict=True).present
+
+
+def _without_masked_nulls(rows: pa.Table, masked: list[str]) -> pa.Table:
+    """Drops the masked columns that have only nulls, as they have in the caller's own reads."""
+    empty = [it for it in masked if rows[it].null_count == rows.num_rows]
+    for name in empty:
+        warn(f"column `{name}` is masked for you, so its nulls do not replace stored values")
+    return rows.drop_columns(empty)
 
 
 def completed(source: Source, rows: pa.Table) -> pa.Table:

@@ -93,6 +93,18 @@ class Pushed(Card):
     views: dict[str, dict[str, int]] = field(default_factory=dict, repr=False)
 
 
+@dataclass(frozen=True)
+class Merged:
+    """The result of a merge into a stream."""
+
+    accepted: int
+    # How many of the accepted rows changed a stored event.
+    corrected: int
+    present: int
+    # For each code of a warning, the number of rows and one of them.
+    notes: dict[str, tuple[int, int]]
+
+
 class Features(Frame):
     """Feature vectors, one per requested row."""
 
@@ -195,6 +207,18 @@ def push(
         totals = yield from _send(template, table, types, deduplicate=not count_again)
     yield from record_writes(totals.positions)
     return totals.result(view, strict=strict)
+
+
+def merge(stream: str, table: pa.Table, *, restores_deleted: bool) -> Plan[Merged]:
+    """Merges rows into a stream of `Client.events`. Raises `InvalidError` if any is rejected."""
+    types, _ = yield from destination_columns(stream, table.column_names)
+    types = {EVENT_TIME: TIMESTAMP} | types
+    table = yield from conversion.prepare(table, types)
+    template = features.PushRequest(view=stream, merge=True, restores_deleted=restores_deleted)
+    totals = yield from _send(template, table, types, deduplicate=False)
+    yield from record_writes(totals.positions)
+    pushed = totals.result(stream, strict=True)
+    return Merged(pushed.accepted, totals.corrected, pushed.present, totals.notes)
 
 
 def _mark_created_times(template: features.PushRequest, table: pa.Table) -> Plan[pa.Table]:
@@ -412,6 +436,9 @@ class _PushTotals:
         self._views: dict[str, dict[str, int]] = {}
         # For each warning the number of rows, and one of them.
         self._warnings: dict[str, tuple[int, int]] = {}
+        # For a merge, as in `Merged`.
+        self.corrected = 0
+        self.notes: dict[str, tuple[int, int]] = {}
         self._example = "for example" if is_rearranged else "the first is"
 
     def request(self, template: features.PushRequest, page: _Page) -> features.PushRequest:
@@ -423,6 +450,8 @@ class _PushTotals:
             bulk=template.bulk,
             partial=template.partial,
             explicit_created_times=template.explicit_created_times,
+            merge=template.merge,
+            restores_deleted=template.restores_deleted,
             upload_id=self._upload_id,
             rows=columns.encode(page.table),
             request_id=uuid.uuid4().bytes,
@@ -440,14 +469,17 @@ class _PushTotals:
             self._deferred.append(reply.deferred)
         self._accepted += reply.accepted
         self._present += reply.present
+        self.corrected += reply.corrected
         for counts in reply.views:
             known = self._views.get(counts.view, {})
             names = ("accepted", "present", "refused", "skipped")
             self._views[counts.view] = {name: known.get(name, 0) + getattr(counts, name) for name in names}
         self._rejected |= {int(rows[rejected.row]): rejected.reason for rejected in reply.refused}
         for warning in reply.warnings:
-            count, first = self._warnings.get(warning.message, (0, int(rows[warning.first_row])))
-            self._warnings[warning.message] = (count + warning.rows, first)
+            found = self.notes if warning.code else self._warnings
+            key = warning.code or warning.message
+            count, first = found.get(key, (0, int(rows[warning.first_row])))
+            found[key] = (count + warning.rows, first)
         self.positions = by_group([*to_wire(self.positions), *reply.positions])
 
     def conclude(self, template: features.PushRequest) -> Plan[_PushTotals]:

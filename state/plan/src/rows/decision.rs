@@ -153,10 +153,10 @@ pub(super) struct CurrentVersion {
 }
 
 impl Verdict {
-    const NEW: Self = Self::New {
+    pub(super) const NEW: Self = Self::New {
         differs_by_null: false,
     };
-    const REPLACEMENT: Self = Self::Replacement { fills: None };
+    pub(super) const REPLACEMENT: Self = Self::Replacement { fills: None };
 
     pub(super) const fn is_stored(self) -> bool {
         matches!(self, Self::New { .. } | Self::Replacement { .. })

@@ -8,8 +8,12 @@
 
 pub(super) mod derived;
 mod kept;
+mod merge;
 pub(super) mod rebuild;
+mod source_row;
 pub(super) mod ties;
+mod timeline;
+mod timing;
 mod upload;
 
 use std::cmp::Reverse;
@@ -26,14 +30,17 @@ use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::rows::dead_letter::LetterPosition;
 use covey_state::rows::event::{Event, EventVersion, Replacement};
+use covey_state::rows::event_rules::Writer;
 use covey_state::rows::history;
 use covey_state::rows::read::event_of;
 use covey_state::value::Value;
 
+use self::source_row::SourceWrite;
+use self::timing::{Schedule, Timing};
 use self::upload::UploadPart;
 use super::decision::{Form, Repeat, Rule, Verdict, Versions, decide};
 use super::identity::{RowIdentity, fill};
-use super::write::Origin;
+use super::write::{Origin, Supplied, Write};
 use crate::draft::{Draft, PlanError};
 use crate::rows::{Batch, Comparison, ValidRow};
 
@@ -135,6 +142,12 @@ struct EventUpdate {
     superseded: Option<u32>,
     /// See [`oldest`].
     oldest: Timestamp,
+    /// When the values of the row that is being decided become visible, if the stream has rules for that.
+    schedule: Option<Schedule>,
+    /// Whether the command has changed [`Event::source_row`].
+    has_new_source_row: bool,
+    /// Whether the cluster has merges, which restore events.
+    may_be_restored: bool,
 }
 
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
@@ -155,7 +168,9 @@ pub(super) fn resolve_versions(
     } = comparison;
     let has_event_identity = draft.version.supports(ClusterFeature::EventIdentity);
     let definition = &schemas.head.definition;
-    let reports_known = has_event_identity && definition.stream.is_some() && !definition.stores_stream();
+    let merges = write.rules().is_some_and(|it| it.writer.merges());
+    let is_forwarded = has_event_identity && definition.stream.is_some() && !definition.stores_stream();
+    let reports_known = merges || is_forwarded;
     let ids: BTreeSet<EventId> = batch.rows.iter().map(|it| event_id(it, positions)).collect();
     let updates = load_events(draft, schemas.head, batch, current, ids.iter(), positions)?;
     let mut events: Events = ids.into_iter().zip(updates.into_iter().map(Box::new)).collect();
@@ -168,6 +183,8 @@ pub(super) fn resolve_versions(
         Origin::Client(_) | Origin::File(..) => Order::Unknown,
     };
 
+    let decider = Decider::new(draft, comparison, &order);
+
     let mut changes = EventChanges::default();
     for valid in std::mem::take(&mut batch.rows) {
         let id = event_id(&valid, positions);
@@ -177,7 +194,10 @@ pub(super) fn resolve_versions(
         let created_time = row.created_time;
         let form = write.form(&row);
         let is_known = update.event.current().is_some();
-        let verdict = order.apply(update, identity, row, form);
+        let (verdict, warning) = decider.apply(update, row, form);
+        if let Some(warning) = warning {
+            changes.warn(warning, ordinal);
+        }
         changes.count(verdict, ordinal);
         if reports_known && is_known {
             changes.report_known(verdict, ordinal);
@@ -197,7 +217,7 @@ pub(super) fn resolve_versions(
             changes.warn(RowWarning::Superseded, ordinal);
         }
         // A repeat adds no version, but it moves its upload's cursor, which the upload's next command needs.
-        if !update.is_changed() && update.event.uploads.is_some() {
+        if !update.is_changed() && (update.event.uploads.is_some() || update.has_new_source_row) {
             draft.put(update.key.clone(), update.event.clone());
         }
     }
@@ -212,6 +232,71 @@ pub(super) fn resolve_versions(
         &mut changes,
     )?;
     Ok(changes)
+}
+
+/// Applies the rows of a command by its order, and by the [rules](covey_state::rows::event_rules) of its stream if that has any.
+struct Decider<'a> {
+    order: &'a Order<'a>,
+    identity: &'a RowIdentity,
+    timing: Option<Timing<'a>>,
+    /// The number of stored columns.
+    width: usize,
+    /// For a source of a stream with rules, the columns that it has.
+    supplied: BTreeSet<usize>,
+}
+
+impl<'a> Decider<'a> {
+    fn new(draft: &Draft<'_>, comparison: Comparison<'a>, order: &'a Order<'a>) -> Self {
+        let Comparison { write, schemas, .. } = comparison;
+        let now = draft.now;
+        Self {
+            order,
+            identity: comparison.identity,
+            timing: write.rules().map(|rules| Timing { rules, now }),
+            width: schemas.written.stored().columns.len(),
+            supplied: source_columns(write, schemas.written),
+        }
+    }
+
+    /// Decides a row, and applies the verdict to its event.
+    #[inline]
+    fn apply(&self, update: &mut EventUpdate, mut row: Row, form: Form) -> (Verdict, Option<RowWarning>) {
+        let Some(timing) = self.timing else {
+            return (self.order.apply(update, self.identity, row, form), None);
+        };
+        let verdict = match timing.rules.writer {
+            Writer::Merge | Writer::Restore => return update.merge(timing, row, form, self.width),
+            Writer::Source => {
+                let source = SourceWrite {
+                    timing,
+                    order: self.order,
+                    identity: self.identity,
+                    supplied: &self.supplied,
+                };
+                source.apply(update, row, form)
+            }
+            Writer::Push => {
+                if !form.is_deletion && !form.has_created_time {
+                    update.schedule = Some(timing.schedule(&mut row, update.current_row(), timing.now));
+                }
+                let verdict = self.order.apply(update, self.identity, row, form);
+                update.schedule = None;
+                verdict
+            }
+        };
+        (verdict, None)
+    }
+}
+
+/// The declared columns that a source of a stream with rules supplies. A message is a whole row, whichever fields its batch has.
+fn source_columns(write: &Write<'_>, schema: &InstalledView) -> BTreeSet<usize> {
+    if write.rules().is_none_or(|it| it.writer != Writer::Source) {
+        return BTreeSet::new();
+    }
+    let (Supplied::Complete { unsent } | Supplied::Partial { kept: unsent }) = write.supplied();
+    let is_message = matches!(write.origin, Origin::Partition(..));
+    let declared = schema.columns().map(|(position, _)| position);
+    declared.filter(|it| is_message || !unsent.contains(it)).collect()
 }
 
 /// What is known about the order of a command's rows relative to the stored versions.
@@ -310,6 +395,9 @@ fn load_events<'a>(
             expired: current[entity].as_ref().filter(is_expired).cloned(),
             superseded: None,
             oldest,
+            schedule: None,
+            has_new_source_row: false,
+            may_be_restored: draft.version.supports(ClusterFeature::EventRules),
         };
         updates.push(pending);
     }
@@ -394,14 +482,22 @@ impl EventUpdate {
         {
             row.created_time = row.created_time.max(current.row.created_time);
         }
-        self.fill_versions(&mut row, form.is_deletion);
+        self.superseded = None;
+        match self.schedule.take() {
+            Some(schedule) => self.add_scheduled(row, &schedule),
+            None => self.insert_version(row, form.is_deletion),
+        }
+    }
+
+    /// Adds a row as a version at its created time.
+    fn insert_version(&mut self, mut row: Row, is_deletion: bool) -> EventVersion {
+        self.fill_versions(&mut row, is_deletion);
         let version = EventVersion {
             row: row.version(),
-            deleted: form.is_deletion,
+            deleted: is_deletion,
         };
         self.event.insert(version);
         self.new.push(row);
-        self.superseded = None;
         version
     }
 

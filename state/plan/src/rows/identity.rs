@@ -12,9 +12,10 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::row::Row;
+use covey_state::rows::event_rules::Writer;
 use covey_state::value::{DataType, Value};
 
-use super::write::Supplied;
+use super::write::{Supplied, Write};
 use crate::draft::Draft;
 
 /// How a pushed row relates to a stored row with the same entity and timestamps, from closest to most distant.
@@ -40,6 +41,8 @@ pub(super) struct RowIdentity {
     original_columns: usize,
     /// The added and dropped columns that the command has no values for.
     absent: BTreeSet<usize>,
+    /// Set if the stream has [rules](covey_state::rows::event_rules). They store one row as several partial versions.
+    writer: Option<Writer>,
 }
 
 impl RowIdentity {
@@ -47,7 +50,7 @@ impl RowIdentity {
     pub(super) fn new(
         draft: &mut Draft<'_>,
         schema: &InstalledView,
-        supplied: Supplied<'_>,
+        write: &Write<'_>,
     ) -> Result<Self, Fault> {
         let columns = &schema.stored().columns;
         let mut original_columns = columns.len();
@@ -64,7 +67,7 @@ impl RowIdentity {
         }
         let is_absent =
             |it: &usize| *it >= original_columns || columns.get(*it).is_some_and(|it| it.is_dropped());
-        let absent: BTreeSet<usize> = match supplied {
+        let absent: BTreeSet<usize> = match write.supplied() {
             Supplied::Complete { unsent } => unsent.iter().copied().filter(is_absent).collect(),
             Supplied::Partial { .. } => BTreeSet::new(),
         };
@@ -83,6 +86,7 @@ impl RowIdentity {
             omissions,
             original_columns,
             absent,
+            writer: write.rules().map(|it| it.writer),
         })
     }
 
@@ -94,6 +98,7 @@ impl RowIdentity {
             omissions: BTreeMap::new(),
             original_columns,
             absent: BTreeSet::new(),
+            writer: None,
         }
     }
 
@@ -106,7 +111,10 @@ impl RowIdentity {
 
     /// Compares the values of two rows.
     pub(super) fn compare(&self, stored: &Row, pushed: &Row) -> Relation {
-        if stored.partial.is_some() || pushed.partial.is_some() {
+        if pushed.partial.is_some() && self.writer == Some(Writer::Source) {
+            return if pushed.agrees_with(stored) { Relation::Same } else { Relation::Different };
+        }
+        if pushed.partial.is_some() || (stored.partial.is_some() && self.writer.is_none()) {
             return compare_partial(stored, pushed);
         }
         let mut relation = Relation::Same;

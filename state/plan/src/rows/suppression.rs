@@ -35,11 +35,13 @@ pub(super) fn find(
     if schema.definition.stores_stream() && !is_restore {
         let remaining = (0u32..).zip(rows);
         let remaining = remaining.filter(|(it, _)| !suppressed.contains(it) && !write.deleted.contains(it));
+        // A merged row is a whole event, unless that is stored.
+        let is_merged = push.rules.is_some_and(|it| it.writer.merges());
         let events = StreamWrite {
             stream: schema,
             rows: remaining.collect(),
             level,
-            is_partial: matches!(push.supplied, Supplied::Partial { .. }),
+            is_partial: matches!(push.supplied, Supplied::Partial { .. }) && !is_merged,
             entity_keys: push.entity_keys,
         };
         suppressed.extend(events.erased_rows(draft.view())?);

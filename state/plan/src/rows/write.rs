@@ -20,6 +20,7 @@ use covey_state::row::{IncomingRow, Row};
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::rows::dead_letter::{Provenance, ReplayedRow, SourcePositions, TracedPush};
 use covey_state::rows::derivation::{DerivedRows, LogTime};
+use covey_state::rows::event_rules::EventRules;
 use covey_state::rows::marks::{RowMarks, Upload};
 
 use super::decision::Form;
@@ -74,6 +75,8 @@ pub(super) struct Push<'a> {
     pub(super) entity_keys: &'a [Vec<String>],
     /// The upload of several requests that the rows belong to.
     pub(super) upload: Option<Upload>,
+    /// See [`RowMarks::rules`].
+    pub(super) rules: Option<&'a EventRules>,
 }
 
 /// The columns that a writer supplies. The sets hold positions of stored columns.
@@ -220,6 +223,10 @@ impl<'a> Write<'a> {
         self.push()?.upload
     }
 
+    pub(super) fn rules(&self) -> Option<&'a EventRules> {
+        self.push()?.rules
+    }
+
     /// Why the node could not convert a row.
     pub(super) fn fault(&self, ordinal: u32) -> Option<&'a String> {
         self.push()?.faults.get(&ordinal)
@@ -281,6 +288,7 @@ impl<'a> PushFields<'a> {
             timed: &self.marks.timed,
             entity_keys: &self.marks.entity_keys,
             upload: self.marks.upload,
+            rules: self.marks.rules.as_deref(),
         }
     }
 

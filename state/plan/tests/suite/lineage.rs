@@ -22,6 +22,7 @@ const NONE: [&str; 0] = [];
 struct Records {
     views: BTreeMap<String, InstalledView>,
     deleted_views: Vec<InstalledView>,
+    key_parts: BTreeMap<String, Vec<String>>,
     services: BTreeMap<String, FeatureService>,
     revisions: BTreeMap<String, BTreeMap<u64, ServiceRevision>>,
     deployments: BTreeMap<String, DeploymentRecord>,
@@ -55,6 +56,7 @@ impl Records {
             revisions: &self.revisions,
             deployments: &self.deployments,
             derived: &self.derived,
+            key_parts: &self.key_parts,
         }
     }
 

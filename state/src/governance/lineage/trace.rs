@@ -216,6 +216,25 @@ impl<'a> Trace<'a> {
             for column in view.pii_columns(feature) {
                 self.add(name, column);
             }
+            let definition = &view.definition;
+            let exposed = definition.exposed_columns(feature).map(|it| it.name.as_str());
+            let mut fields = exposed.chain([feature]);
+            if let Some(stream) = &definition.stream
+                && fields.any(|it| catalog.is_generated_key(definition, it))
+            {
+                self.key_parts(stream);
+            }
+        }
+    }
+
+    /// Traces the columns that a stream's join key is generated from, if it is.
+    pub(super) fn key_parts(&mut self, stream: &str) {
+        let catalog = self.catalog;
+        let Some((view, parts)) = catalog.views.get(stream).zip(catalog.key_parts.get(stream)) else {
+            return;
+        };
+        for column in parts.iter().flat_map(|part| view.pii_columns(part)) {
+            self.add(stream, column);
         }
     }
 

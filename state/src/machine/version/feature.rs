@@ -205,5 +205,7 @@ features! {
         NodeReplacement,
         /// Tie ranks in a restarted log, the order of colliding ranks by ID, and the repair of both.
         EventOrder,
+        /// Arrival times and late columns in every write to a stream, merged tables, and the rows that sources have last sent.
+        EventRules,
     }
 }

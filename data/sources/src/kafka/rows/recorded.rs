@@ -69,6 +69,7 @@ fn config(columns: &Json) -> DecoderConfig {
     let column = |(name, kind): (&String, &Json)| (name.clone(), kind.as_str().unwrap().parse().unwrap());
     let columns = columns.as_object().unwrap().iter().map(column);
     DecoderConfig {
+        derived: covey_files::EventColumns::default(),
         selection: ColumnSelection::declared(
             columns
                 .chain(identity.clone().map(|name| (name, DataType::Int64)))

@@ -31,6 +31,7 @@ fn config(envelope: Option<Envelope>) -> DecoderConfig {
         ("deleted", DataType::Bool),
     ];
     DecoderConfig {
+        derived: covey_files::EventColumns::default(),
         selection: ColumnSelection::declared(
             types.map(|(name, data_type)| (name.to_owned(), data_type)).into(),
             Vec::new(),

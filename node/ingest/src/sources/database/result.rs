@@ -71,7 +71,14 @@ impl<'a> QueryResult<'a> {
         )
         .await?;
         let selection = session.columns();
-        let statement = Statement::new(settings, &connection.schema, &session.view, &selection)?;
+        let roles = session.roles.as_ref();
+        let statement = Statement::new(settings, &connection.schema, &session.view, roles, &selection)?;
+        for name in &statement.lacking {
+            let warning = format!(
+                "the result has no column `{name}`, so the source leaves it unchanged, and null in new events"
+            );
+            session.warnings.add(&warning);
+        }
         let decoder = Decoder::new(
             &statement,
             &selection.types,
@@ -82,7 +89,7 @@ impl<'a> QueryResult<'a> {
             connection: Some(connection),
             idle: None,
             statement,
-            shape: Arc::new(RowShape::new(&session.view, started)),
+            shape: Arc::new(RowShape::new(session, started)),
             seen: CursorValues {
                 started,
                 ..CursorValues::default()
@@ -122,12 +129,14 @@ impl<'a> QueryResult<'a> {
         };
         let decoder = Arc::clone(&self.decoder);
         let shape = Arc::clone(&self.shape);
+        let derived = self.session.derived_columns();
         let first = self.rows_read;
         let now = self.seen.started;
         let horizon = acceptance_horizon(self.session, now);
         self.rows_read += records.num_rows() as u64;
         let decoded = self.session.context.compute.run(move || {
             let mut batch = decoder.rows(&records, first)?;
+            derived.complete(&mut batch.names, &mut batch.columns);
             let entries = shape.entries(&batch, Side::Added, 0);
             for (location, entry) in batch.locations.iter_mut().zip(&entries) {
                 location.line = row_hash(entry, horizon);

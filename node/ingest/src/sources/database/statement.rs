@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Int64Array, StringArray, TimestampMicrosecondArray};
 use arrow_schema::{DataType as ArrowType, Field, Schema};
 use covey_files::{ColumnSelection, EVENT_TIME, FileReadError, file_type};
+use covey_runtime::control::EventRoles;
 use covey_sources::database::{Dialect, TableName};
 use covey_state::catalog::InstalledView;
 use covey_state::rows::source::SqlOptions;
@@ -21,6 +22,8 @@ pub(super) struct Statement {
     /// Each column's name in the view, and its field in the database.
     pub(super) columns: Vec<(String, Field)>,
     cursor: Option<Field>,
+    /// The view's columns that the result unexpectedly lacks. Only a stream with roles accepts that.
+    pub(super) lacking: Vec<String>,
 }
 
 /// The table or query, for a `FROM` clause.
@@ -42,10 +45,12 @@ pub(super) fn postgres_type(field: &Field) -> Option<&str> {
 
 impl Statement {
     /// Fails unless the database has every column of the view. Otherwise a dropped column would overwrite its values with nulls.
+    /// In a stream with `roles`, a source changes only the columns that it has, so it needs only the required ones.
     pub(super) fn new(
         settings: &Settings,
         schema: &Schema,
         view: &InstalledView,
+        roles: Option<&EventRoles>,
         selection: &ColumnSelection,
     ) -> Result<Self, FileReadError> {
         let found: Vec<String> = schema.fields().iter().map(|it| it.name().clone()).collect();
@@ -59,16 +64,32 @@ impl Statement {
         let columns: Vec<(String, Field)> = names
             .filter_map(|(name, field)| Some((name?, Field::clone(field))))
             .collect();
-        let has = |name: &str| columns.iter().any(|(known, _)| known == name);
+        let is_selected = |name: &str| columns.iter().any(|(known, _)| known == name);
+        let has =
+            |name: &str| is_selected(name) || roles.is_some_and(|it| it.columns.derives(name, is_selected));
         let definition = &view.definition;
         let declared = definition
             .columns
             .iter()
             .filter(|it| !definition.former_name(it).is_some_and(has));
+        let mut needed = Vec::new();
+        let mut lacking = Vec::new();
+        for column in declared {
+            let name = &column.name;
+            match roles {
+                Some(roles) if column.nullable && !roles.columns.key_parts.contains(name) => {
+                    let comes_later = roles.late.contains_key(name) || roles.arrived.as_ref() == Some(name);
+                    if !has(name) && !comes_later {
+                        lacking.push(name.clone());
+                    }
+                }
+                Some(_) | None => needed.push(name),
+            }
+        }
         let required = selection
             .keys
             .iter()
-            .chain(declared.map(|it| &it.name))
+            .chain(needed)
             .chain(selection.renames.iter().map(|(_, to)| to));
         if let Some(name) = required
             .map(String::as_str)
@@ -101,6 +122,7 @@ impl Statement {
             relation: settings.relation.clone(),
             columns,
             cursor,
+            lacking,
         })
     }
 

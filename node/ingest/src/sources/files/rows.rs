@@ -86,6 +86,7 @@ impl FileRows {
     async fn start(session: &IngestSession, file: &DataFile, mut rows: TableFile, memory: Lease) -> Self {
         let (requests, mut received) = mpsc::channel::<BatchRequest>(1);
         let warnings = session.warnings.clone();
+        let derived = session.derived_columns();
         // The files of a table have the same columns, so their warnings are the same too.
         let prefix = match file.columns {
             Some(_) => String::new(),
@@ -93,7 +94,10 @@ impl FileRows {
         };
         tokio::task::spawn_blocking(move || {
             while let Some((reply, _memory)) = received.blocking_recv() {
-                let batch = rows.next_batch();
+                let mut batch = rows.next_batch();
+                if let Ok(Some(batch)) = &mut batch {
+                    derived.complete(&mut batch.names, &mut batch.columns);
+                }
                 if matches!(batch, Ok(None)) {
                     for warning in rows.warnings() {
                         warnings.add(&format!("{prefix}{warning}"));

@@ -7,7 +7,7 @@ use covey_features::push::{
     SourceBatch, SourceRows, SourceTrace,
 };
 use covey_features::schema;
-use covey_files::{Batch, ColumnSelection, DuplicateCounter, RowLocation};
+use covey_files::{Batch, ColumnSelection, DuplicateCounter, EventColumns, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_state::Value;
@@ -82,6 +82,14 @@ impl IngestSession {
         crate::sources::columns(&self.record.source, &self.view)
     }
 
+    /// The columns that follow from those that are read.
+    pub(in crate::sources) fn derived_columns(&self) -> EventColumns {
+        self.roles
+            .as_ref()
+            .map(|it| it.columns.clone())
+            .unwrap_or_default()
+    }
+
     /// The producer name for a partition.
     pub(in crate::sources) fn producer(&self, unit: &str) -> String {
         let record = &self.record;
@@ -97,6 +105,9 @@ impl IngestSession {
     ) -> Result<Written, Failure> {
         self.check_owner()?;
         self.heartbeat().await?;
+        // A message's own timestamp may have become its event time.
+        self.derived_columns()
+            .complete(&mut batch.names, &mut batch.columns);
         let has_times = has_times(&batch);
         let unreadable = self.note_unreadable(origin, &batch, &has_times);
         let mut written = Written::default();

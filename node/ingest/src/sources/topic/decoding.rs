@@ -64,6 +64,7 @@ pub(super) fn decoder(
         units,
         format: options.format,
         envelope: options.envelope,
+        derived: crate::sources::derived_columns(&context.control.current(), view),
         identity: if can_delete { identity.cloned().collect() } else { Vec::new() },
     };
     Ok(settings::connector()?.decoder(config, settings::registry(context, source)?)?)

@@ -105,6 +105,7 @@ READS = [
         lambda t: {"view": t["payments"], "service": t["service"]},
         shows=[ROWS, PII],
     ),
+    Request("Features/SurveyExamples", lambda t: {"view": t["payments"], "label": "grade"}, reveals=ROWS),
     Request("Features/FindNearest", _nearest, shows=[ROWS]),
     Request("Features/FindNearest", lambda t: _nearest(t) | {"filter": "salary > 0"}, reveals=PII),
     Request("Features/ReadRows", lambda t: {"view": t["profiles"]}, shows=[ROWS, PII]),

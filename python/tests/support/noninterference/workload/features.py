@@ -84,6 +84,8 @@ def read(a: Actor) -> None:
         a.call("Features/ReadRows", SCIENTISTS, view="risk.cards", history=history)
     a.call("Features/ProfileView", SCIENTISTS, view="risk.cards")
     a.call("Features/ProfileEvents", SCIENTISTS, view="risk.cards")
+    for label in ("age", "salary"):
+        a.call("Features/SurveyExamples", SCIENTISTS, view="risk.cards", label=label)
     a.call("Features/ListDeadLetters", SCIENTISTS, view="risk.cards")
     a.call("Definitions/GetLineage", VIEWERS, object=f"service/{a['spend']}")
     search = {"view": "risk.cards", "column": "taste", "count": 5}

@@ -228,7 +228,7 @@ def use_a_denied_spine(a: Actor) -> None:
 
 
 def read_a_denied_view(a: Actor) -> None:
-    for route in ("ReadRows", "ProfileView", "ProfileEvents", "ListDeadLetters"):
+    for route in ("ReadRows", "SurveyExamples", "ProfileView", "ProfileEvents", "ListDeadLetters"):
         a.call(f"Features/{route}", NONE, view="vault.ledger")
     a.call("Features/FindNearest", NONE, view="vault.ledger", column="place", vector=[1, 2], count=5)
     a.call("POST get-online-features", NONE, features=["vault.ledger:revenue"], entities={"card": CARDS})

@@ -32,8 +32,8 @@ impl EventUpdate {
             return;
         }
         let mut previous = (!is_deletion).then(|| row.clone());
-        for version in &versions[position..] {
-            let next = self.row_of(version);
+        for version in self.without_restored(&versions[position..]) {
+            let next = self.row_of(&version);
             let next = next.filter(|it| it.partial.is_some() && it.event_time >= self.oldest);
             let Some(mut next) = next.cloned() else { break };
             next.keep_values_of(previous.as_ref());
@@ -43,6 +43,21 @@ impl EventUpdate {
             }
             previous = Some(next);
         }
+    }
+
+    /// The versions without those that a [restore](Self::restore) has undone: a deletion, and the earlier ones with its created time.
+    fn without_restored(&self, versions: &[EventVersion]) -> Vec<EventVersion> {
+        let mut remaining = Vec::with_capacity(versions.len());
+        for simultaneous in versions.chunk_by(|one, next| one.row.created_time == next.row.created_time) {
+            let after_deletion = simultaneous
+                .iter()
+                .rposition(|it| it.deleted)
+                .map_or(0, |it| it + 1);
+            let next = simultaneous.get(after_deletion).and_then(|it| self.row_of(it));
+            let is_restored = self.may_be_restored && next.is_some_and(|it| it.partial.is_some());
+            remaining.extend(&simultaneous[if is_restored { after_deletion } else { 0 }..]);
+        }
+        remaining
     }
 
     /// Adds a copy of each stored version whose kept values have changed. `ordinal` is the next unused one of the log entry.

@@ -7,6 +7,7 @@ use covey_state::monitoring::monitor::{Alert, AlertAction, DriftReport};
 use covey_state::registry::typed::TypedSignature;
 use covey_state::rows::derivation::OutboxEntry;
 use covey_state::rows::derivation::StreamCommand;
+use covey_state::rows::event_rules::Writer;
 use covey_state::rows::last_copies::Content;
 use covey_state::topology::recovery::RecoveryCommand;
 use covey_state::topology::skip::{SkipCommand, SkippedEntry};
@@ -18,7 +19,7 @@ use crate::suite::outbox::claim;
 use crate::suite::retraining::{RETEST, drift, first_run, start};
 use crate::suite::sequence_claims;
 use crate::suite::world::{START, TestGroup};
-use crate::suite::{last_copies, samples};
+use crate::suite::{event_rules, last_copies, samples};
 
 fn alert(run: Result<u64, String>) -> Command {
     Command::ReportDrift {
@@ -132,6 +133,10 @@ fn commands() -> Vec<(&'static str, Command)> {
                 ..samples::pipeline()
             }),
         ),
+        (
+            "PushRows.rules",
+            event_rules::write(Writer::Restore, 10, Some(true)),
+        ),
         ("ReportDrift.run", alert(Ok(1))),
         (
             "ReportDrift.skipped",
@@ -226,6 +231,14 @@ pub(super) fn encodings() -> Lines {
     lines.insert(
         ["record", "Event.notes", "numbered"].map(str::to_owned),
         hex::encode(kept),
+    );
+    let mut sourced = event_rules::group();
+    let row = event_rules::write(Writer::Source, 10, Some(true));
+    sourced.execute(row).expect("the row is valid");
+    let record = covey_state::Record::from(event_rules::event(&sourced));
+    lines.insert(
+        ["record", "Event.source_row", "numbered"].map(str::to_owned),
+        hex::encode(record.encode_numbered(Vec::new())),
     );
     let claim = TestGroup::default().execute(Command::ClaimSequence(sequence_claims::every_kind()));
     lines.insert(

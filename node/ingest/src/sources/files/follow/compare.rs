@@ -44,7 +44,7 @@ pub(super) async fn compare(
     scope: Scope,
     is_resumed: bool,
 ) -> Result<Option<Comparison>, IngestError> {
-    let shape = RowShape::new(&session.view, session.context.clock.now());
+    let shape = RowShape::new(session, session.context.clock.now());
     let mut files = Vec::<DataFile>::new();
     let mut sides = Vec::<Side>::new();
     let (current, current_side) = match scope {

@@ -4,7 +4,7 @@ use covey_state::rows::source::Counts;
 use covey_state::{Digest, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Entry, EventId, Place, Presence, Side};
+use super::entry::{Entry, EventId, Place, Presence, Side, UNKNOWN_ROW};
 use crate::sources::files::sorter::Item;
 
 /// Which rows a pass reads.
@@ -225,7 +225,7 @@ impl Decider {
         match intent.after {
             Some(_) => {
                 self.summary.written += 1;
-                self.summary.corrected += u64::from(digest.is_some());
+                self.summary.corrected += u64::from(digest.is_some_and(|it| it != UNKNOWN_ROW));
             }
             None => self.summary.deleted += 1,
         }

@@ -1,17 +1,24 @@
 //! Reduces the rows of a table and of a view to entries that can be sorted and compared. Pure.
 //!
-//! Invariant: a table's row has the same digest as the view's row that stores it.
+//! Invariant: a table's row has the same digest as the view's row that stores it. Other writers may change the events of a stream with
+//! roles, so there it has the digest of the [`SourceRow`](covey_state::rows::event_rules::SourceRow) that its event keeps.
 
 use covey_features::push::CREATED_TIME;
 use covey_files::{Batch, EVENT_TIME};
 use covey_runtime::group_client::encode;
-use covey_state::catalog::InstalledView;
+
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::row::DELETED;
+use covey_state::rows::event::Event;
+use covey_state::rows::event_rules::value_hash;
 use covey_state::{DataType, Digest, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::sources::files::sorter::Item;
+use crate::sources::session::IngestSession;
+
+/// The digest of an event's row if no source has written it, or it has not been looked up. It equals that of no row.
+pub(crate) const UNKNOWN_ROW: Digest = Digest::new([0; 32]);
 
 /// The entity and event key that identify a row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +78,8 @@ pub(crate) struct RowShape {
     event_key: Vec<usize>,
     /// Rows with an earlier event time have expired.
     earliest: Timestamp,
+    /// For a stream with roles, the stored position of each declared column.
+    source_positions: Option<Vec<usize>>,
 }
 
 #[derive(Debug, Clone)]
@@ -99,7 +108,9 @@ impl Item for Entry {
 }
 
 impl RowShape {
-    pub(crate) fn new(view: &InstalledView, now: Timestamp) -> Self {
+    pub(in crate::sources) fn new(session: &IngestSession, now: Timestamp) -> Self {
+        let view = &session.view;
+        let positions = view.columns().map(|(position, _)| position);
         let definition = &view.definition;
         let required = |name: &str, data_type| Field {
             name: name.to_owned(),
@@ -125,6 +136,7 @@ impl RowShape {
         Self {
             event_key: definition.event_columns().filter_map(position).collect(),
             keys: view.join_keys.len(),
+            source_positions: session.roles.is_some().then(|| positions.collect()),
             earliest: retention.map_or(Timestamp::MIN, |micros| now.plus_micros(-micros)),
             fields,
         }
@@ -156,7 +168,14 @@ impl RowShape {
             // The view stores neither column. They count only if they keep the row out of it.
             values.extend(Some(created_time).filter(|time| !time.is_null() && created_at.is_none()));
             values.extend(Some(flag).filter(|flag| !matches!(flag, Value::Null | Value::Bool(false))));
-            let mut entry = self.entry(values, side, (file, location.row));
+            let mut entry = self.entry(&mut values, side, (file, location.row));
+            if self.compares_source_rows() {
+                let declared = self.keys + 1..self.fields.len();
+                let hash = |field: usize| columns[field].map(|_| value_hash(&values[field]));
+                let hashes: Vec<Option<u64>> = declared.clone().map(hash).collect();
+                values.drain(declared);
+                entry.digest = Digest::of(&encode(&(values, hashes)));
+            }
             entry.times.1 = created_at;
             if is_deleted {
                 entry.presence = Presence::Deleted;
@@ -186,7 +205,32 @@ impl RowShape {
         let columns = columns.map(|(value, field)| value.read_as(field.data_type));
         let keys = entity.0.iter().map(Value::from);
         let values = keys.chain([Value::Timestamp(event_time)]).chain(columns);
-        self.entry(values.collect(), Side::Removed, (0, 0))
+        let mut entry = self.entry(&mut values.collect::<Vec<_>>(), Side::Removed, (0, 0));
+        if self.compares_source_rows() {
+            entry.digest = UNKNOWN_ROW;
+        }
+        entry
+    }
+
+    /// Whether rows are compared with those that the source has last sent, instead of the view's.
+    pub(crate) const fn compares_source_rows(&self) -> bool {
+        self.source_positions.is_some()
+    }
+
+    /// The digest of the row that a source has last sent for an event of a stream with roles; `None` if the event has expired, or a
+    /// source has deleted it.
+    pub(crate) fn source_digest(&self, id: &EntityKey, event: &Event) -> Option<Digest> {
+        let Some(row) = event.source_row.as_deref().filter(|it| !it.hashes.is_empty()) else {
+            let current = event.current().filter(|it| !it.deleted)?;
+            return (current.row.event_time >= self.earliest).then_some(UNKNOWN_ROW);
+        };
+        let positions = self.source_positions.iter().flatten();
+        let hashes: Vec<Option<u64>> = positions
+            .map(|it| if row.supplied.contains(*it) { row.hash(*it) } else { None })
+            .collect();
+        let mut values: Vec<Value> = id.0.iter().map(Value::from).collect();
+        values.push(Value::Timestamp(row.event_time));
+        (row.event_time >= self.earliest).then(|| Digest::of(&encode(&(values, hashes))))
     }
 
     /// A batch without locations that deletes events, each at a created time.
@@ -210,7 +254,8 @@ impl RowShape {
         }
     }
 
-    fn entry(&self, mut values: Vec<Value>, side: Side, place: Place) -> Entry {
+    /// Converts the values to their stored types.
+    fn entry(&self, values: &mut [Value], side: Side, place: Place) -> Entry {
         for (value, field) in values.iter_mut().zip(&self.fields) {
             if let Some(stored) = value.stored_as(field.data_type) {
                 *value = stored;
@@ -222,7 +267,7 @@ impl RowShape {
         };
         let entity: Option<Vec<KeyPart>> = (0..self.keys).map(part).collect();
         let event: Option<Vec<KeyPart>> = self.event_key.iter().copied().map(part).collect();
-        let encoded = encode(&values);
+        let encoded = encode(&&*values);
         let event_time = timestamp(&values[self.keys]);
         Entry {
             id: entity.zip(event).map(|(entity, event)| EventId {
@@ -238,7 +283,7 @@ impl RowShape {
             },
             times: (event_time, None),
             place,
-            row_bytes: encoded.len() + size_of_val(values.as_slice()),
+            row_bytes: encoded.len() + size_of_val(values),
         }
     }
 }

@@ -84,14 +84,17 @@ async fn versions_in_group(
     let mut keys = Vec::new();
     for (index, record) in events.into_iter().enumerate() {
         let event = record.and_then(|record| Event::try_from(record).ok());
-        let current = event.and_then(|event| event.current().copied());
-        if let Some(version) = current.filter(|version| !version.deleted) {
+        let current = event.as_ref().and_then(|event| event.current().copied());
+        let mut digest = None;
+        if shape.compares_source_rows() {
+            digest = event.and_then(|event| shape.source_digest(&ids[index].entity, &event));
+        } else if let Some(version) = current.filter(|version| !version.deleted) {
             live.push(index);
             keys.push((ids[index].entity.clone(), version.row));
         }
         versions.push(current.map(|version| StoredVersion {
             created_time: version.row.created_time,
-            digest: None,
+            digest,
         }));
     }
     if keys.is_empty() {

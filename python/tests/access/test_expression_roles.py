@@ -1,0 +1,139 @@
+"""Expressions need only the permissions of what they do, and keep PII from those who may not read it."""
+
+import pandas as pd
+import pyarrow.flight as flight
+import pytest
+from support import launcher
+from support.callers import Caller, grant
+
+import covey
+
+ROLES = {
+    "scorer": [grant("predict", "deployment", "*")],
+    "recorder": [grant("predict", "deployment", "*"), grant("write", "view", "payments")],
+}
+
+
+@pytest.fixture(scope="module")
+def callers(tmp_path_factory):
+    with launcher.Cluster(tmp_path_factory.mktemp("roles"), nodes=1, groups=1) as cluster:
+        cluster.client.apply(
+            [covey.Role(name, [covey.Grant(**it) for it in each]) for name, each in ROLES.items()]
+        )
+        node = cluster.nodes[0]
+        roles = {it: it for it in ("admin", "engineer", "scientist", *ROLES)}
+        yield {
+            name: Caller(node.endpoint, it)
+            for name, it in launcher.enable_auth(node.endpoint, **roles).items()
+        }
+
+
+@pytest.fixture(scope="module")
+def clients(callers):
+    clients = {name: it.connect() for name, it in callers.items()}
+    yield clients
+    for client in clients.values():
+        client.close()
+
+
+def logins():
+    times = pd.date_range("2026-01-01", periods=200, freq="h", tz="UTC")
+    emails = [f"user{it % 5}@example.org" for it in range(200)]
+    columns = {"email": emails, "attempt": range(200), "device": "d1", "tries": [1, 9] * 100}
+    return pd.DataFrame({"ts": times, **columns, "bad": [False, True] * 100})
+
+
+def training_set(client, name, key, value):
+    events = client.events(name)
+    return events.training_set([events[value], events.by(key).count("1d")], label="bad")
+
+
+def test_each_role_does_its_part(clients):
+    rows = logins().drop(columns="email").rename(columns={"attempt": "id"})
+    stored = clients["engineer"].events("payments", rows, id="id", time="ts", known={"bad": "1h"})
+    training_set(clients["engineer"], "payments", "device", "tries").train().deploy("fraud")
+    assert len(training_set(clients["scientist"], "payments", "device", "tries")) == 200
+    payment = {"id": 900, "ts": "2026-02-01T00:00:00Z", "device": "d1", "tries": 9}
+    expected = clients["engineer"].endpoint("fraud").score(payment).to_pylist()
+    assert clients["scorer"].endpoint("fraud").score(payment).to_pylist() == expected
+    recording = clients["recorder"].endpoint("fraud")
+    assert recording.score(payment, record=True).to_pylist() == expected
+    stored.update({"id": 900, "bad": True})
+    assert recording.score(payment, record=True).to_pylist() == expected
+    assert stored.history().to_pylist()[200:] == [{**payment, "ts": pd.Timestamp(payment["ts"]), "bad": True}]
+    for name in ROLES:
+        with pytest.raises(covey.PermissionDeniedError):
+            clients[name].events("payments").history()
+    with pytest.raises(covey.PermissionDeniedError):
+        clients["scorer"].endpoint("fraud").score({**payment, "id": 901}, record=True)
+
+
+@pytest.mark.filterwarnings("ignore:.*is masked for you")
+def test_a_generated_key_inherits_a_mark_that_is_set_later(clients, callers):
+    admin, scientist = clients["admin"], clients["scientist"]
+    admin.events("logins", logins(), id=["email", "attempt"], time="ts")
+    endpoint = training_set(admin, "logins", "device", "tries").train().deploy("takeover")
+    login = {"email": "new@example.org", "attempt": 1, "ts": "2026-02-01", "device": "d1", "tries": 9}
+    endpoint.score(login, record=True)
+    assert endpoint.label({"email": "new@example.org", "attempt": 1, "bad": True})
+
+    assert len(admin.prediction_log("takeover", flush=True)) == 1
+
+    def reads(name):
+        client, caller = clients[name], callers[name]
+        options = flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {caller.token}".encode())])
+        with flight.connect(f"grpc://{caller.endpoint}") as node:
+            info = node.get_flight_info(flight.FlightDescriptor.for_path("logins"), options)
+            yield node.do_get(info.endpoints[0].ticket, options).read_all()
+        yield client.events("logins").history()
+        yield client.history("logins_by_device")
+        yield client.prediction_log("takeover")
+        yield training_set(client, "logins", "device", "tries")
+
+    def shows_addresses(name):
+        return ["@example.org" in str(it.to_pylist()) for it in reads(name)]
+
+    assert all(shows_addresses("scientist"))
+    admin.events("logins", logins(), pii=["email"])
+    training_set(admin, "logins", "device", "tries")
+    assert all(shows_addresses("admin"))
+    assert not any(shows_addresses("scientist"))
+    assert training_set(scientist, "logins", "device", "tries").train().version > 1
+    events = clients["engineer"].events("logins")
+    assert len(events.training_set([events.by("device")["tries"].sum("2h")], label="bad", name="more")) == 201
+
+
+def test_a_masked_writer_cannot_clear_values_and_can_undo_a_change(clients):
+    admin, engineer = clients["admin"], clients["engineer"]
+    rows = logins()[:4]
+    events = admin.events("orders", rows, id="attempt", time="ts", pii=["email"])
+    frame = engineer.events("orders").history().to_pandas()
+    with pytest.warns(UserWarning, match="`email` is masked for you"):
+        engineer.events("orders", frame.assign(tries=frame.tries * 2))
+    with pytest.warns(UserWarning, match="`email` is masked for you"):
+        engineer.events("orders").update(frame[["attempt", "email"]])
+    assert events.history()["tries"].to_pylist() == [2, 18, 2, 18]
+    assert events.history()["email"].to_pylist() == list(rows.email)
+    for emails in (["wrong"] * 4, list(rows.email)):
+        engineer.events("orders", rows.assign(email=emails))
+        assert events.history()["email"].to_pylist() == emails
+
+    admin.table("users", rows[["attempt", "email", "tries"]], key="attempt", pii=["email"])
+    with pytest.warns(UserWarning, match="masked for you|change from now"):
+        engineer.table("users", frame[["attempt", "email"]].assign(tries=0))
+    users = admin.history("users", latest=True).to_pandas().sort_values("attempt")
+    assert list(users.email) == list(rows.email)
+    assert list(users.tries) == [0] * 4
+
+
+def test_a_masked_key_cannot_be_reached_by_a_search_or_a_changed_description(clients):
+    admin, engineer = clients["admin"], clients["engineer"]
+    rows = logins()[:2].assign(taste=[[1.0, 0.0], [0.0, 1.0]])
+    admin.events(
+        "tastes", rows, id=["email", "attempt"], time="ts", types={"taste": "vector(2)"}, pii=["email"]
+    )
+    assert len(admin.nearest("tastes", "taste", vector=[1.0, 0.0])) == 2
+    with pytest.raises(covey.PermissionDeniedError, match="email/attempt"):
+        engineer.nearest("tastes", "taste", vector=[1.0, 0.0])
+    with pytest.raises(covey.PermissionDeniedError, match="made of a PII column"):
+        engineer.apply(covey.Entity("tastes", {"email/attempt": "string"}, description="Tastes"))
