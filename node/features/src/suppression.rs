@@ -10,6 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{GroupWalk, same_kind};
+use covey_state::rows::suppression::events::is_tombstone;
 use covey_state::rows::suppression::{
     FIRST_ENTRY, ListFile, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionList,
 };
@@ -102,7 +103,12 @@ async fn update_family(
 /// keeps its progress.
 fn updates(all: &ListFile, known: Timestamp, revision: Timestamp) -> Vec<SuppressionCommand> {
     let entries = all.entries.iter().filter(|(_, entry)| entry.revision > known);
-    let mut changed: Vec<(Digest, Suppression)> = entries.map(|(hash, entry)| (*hash, *entry)).collect();
+    // The group may have missed an erasure that has ended in the others.
+    let copy = |(hash, entry): (&Digest, &Suppression)| {
+        let is_pending = !is_tombstone(hash);
+        (*hash, Suppression { is_pending, ..*entry })
+    };
+    let mut changed: Vec<(Digest, Suppression)> = entries.map(copy).collect();
     changed.sort_by_key(|(_, entry)| entry.revision);
     let mut commands = Vec::new();
     let mut rest = changed.as_slice();

@@ -125,7 +125,7 @@ pub fn erase<'a>(
         let hashes = suppression::record(ctx, caller, &catalog, &target, SuppressionLevel::Sources).await?;
         let reply = erase_everywhere(&run).await?;
         check_covered(caller)?;
-        suppression::complete(ctx, caller, &hashes).await?;
+        suppression::complete(ctx, caller, &catalog, &hashes).await?;
         Ok(reply)
     })
 }

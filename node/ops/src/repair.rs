@@ -95,7 +95,7 @@ async fn repair(ctx: &Context, group: GroupId, as_of: Timestamp) -> Result<(), F
         .copied()
         .filter(|it| ![GroupId::CONTROL, group].contains(it));
     let since = as_of.plus_micros(-ERASURE_MICROS_MAX);
-    suppression::repeat_since(ctx, &erasing.clone().skipping(others.collect()), since).await?;
+    suppression::repeat_since(ctx, &erasing.clone().skipping(others.collect()), group, since).await?;
     for view in views.iter().filter(|it| it.definition.stores_stream()) {
         stream::erase_tombstoned(ctx, &catalog, view, group, as_of).await?;
     }

@@ -83,6 +83,8 @@ _MODULES = {
 }
 # The current module of each released function that has left its own.
 _FUNCTIONS = {
+    "covey.expressions.storing.immediate": "covey.expressions.timing",
+    "covey.expressions.storing.store_late": "covey.expressions.legacy",
     "covey.importing.mlflow_models.method": "covey._retired",
     "covey.importing.outputs.describe_vector": "covey._retired",
     "covey.importing.predictor.to_array": "covey._retired",

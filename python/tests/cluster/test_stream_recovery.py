@@ -255,6 +255,35 @@ def test_a_version_that_was_erased_after_the_backup_does_not_return_to_another_v
         assert 666 not in client.history(view)["amount"].to_pylist(), view
 
 
+def test_rows_that_were_pushed_after_an_erasure_survive_a_recovery_and_the_erased_ones_do_not(
+    scenario: Scenario,
+) -> None:
+    shell, client = scenario.shell, scenario.client
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}
+    lost = (key for key in groups if 1 in groups[key])
+    safe = (key for key in groups if 1 not in groups[key])
+    first = {"amount": 666, "event_time": "2026-01-01", "created_time": "2026-01-02"}
+    again = {"amount": 5, "created_time": "2026-01-04"}
+    # The backup has the first erasure and the push after it. It lacks the second.
+    backed_up = {**first, "payment": next(lost), "card": next(lost), "shop": next(lost)}
+    reused = {**first, "payment": next(safe), "card": next(safe), "shop": next(lost)}
+    client.push("full", [backed_up, reused])
+    client.erase({"card": [backed_up["card"]]})
+    client.push("full", [{**backed_up, **again}])
+    shell.run("covey backup create later")
+    client.erase({"card": [reused["card"]]})
+    client.push("full", [{**reused, **again, "card": next(safe)}])
+    shell.kill(1)
+    shell.run("covey recover groups --from-backup later --lost-nodes n2 --accept-loss")
+    shops = {"shop": [backed_up["shop"], reused["shop"]]}
+    for time, total in [("2026-01-03", 0), ("2026-01-05", 5)]:
+        read = client.features("full_shop", shops, time=time, consistency="linearizable")
+        assert read["full_shop__total"].to_pylist() == [total, total], time
+    assert scenario.read("full", "card", [backed_up["card"]])["full_card__total"].to_pylist() == [5]
+    row = client.features("full", {"payment": [backed_up["payment"]]}, consistency="linearizable")
+    assert row["full__amount"].to_pylist() == [5]
+
+
 def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Scenario) -> None:
     shell, client = scenario.shell, scenario.client
     lost, safe = scenario.keys["lost"], scenario.keys["safe"]

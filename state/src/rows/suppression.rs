@@ -64,7 +64,8 @@ pub struct Suppression {
     /// The suppressed writes.
     #[n(1)]
     pub level: SuppressionLevel,
-    /// Whether this cluster has yet to finish erasing the entity. Only the control group keeps this up to date.
+    /// Whether this cluster has yet to finish erasing the entity. Since cluster version 5, a data group's copy is pending until that
+    /// group's own log has the end of the erasure.
     #[n(2)]
     pub is_pending: bool,
     /// The list's revision when the time or the level last changed.
@@ -107,7 +108,7 @@ pub enum SuppressionCommand {
     /// Control: adds hash keys, and the entries that are newer than the stored ones.
     #[n(2)]
     Import(#[n(0)] Vec<HashKey>, #[n(1)] BTreeMap<Digest, Suppression>),
-    /// Control: records that these entities have been erased.
+    /// Records that these entities have been erased.
     #[n(3)]
     Complete(#[n(0)] BTreeSet<Digest>),
     /// Data: updates the group's copy, which then has every change up to this revision.

@@ -17,6 +17,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_runtime::group_client::GroupWalk;
 use covey_runtime::rows::TableRows;
 use covey_state::access::ObjectKind;
 use covey_state::access::project::{DEFAULT_PROJECT, project_of};
@@ -25,7 +26,9 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::rows::suppression::{
     HashKey, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionLevel,
 };
-use covey_state::{Command, Digest, GroupId, RequestId, Timestamp, Value};
+use covey_state::topology::Cluster;
+use covey_state::{ClusterFeature, Command, Digest, GroupId, RequestId, Timestamp, Value};
+use futures::future::try_join_all;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use uuid::Uuid;
 
@@ -84,12 +87,48 @@ pub(super) async fn record(
     Ok(hashes.into_values().flatten().collect())
 }
 
-/// Records that the entities with these hashes have been erased.
-pub(super) async fn complete(ctx: &Context, caller: &Caller, hashes: &[Digest]) -> Result<(), Failure> {
+/// Records that the entities with these hashes have been erased. `catalog` is from before the erasure began.
+///
+/// Each data group records it too, so that its recovery does not repeat the erasure on rows that were pushed afterwards.
+pub(super) async fn complete(
+    ctx: &Context,
+    caller: &Caller,
+    catalog: &ControlState,
+    hashes: &[Digest],
+) -> Result<(), Failure> {
     let caller = &internal(caller);
+    if catalog.version().supports(ClusterFeature::StreamRecovery) {
+        let roots = all_roots(ctx, catalog).into_iter();
+        try_join_all(roots.map(|it| complete_in_family(ctx, caller, it, hashes))).await?;
+        // A group that was recovered meanwhile may have the end without the erasure. Its repair repeats those that are pending.
+        let history = |catalog: &ControlState| catalog.cluster.as_ref().map(Cluster::history);
+        if history(&*ctx.groups.sync_catalog(caller).await?) != history(catalog) {
+            return Ok(());
+        }
+    }
     for batch in hashes.chunks(SUPPRESSION_BATCH_MAX) {
         let command = SuppressionCommand::Complete(batch.iter().copied().collect());
         propose(ctx, caller, command).await?;
+    }
+    Ok(())
+}
+
+async fn complete_in_family(
+    ctx: &Context,
+    caller: &Caller,
+    root: GroupId,
+    hashes: &[Digest],
+) -> Result<(), Failure> {
+    let mut walk = GroupWalk::new(root);
+    while let Some(group) = walk.current() {
+        if header(ctx, caller, group).await?.is_some() {
+            for batch in hashes.chunks(SUPPRESSION_BATCH_MAX) {
+                let command =
+                    Command::Suppress(SuppressionCommand::Complete(batch.iter().copied().collect()));
+                ctx.groups.propose_unique(caller, group, command).await?;
+            }
+        }
+        walk.advance(&ctx.groups, caller).await?;
     }
     Ok(())
 }
@@ -237,6 +276,18 @@ pub(super) fn internal(caller: &Caller) -> Caller {
     Caller::internal("erasure")
         .restart(caller.deadline)
         .skipping(caller.skipped())
+}
+
+/// The roots of all data groups.
+fn all_roots(ctx: &Context, catalog: &ControlState) -> Vec<GroupId> {
+    // Prediction logs may be in a namespace without views.
+    let namespaces = catalog
+        .namespaces
+        .values()
+        .filter(|namespace| !namespace.is_deleted());
+    let mut roots: BTreeSet<GroupId> = namespaces.flat_map(|namespace| namespace.span.roots()).collect();
+    roots.extend(ctx.groups.data_groups());
+    created(catalog, roots)
 }
 
 /// The groups that exist. The others receive the list with their first schema.

@@ -23,7 +23,7 @@ use covey_state::{ClusterFeature, Command, GroupId, Key, Timestamp};
 use super::walk::{Page, ScannedEvent};
 use crate::groups::propose;
 use crate::projection::COMMAND_BYTES_MAX;
-use crate::{Catalog, Error, Groups, Projection, read_some};
+use crate::{Catalog, Error, Groups, Projection, StreamEvent, read_some};
 
 /// A derived view with its stream, in one history of the cluster.
 pub(super) struct Comparison<'a> {
@@ -48,7 +48,7 @@ struct Difference {
     is_lost: bool,
     /// It also follows a later write than the copies that have been returned.
     is_ahead: bool,
-    /// No version in the stream has its entity.
+    /// No version in the stream has its entity, or the stream has none of its versions because the event was erased and pushed again.
     is_unknown: bool,
 }
 
@@ -127,7 +127,8 @@ impl<'a> Comparison<'a> {
                     let difference = Difference {
                         is_lost: copy.state().index > event.last_stored_write(),
                         is_ahead: copy.state().index > event.last_write(),
-                        is_unknown: !entities.any(|it| it == copy.scanned.entity),
+                        is_unknown: !entities.any(|it| it == copy.scanned.entity)
+                            || self.predates(&copy, &event),
                     };
                     if difference.is_lost || difference.is_unknown {
                         differing.push((copy, difference));
@@ -136,6 +137,21 @@ impl<'a> Comparison<'a> {
             }
         }
         Ok(differing)
+    }
+
+    /// Whether a recovered group's copy is older than every version of an event that has lost none. It can be derived again in full.
+    fn predates(&self, copy: &ViewCopy<'_>, event: &StreamEvent) -> bool {
+        let mut writes = event.versions.iter().map(|(version, _)| version.row.log_index);
+        if !writes.all(|it| it > copy.state().index)
+            || self.cluster.version.lacks(ClusterFeature::StreamRecovery)
+        {
+            return false;
+        }
+        let group = self
+            .catalog
+            .slots()
+            .group_of_entity(self.view.span, &copy.scanned.entity);
+        self.has_lost_writes(group) && !self.has_lost_writes(self.group_of(&copy.id)) && event.lost.is_none()
     }
 
     /// Reads copies from the view's group, and sends them to the groups of the stream.

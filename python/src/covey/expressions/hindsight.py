@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pyarrow as pa
+
 from ..errors import InvalidError, PermissionDeniedError, UnsupportedError, warn
 from ..presentation.display import printable
 from ..suggestions.leaks import LeakWarning
@@ -11,6 +13,7 @@ from . import legacy
 from .compiler import Compiled, Target
 from .declaring import Catalog, run
 from .names import stored_name
+from .versions import micros
 
 
 def survey(
@@ -65,6 +68,13 @@ def check(target: Target, compiled: Compiled, period: tuple[int, int], *, strict
             )
             warn(LeakWarning(printable(message)))
     return found
+
+
+def check_inputs(target: Target, compiled: Compiled, examples: pa.Table, *, strict: bool) -> None:
+    """Like `check`, for the period of these examples. Release 0.4 has it."""
+    if examples.num_rows:
+        times = micros(examples[target.events.time])
+        check(target, compiled, (int(times.min()), int(times.max()) + 1), strict=strict)
 
 
 def _counted(target: Target, column: wire.ExampleSurvey.Column) -> str:

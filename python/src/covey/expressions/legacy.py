@@ -64,10 +64,10 @@ def store(events: Events, rows: pa.Table) -> None:
     values = immediate(events, rows)
     versions.push(events, values.filter(is_new), at[is_new], since[is_new])
     versions.write(events, values.filter(is_same), at[is_same], since[is_same])
-    _store_late(events, rows.filter(is_new | is_same))
+    store_late(events, rows.filter(is_new | is_same))
 
 
-def _store_late(events: Events, rows: pa.Table) -> None:
+def store_late(events: Events, rows: pa.Table) -> None:
     """Stores the values of the `known` columns, for events that are stored."""
     for column, known in events.known.items():
         if column not in rows.column_names or not len(given := rows.filter(rows[column].is_valid())):

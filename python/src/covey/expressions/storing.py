@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from .. import _moved
 from ..errors import InvalidError, warn
 from . import legacy, merging, reading, versions
 from .names import find_column
@@ -54,8 +55,10 @@ def check_times(events: Events, rows: pa.Table) -> None:
                 raise InvalidError(f"known: {missing} rows have `{column}` but no `{known}`", next_step)
 
 
-def store(events: Events, rows: pa.Table) -> merging.Report | None:
+def store(events: Events, rows: pa.Table, times: pa.ChunkedArray | None = None) -> merging.Report | None:
     """Adds the new events, and corrects the others. Only clusters of version 5 report what changed."""
+    # Release 0.4 takes the stored times.
+    del times
     if merging.is_supported(events):
         return merging.merge(events, rows)
     legacy.store(events, rows)
@@ -84,3 +87,7 @@ def update(events: Events, rows: pa.Table, known: Times) -> None:
             f"{kept.sum()} events, such as `{events.id}` {rows[events.id].filter(kept)[0]}, keep a value "
             "that became known later, which training sets use; to replace it, pass a later `time`"
         )
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

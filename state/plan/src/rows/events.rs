@@ -146,7 +146,7 @@ struct EventUpdate {
     schedule: Option<Schedule>,
     /// Whether the command has changed [`Event::source_row`].
     has_new_source_row: bool,
-    /// Whether the cluster has merges, which restore events.
+    /// Whether the stream has rules, and so merges, which restore events.
     may_be_restored: bool,
 }
 
@@ -194,6 +194,7 @@ pub(super) fn resolve_versions(
         let created_time = row.created_time;
         let form = write.form(&row);
         let is_known = update.event.current().is_some();
+        update.may_be_restored = write.rules().is_some();
         let (verdict, warning) = decider.apply(update, row, form);
         if let Some(warning) = warning {
             changes.warn(warning, ordinal);
@@ -397,7 +398,7 @@ fn load_events<'a>(
             oldest,
             schedule: None,
             has_new_source_row: false,
-            may_be_restored: draft.version.supports(ClusterFeature::EventRules),
+            may_be_restored: false,
         };
         updates.push(pending);
     }

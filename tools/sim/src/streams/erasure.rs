@@ -46,17 +46,25 @@ struct Found {
 
 /// An operator's request.
 pub(super) async fn erase(access: &Access, card: u64) -> Result<(), Error> {
+    let history = access.fresh().sync_control().await?.cluster_record().history();
     suppression::record(access, card).await?;
     Run::new(access, card, None).await?.erase().await?;
-    suppression::complete(access, card).await
+    suppression::complete(access, card, history).await
 }
 
-/// Repeats the erasures that are pending or began after a time, in one group or in all.
+/// Repeats the erasures that are pending or began after a time, in all groups or in one that lacks their end.
 pub(super) async fn repeat(access: &Access, only: Option<GroupId>, since: Timestamp) -> Result<(), Error> {
+    let history = access.fresh().sync_control().await?.cluster_record().history();
     suppression::replicate(access, |group| only.is_none_or(|it| it == group)).await?;
     let cards = access.sim.lock().model.erased_cards.clone();
     for card in cards {
-        let entry = suppression::entry(access, card).await?;
+        let entry = suppression::entry(access, GroupId::CONTROL, card).await?;
+        if let Some(group) = only
+            && entry.is_some_and(|it| !it.is_pending)
+            && suppression::entry(access, group, card).await? == entry
+        {
+            continue;
+        }
         if entry.is_some_and(|it| it.is_pending || it.revision >= since) {
             access
                 .sim
@@ -64,7 +72,7 @@ pub(super) async fn repeat(access: &Access, only: Option<GroupId>, since: Timest
                 .note("repeated erasures", format_args!("c{card} in {only:?}"));
             Run::new(access, card, only).await?.erase().await?;
             if only.is_none() {
-                suppression::complete(access, card).await?;
+                suppression::complete(access, card, history).await?;
             }
         }
     }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use covey_cluster::Consistency;
 use covey_features::group::KeyLayout;
 use covey_features::suppression::{list, replicate};
 use covey_membership::admin::fresh_catalog;
@@ -18,11 +19,13 @@ use covey_state::access::project::{Scope, project_of};
 use covey_state::catalog::{Entity, InstalledView};
 use covey_state::entity::{EntityKey, JoinKey, KeyPart};
 use covey_state::rows::suppression::events::is_tombstone;
-use covey_state::rows::suppression::{ListFile, qualified_names, snapshot_hash};
-use covey_state::{ClusterFeature, DataType, Digest, GroupId, Timestamp, Value};
+use covey_state::rows::suppression::{
+    ListFile, SUPPRESSION_BATCH_MAX, Suppression, qualified_names, snapshot_hash,
+};
+use covey_state::{ClusterFeature, DataType, Digest, GroupId, Key, Timestamp, Value};
 
 use super::search::{self, Wanted};
-use super::{ENTITIES_MAX, add_entries, complete, created, floors, internal, key_names};
+use super::{ENTITIES_MAX, add_entries, all_roots, complete, floors, internal, key_names};
 use crate::erasure::{erase_listed, skipped};
 
 /// For an import, the latest event time to erase of each entity, by the names and values of its join keys.
@@ -55,14 +58,53 @@ pub async fn import(
     erase_entries(ctx, caller, pending, reply).await
 }
 
-/// Repeats the erasures since a time, in the groups that the caller does not skip.
-pub(crate) async fn repeat_since(ctx: &Context, caller: &Caller, since: Timestamp) -> Result<(), Failure> {
+/// Repeats the erasures since a time in a recovered group, except those whose end it has. The caller skips the other data groups.
+pub(crate) async fn repeat_since(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    since: Timestamp,
+) -> Result<(), Failure> {
     let mut recent = list(ctx, caller).await?;
     recent
         .entries
         .retain(|hash, entry| entry.is_pending || (entry.revision >= since && !is_tombstone(hash)));
+    if ctx
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::StreamRecovery)
+    {
+        for hash in ended_in(ctx, caller, group, &recent).await? {
+            recent.entries.remove(&hash);
+        }
+    }
     let reply = v1::ImportSuppressionListReply::default();
     erase_entries(ctx, caller, recent, reply).await.map(drop)
+}
+
+/// The entries whose erasures have ended both in the cluster and in a group's own log.
+async fn ended_in(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    list: &ListFile,
+) -> Result<Vec<Digest>, Failure> {
+    let entries: Vec<_> = list.entries.iter().filter(|(_, it)| !it.is_pending).collect();
+    let mut ended = Vec::new();
+    for batch in entries.chunks(SUPPRESSION_BATCH_MAX) {
+        let keys = batch.iter().map(|(hash, _)| Key::Suppression(**hash)).collect();
+        let copies = ctx
+            .groups
+            .get_many(caller, group, keys, Consistency::Linearizable)
+            .await?;
+        for (&(hash, entry), copy) in batch.iter().zip(copies) {
+            if copy.and_then(|it| Suppression::try_from(it).ok()) == Some(*entry) {
+                ended.push(*hash);
+            }
+        }
+    }
+    Ok(ended)
 }
 
 /// Updates the groups' copies of the list, and erases the entities of these entries. Adds the result to `reply`.
@@ -73,14 +115,7 @@ async fn erase_entries(
     mut reply: v1::ImportSuppressionListReply,
 ) -> Result<v1::ImportSuppressionListReply, Failure> {
     let catalog = fresh_catalog(ctx, caller).await?;
-    // Prediction logs may be in a namespace without views.
-    let namespaces = catalog
-        .namespaces
-        .values()
-        .filter(|namespace| !namespace.is_deleted());
-    let mut roots: BTreeSet<GroupId> = namespaces.flat_map(|namespace| namespace.span.roots()).collect();
-    roots.extend(ctx.groups.data_groups());
-    let roots = created(&catalog, roots);
+    let roots = all_roots(ctx, &catalog);
     replicate(ctx, &internal(caller), roots.clone()).await?;
     if pending.entries.is_empty() {
         return Ok(reply);
@@ -130,7 +165,7 @@ async fn erase_entries(
     }
     // Otherwise a later import must search again.
     if found.unreadable.is_empty() && caller.skipped().is_empty() {
-        complete(ctx, caller, &hashes).await?;
+        complete(ctx, caller, &catalog, &hashes).await?;
     }
     reply.left.extend(found.unreadable);
     Ok(reply)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::access::project::DEFAULT_PROJECT;
 use covey_state::entity::EntityKey;
-use covey_state::rows::suppression::events::tombstone_hash;
+use covey_state::rows::suppression::events::{is_tombstone, tombstone_hash};
 use covey_state::rows::suppression::{
     HashKey, ListFile, Suppression, SuppressionCommand, SuppressionLevel, SuppressionList,
 };
@@ -25,16 +25,22 @@ pub(super) async fn record(access: &Access, card: u64) -> Result<(), Error> {
     replicate(access, |_| true).await
 }
 
-pub(super) async fn complete(access: &Access, card: u64) -> Result<(), Error> {
-    commit(access, SuppressionCommand::Complete(BTreeSet::from([hash(card)]))).await
+/// Records the end of an erasure that began in this history of the cluster.
+pub(super) async fn complete(access: &Access, card: u64, history: u128) -> Result<(), Error> {
+    let command = SuppressionCommand::Complete(BTreeSet::from([hash(card)]));
+    access
+        .broadcast(&Command::Suppress(command.clone()), |_| true)
+        .await?;
+    if access.fresh().sync_control().await?.cluster_record().history() != history {
+        return Ok(());
+    }
+    commit(access, command).await
 }
 
-pub(super) async fn entry(access: &Access, card: u64) -> Result<Option<Suppression>, Error> {
+/// A group's entry for a card.
+pub(super) async fn entry(access: &Access, group: GroupId, card: u64) -> Result<Option<Suppression>, Error> {
     let key = Key::Suppression(hash(card));
-    access
-        .fresh()
-        .read(GroupId::CONTROL, |data| Ok(data.get(&key)))
-        .await
+    access.fresh().read(group, |data| Ok(data.get(&key))).await
 }
 
 /// Copies a card's entry to its events, and updates the groups that `includes` selects.
@@ -46,7 +52,10 @@ pub(super) async fn write_tombstones(
 ) -> Result<(), Error> {
     let control = access.control();
     let mut tombstones = BTreeMap::new();
-    if let Some(entry) = entry(access, card).await?.filter(|it| it.is_pending) {
+    if let Some(entry) = entry(access, GroupId::CONTROL, card)
+        .await?
+        .filter(|it| it.is_pending)
+    {
         for id in events {
             let id = Vec::from_iter(id.0.iter().map(Value::from));
             let hash = tombstone_hash(&HASH_KEY, DEFAULT_PROJECT, control.stream(), &key_names(), &id);
@@ -67,9 +76,12 @@ pub(in crate::streams) async fn replicate(
         let header: Option<SuppressionList> = data.get(&Key::SuppressionList);
         Ok(header.map(|it| (it.revision, ListFile::read(&data.state).expect(IN_MEMORY))))
     });
-    let Some((revision, list)) = read.await? else {
+    let Some((revision, mut list)) = read.await? else {
         return Ok(());
     };
+    for (hash, entry) in &mut list.entries {
+        entry.is_pending = !is_tombstone(hash);
+    }
     let update = SuppressionCommand::Replicate(list.keys, list.entries, revision);
     access.broadcast(&Command::Suppress(update), includes).await
 }
