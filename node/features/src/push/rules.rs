@@ -37,7 +37,7 @@ pub(super) fn of(
     let is_copy = input.upload.is_some_and(|it| it.is_restore) && !input.writer.merges();
     let is_supported = catalog.version().supports(ClusterFeature::EventRules);
     let roles = if is_supported && !is_copy { catalog.event_roles(view) } else { None };
-    let Some(mut rules) = roles.and_then(|it| it.rules(view, input.writer)) else {
+    let Some(mut rules) = roles.and_then(|it| it.rules(view, input.writer, input.partial)) else {
         if !input.writer.merges() {
             return Ok(None);
         }

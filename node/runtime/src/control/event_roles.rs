@@ -156,8 +156,9 @@ impl EventRoles {
         }
     }
 
-    /// The rules for a command with rows of this schema; `None` if they would change nothing.
-    pub fn rules(&self, stream: &InstalledView, writer: Writer) -> Option<EventRules> {
+    /// The rules for a command with rows of this schema; `None` if they would change nothing. A partial update always has them, because
+    /// they let it reach the later versions of a restored event.
+    pub fn rules(&self, stream: &InstalledView, writer: Writer, is_partial: bool) -> Option<EventRules> {
         let position = |name: &String| stream.column(name).map(|(position, _)| position);
         let mut late = BTreeMap::new();
         for (name, known) in &self.late {
@@ -169,7 +170,7 @@ impl EventRoles {
             late.extend(position(name).map(|position| (position, known)));
         }
         let arrived = self.arrived.as_ref().and_then(position);
-        if writer == Writer::Push && arrived.is_none() && late.is_empty() {
+        if writer == Writer::Push && !is_partial && arrived.is_none() && late.is_empty() {
             return None;
         }
         Some(EventRules {

@@ -34,8 +34,16 @@ pub(crate) fn write(writer: Writer, amount: i32, label: Option<bool>) -> Command
     let card = Value::String("c1".to_owned());
     let values = [card, Value::Int32(amount), label.map_or(Value::Null, Value::Bool)];
     let mut command = last_copies::push(OCCURRED, values, &[]);
-    if let Command::PushRows { marks, partial, .. } = &mut command {
+    if let Command::PushRows { partial, .. } = &mut command {
         *partial = writer.merges();
+    }
+    add_rules(&mut command, writer);
+    command
+}
+
+/// Adds the stream's rules, as a node does.
+fn add_rules(command: &mut Command, writer: Writer) {
+    if let Command::PushRows { marks, .. } = command {
         marks.rules = Some(Box::new(EventRules {
             writer,
             arrived: None,
@@ -43,7 +51,6 @@ pub(crate) fn write(writer: Writer, amount: i32, label: Option<bool>) -> Command
             masked: [CARD].into(),
         }));
     }
-    command
 }
 
 /// The same row, created this many seconds after the event.
@@ -289,10 +296,9 @@ fn an_update_of_a_restored_event_reaches_its_later_versions() {
     run(&mut group, deletion(Writer::Merge));
     run(&mut group, write(Writer::Restore, 10, Some(true)));
     let values = [Value::Null, Value::Int32(20), Value::Null];
-    run(
-        &mut group,
-        created(last_copies::push(OCCURRED, values, &[CARD, LABEL]), 50),
-    );
+    let mut update = created(last_copies::push(OCCURRED, values, &[CARD, LABEL]), 50);
+    add_rules(&mut update, Writer::Push);
+    run(&mut group, update);
     let expected = [
         (0, Some((10, None))),
         (50, Some((20, None))),
