@@ -145,7 +145,7 @@ pub enum Reply {
     /// See [`Query::Events`].
     Events(StoredEvents),
     /// Since cluster version 5, to [`Query::Events`] if there are any [`StoredEvents::lost`].
-    LostEvents(StoredEvents, BTreeMap<usize, LostEvent>),
+    LostEvents(StoredEvents, BTreeMap<usize, LostEvent>, BTreeMap<usize, u128>),
     /// See [`Query::Copies`].
     Copies(Vec<Option<EventCopy>>),
     /// See [`Query::Erased`].
@@ -273,10 +273,11 @@ fn execute_query(
         Query::Events(stream, ids) => {
             let mut read = events::read(view, *stream, ids)?;
             let lost = std::mem::take(&mut read.lost);
-            if lost.is_empty() {
+            let withheld = std::mem::take(&mut read.withheld);
+            if lost.is_empty() && withheld.is_empty() {
                 Reply::Events(read)
             } else {
-                Reply::LostEvents(read, lost)
+                Reply::LostEvents(read, lost, withheld)
             }
         }
         Query::Copies(id, keys) => Reply::Copies(events::read_copies(view, *id, keys)?),

@@ -2,7 +2,7 @@
 
 mod node_groups;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -12,6 +12,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::{GroupId, Position, Timestamp, ViewId};
 use covey_streams::backfill::{self, Backfill};
+pub use covey_streams::erased::found::{Events, Found, OwnCopy};
 use covey_streams::expiry::{self, Expiry};
 use covey_streams::outbox::{self, OutboxId, Written};
 use covey_streams::{Error, Groups as _, erased};
@@ -44,6 +45,11 @@ pub async fn erase_lost_versions(
     stream: &InstalledView,
 ) -> Result<Vec<Position>, Failure> {
     Ok(erased::erase_lost_versions(&NodeGroups::internal(ctx), catalog, stream).await?)
+}
+
+/// See [`backfill::return_copies`].
+pub async fn return_copies(ctx: &Context, stream: ViewId, ids: &BTreeSet<EntityKey>) -> Result<(), Failure> {
+    Ok(backfill::return_copies(&NodeGroups::internal(ctx), stream, ids).await?)
 }
 
 /// See [`erased::erase_tombstoned`].

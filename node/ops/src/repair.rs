@@ -21,6 +21,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
 use crate::erasure::suppression;
+use crate::erasure::suppression::confirmation::Confirmer;
 
 /// How often to check for groups to repair, and how long one may take to respond.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +31,12 @@ const ERASURE_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
 /// Runs as long as the node does.
 pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
     let task = ctx.periodic("recovered groups", POLL_INTERVAL);
-    task.run(ctx, |ctx| Box::pin(repair_all(ctx)))
+    task.run((ctx, Confirmer::default()), |(ctx, confirmer)| {
+        Box::pin(async {
+            repair_all(ctx).await?;
+            confirmer.confirm_after_recovery(ctx).await
+        })
+    })
 }
 
 async fn repair_all(ctx: &Context) -> Result<(), Failure> {

@@ -18,6 +18,7 @@ use covey_state::topology::Cluster;
 use covey_state::{ClusterFeature, GroupId, ViewId};
 use tokio::time::Instant;
 
+pub use self::copies::return_copies;
 use self::reconciliation::Reconciliation;
 pub use self::walk::Place;
 use self::walk::Walk;

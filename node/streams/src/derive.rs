@@ -86,13 +86,16 @@ async fn derive_with(groups: &dyn Groups, catalog: &dyn Catalog, work: &Work<'_>
     while !pending.is_empty() {
         let mut events = read_some(groups, stream, &mut pending).await?;
         backdate_unrepaired(groups, catalog, stream, &mut events)?;
+        // The erasure lists those that survive it in the outbox again.
+        let history = catalog.cluster().map(Cluster::history);
+        events.retain(|it| it.withheld_in.is_none() || it.withheld_in != history);
         send(groups, catalog, &projections, &events, work.dropped, &mut derived).await?;
     }
     Ok(derived)
 }
 
-/// Dates the events of a recovered group that awaits its repair back to the time of its data, because it lacks the erasures since then. A
-/// copy with a later time would count as pushed after them, and return to the stream.
+/// Gives the events of a recovered group that awaits its repair the time of its data, because it lacks the erasures since then. A
+/// copy with another time would count as pushed after them, and return to the stream.
 fn backdate_unrepaired(
     groups: &dyn Groups,
     catalog: &dyn Catalog,
@@ -122,7 +125,7 @@ fn backdate_unrepaired(
     for event in events {
         let group = catalog.slots().group_of_entity(stream.span, &event.id);
         if let Some(since) = repairs.get(&group) {
-            event.time = event.time.min(*since);
+            event.time = *since;
         }
     }
     Ok(())

@@ -39,6 +39,9 @@ pub struct StoredEvents {
     /// What views have returned of these events after a recovery, by their positions. It travels separately, since cluster version 5.
     #[serde(skip)]
     pub lost: BTreeMap<usize, LostEvent>,
+    /// Likewise, the history in which each [withheld](covey_state::rows::last_copies::Withheld) event is so.
+    #[serde(skip)]
+    pub withheld: BTreeMap<usize, u128>,
 }
 
 /// An event, as its stream had it at one time.
@@ -52,6 +55,8 @@ pub struct StreamEvent {
     pub versions: Vec<StoredVersion>,
     /// The versions that views have returned after a recovery, and that the stream could not rebuild.
     pub lost: Option<Box<LostEvent>>,
+    /// See [`Event::withheld_in`].
+    pub(crate) withheld_in: Option<u128>,
 }
 
 impl StreamEvent {
@@ -115,6 +120,7 @@ pub async fn read_some(
             let read = reply.events.into_iter().zip(&mut ids).enumerate();
             events.extend(read.map(|(position, (versions, id))| StreamEvent {
                 lost: reply.lost.remove(&position).map(Box::new),
+                withheld_in: reply.withheld.remove(&position),
                 id_values: id.0.iter().map(Value::from).collect(),
                 id,
                 time: reply.time,
@@ -131,6 +137,7 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
     let clock = group.get(&Key::Clock)?.map(GroupClock::try_from).transpose()?;
     let mut events = Vec::new();
     let mut lost = BTreeMap::new();
+    let mut withheld = BTreeMap::new();
     let mut bytes = 0;
     'reply: for ids in ids.chunks(LOOKUP_EVENTS) {
         let lookup = |key: &dyn Fn(EntityKey) -> Key| {
@@ -151,6 +158,9 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
             if let Some(returned) = returned {
                 lost.insert(events.len(), returned);
             }
+            if let Some(history) = event.withheld_in() {
+                withheld.insert(events.len(), history);
+            }
             events.push(versions);
             if bytes >= REPLY_BYTES {
                 break 'reply;
@@ -161,6 +171,7 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
         time: clock.map(|it| it.now).unwrap_or_default(),
         events,
         lost,
+        withheld,
     })
 }
 

@@ -284,6 +284,69 @@ def test_rows_that_were_pushed_after_an_erasure_survive_a_recovery_and_the_erase
     assert row["full__amount"].to_pylist() == [5]
 
 
+@pytest.mark.parametrize("during", ["outage", "recovery"])
+def test_an_erasure_removes_only_its_entitys_versions_of_the_events_that_a_stream_has_lost(
+    scenario: Scenario, during: str
+) -> None:
+    shell, client = scenario.shell, scenario.client
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 180)}
+    lost = (key for key in groups if 1 in groups[key])
+    safe = (key for key in groups if 1 not in groups[key])
+    early, late, other = itertools.islice(safe, 3)
+    # The cards of each payment's versions before and after the backup, and the versions that must remain. `early` is erased before the
+    # loss, and `late` after it. `None` stands for the first erasure.
+    cases = {
+        "pushed again": ([early], [None, early], [1]),
+        "pushed again for another card": ([early], [None, other], [1]),
+        "first pushed after the erasure": ([], [None, early], [0]),
+        "moved away": ([late], [other], [1]),
+        "new and moved away": ([], [late, other], [1]),
+        "moved away and back": ([late], [other, late], []),
+        "corrected": ([late], [late], []),
+        "new": ([], [late], []),
+    }
+    phases: list[list[dict[str, Any]]] = [[], [], []]
+    expected = []
+    for name, (before, after, remaining) in cases.items():
+        event = {"payment": next(lost), "shop": next(safe), "event_time": "2026-01-01"}
+        versions = [(0, card) for card in before]
+        versions += [(2 if None in after else 1, card) for card in after if card is not None]
+        for number, (phase, card) in enumerate(versions):
+            amount = 1_000 + 10 * list(cases).index(name) + number
+            row = {**event, "card": card, "amount": amount, "created_time": f"2026-01-0{2 + 2 * number}"}
+            phases[phase].append(row)
+            if number in remaining:
+                expected.append(row)
+    rows = [row for phase in phases for row in phase]
+
+    scenario.push(phases[0])
+    shell.run("covey backup create later")
+    scenario.push(phases[1])
+    client.erase({"card": [early]})
+    scenario.push(phases[2])
+    shell.kill(1)
+    recover = "covey recover groups --from-backup later --lost-nodes n2 --accept-loss"
+    if during == "outage":
+        wait_until(lambda: "only in the other groups" in shell.run(f"covey feature erase --entity card={late} 2>&1 || true"))
+        shell.run(recover)
+    else:
+        shell.run(f"{recover} --wait 0s")
+        client.erase({"card": [late]})
+    wait_until(lambda: shell.json("covey status")["views_incomplete"] == 0)
+
+    for stream, kind in itertools.product(STREAMS, KINDS):
+        keys = sorted({row[kind] for row in rows})
+        for time in ("2026-01-03", "2026-01-05", "2026-01-07"):
+            read = client.features(f"{stream}_{kind}", {kind: keys}, time=time, consistency="linearizable")
+            known = [row for row in expected if row["created_time"] < time]
+            recount = [sum(row["amount"] for row in known if row[kind] == key) for key in keys]
+            assert read[f"{stream}_{kind}__total"].to_pylist() == recount, (stream, kind, time)
+    for stream, wanted in [("full", expected), ("thin", [])]:
+        stored = client.features(stream, {"payment": [row["payment"] for row in rows]})
+        amounts = set(stored[f"{stream}__amount"].to_pylist()) - {None}
+        assert amounts == {row["amount"] for row in wanted}, stream
+
+
 def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Scenario) -> None:
     shell, client = scenario.shell, scenario.client
     lost, safe = scenario.keys["lost"], scenario.keys["safe"]

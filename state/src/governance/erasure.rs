@@ -115,7 +115,7 @@ pub enum Erasure {
         #[cbor(n(1), with = "crate::machine::packed")]
         events: BTreeSet<(EntityKey, EntityKey)>,
     },
-    /// Replaced versions of events in a stored stream. Needs cluster version 4.
+    /// Replaced versions of events in a stored stream. Needs cluster version 4. Since version 5, a lost version also replaces one.
     #[n(22)]
     Versions {
         #[n(0)]
@@ -149,6 +149,18 @@ pub enum Erasure {
         /// The versions, by entity and [event key](Key::Event).
         #[cbor(n(1), with = "crate::machine::packed")]
         versions: BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>,
+    },
+    /// Nothing yet. It [withholds](crate::rows::last_copies::Withheld) events of a stored stream from its views, until these versions are
+    /// erased. Needs cluster version 5.
+    #[n(26)]
+    Withhold {
+        #[n(0)]
+        view: ViewId,
+        #[n(1)]
+        history: u128,
+        /// The versions, by event ID.
+        #[cbor(n(2), with = "crate::machine::packed")]
+        versions: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
     },
 }
 

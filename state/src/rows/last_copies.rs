@@ -13,6 +13,8 @@
 mod overlay;
 mod view_copy;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::overlay::{LostEvent, MergedVersion};
@@ -39,6 +41,16 @@ pub struct RecoveryNotes {
     /// In a derived view, the created time of the stream's last version, if the entity has later ones. Those only end versions that the
     /// stream has lost.
     pub last_created_time: Option<Timestamp>,
+    /// In a stream, the versions that an erasure is about to remove.
+    pub withheld: Option<Withheld>,
+}
+
+/// Keeps an event from being derived until an erasure has removed these versions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withheld {
+    /// The history of the cluster in which it has effect. A restore may bring it back without its erasure.
+    pub history: u128,
+    pub versions: BTreeSet<RowVersion>,
 }
 
 /// A version of an event that an entity of a view does not have.
@@ -112,6 +124,8 @@ pub struct KnownValues {
 pub struct Copies {
     /// See [`crate::rows::marks::RowMarks::entity_keys`].
     pub entity_keys: Vec<Vec<String>>,
+    /// The times of the erasures that were confirmed in the view's group before it was read. What they cover was pushed again.
+    pub confirmed: BTreeSet<Timestamp>,
     /// With the IDs of their events. An event that has moved has one for each entity.
     pub events: Vec<(EntityKey, EventCopy)>,
 }
@@ -196,6 +210,20 @@ impl Event {
                 version.row.log_index > last.state && !(is_own && created_time < last.row.created_time)
             })
         })
+    }
+
+    /// The history in which it is [withheld](Withheld), while it has one of those versions.
+    pub fn withheld_in(&self) -> Option<u128> {
+        let withheld = self.notes.as_ref()?.withheld.as_ref()?;
+        let stored = self.versions().iter().filter(|it| !it.deleted).map(|it| it.row);
+        let lost = self
+            .lost()
+            .iter()
+            .filter(|it| it.known.is_some())
+            .map(|it| it.row);
+        let mut rows = stored.chain(lost);
+        rows.any(|it| withheld.versions.contains(&it))
+            .then_some(withheld.history)
     }
 
     /// See [`RecoveryNotes::rebuilt_at`].

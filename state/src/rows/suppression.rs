@@ -64,8 +64,8 @@ pub struct Suppression {
     /// The suppressed writes.
     #[n(1)]
     pub level: SuppressionLevel,
-    /// Whether this cluster has yet to finish erasing the entity. Since cluster version 5, a data group's copy is pending until that
-    /// group's own log has the end of the erasure.
+    /// Whether this cluster has yet to finish erasing the entity. Since cluster version 5, a data group's copy is pending until the
+    /// erasure is [confirmed](SuppressionCommand::Confirm) there.
     #[n(2)]
     pub is_pending: bool,
     /// The list's revision when the time or the level last changed.
@@ -129,6 +129,10 @@ pub enum SuppressionCommand {
     /// Control: sets removed entries for a restored project, which override those of its origins. Requires cluster version 4.
     #[n(6)]
     Override(#[n(0)] BTreeSet<Digest>),
+    /// Data: records that the group has nothing left of what these entries erased, not even a view's copy without the key. That was
+    /// known at this time, so it has no effect on a later entry, or in a group that was recovered since. Requires cluster version 5.
+    #[n(7)]
+    Confirm(#[n(0)] BTreeSet<Digest>, #[n(1)] Timestamp),
 }
 
 impl SuppressionLevel {
@@ -192,6 +196,26 @@ impl ListFile {
     }
 }
 
+/// The times of the erasures that are confirmed in a data group with these entries. A time also identifies the erasure's tombstones.
+///
+/// Repeating an erasure replaces the time of its entry. So tombstones without an entry count only if no later erasure is pending.
+pub fn confirmed_erasures(entries: &BTreeMap<Digest, Suppression>) -> BTreeSet<Timestamp> {
+    let mut confirmed = BTreeSet::new();
+    let mut pending = BTreeSet::new();
+    let mut tombstones = BTreeSet::new();
+    for (hash, entry) in entries.iter().filter(|(_, it)| it.is_active()) {
+        if events::is_tombstone(hash) {
+            tombstones.insert(entry.at);
+        } else if entry.is_pending {
+            pending.insert(entry.at);
+        } else {
+            confirmed.insert(entry.at);
+        }
+    }
+    confirmed.extend(tombstones.iter().filter(|at| Some(*at) > pending.last()));
+    &confirmed - &pending
+}
+
 /// The key at which a scan of the entries begins.
 pub const FIRST_ENTRY: Key = Key::Suppression(Digest::new([0; 32]));
 
@@ -213,18 +237,18 @@ pub fn suppressed_rows(
     entity_keys: &[Vec<String>],
     version: ClusterVersion,
 ) -> Result<BTreeSet<u32>, Fault> {
-    suppressed_since(group, view, rows, level, entity_keys, version, Timestamp::MIN)
+    suppressed_by(group, view, rows, level, entity_keys, version, &|_| true)
 }
 
-/// Like [`suppressed_rows`], for the entries that have changed from `since` on.
-pub fn suppressed_since(
+/// Like [`suppressed_rows`], for the entries that `applies` selects.
+pub fn suppressed_by(
     group: &dyn StateReader,
     view: &InstalledView,
     rows: &[IncomingRow],
     level: SuppressionLevel,
     entity_keys: &[Vec<String>],
     version: ClusterVersion,
-    since: Timestamp,
+    applies: &dyn Fn(&Suppression) -> bool,
 ) -> Result<BTreeSet<u32>, Fault> {
     let list = SuppressionList::read(group)?.unwrap_or_default();
     let mut suppressed = BTreeSet::new();
@@ -273,7 +297,7 @@ pub fn suppressed_since(
     let found = group.get_many(&keys)?;
     for ((start, run), records) in runs.into_iter().zip(found.chunks(scope.key_count(&list))) {
         for entry in scope.active_entries(records)? {
-            if entry.level >= level && entry.revision >= since {
+            if entry.level >= level && applies(&entry) {
                 let old = (start..).zip(run).filter(|(_, row)| row.event_time <= entry.at);
                 suppressed.extend(old.map(|(ordinal, _)| ordinal));
             }

@@ -189,7 +189,11 @@ fn call<'a, T>(future: impl Future<Output = Result<T, Failure>> + Send + 'a) -> 
 fn events_of(reply: Reply) -> Result<StoredEvents, Failure> {
     match reply {
         Reply::Events(events) => Ok(events),
-        Reply::LostEvents(events, lost) => Ok(StoredEvents { lost, ..events }),
+        Reply::LostEvents(events, lost, withheld) => Ok(StoredEvents {
+            lost,
+            withheld,
+            ..events
+        }),
         _ => Err(Failure::internal(
             "reading events",
             "unexpected reply type from a group",

@@ -3,15 +3,19 @@
 //! For example, erasing a card also removes its payments from the view of merchants. An event whose current version refers to another card
 //! loses only the earlier versions that refer to this one. It gets no tombstone, which would keep it out of a rebuilt stream.
 //!
-//! Invariant: an event leaves the views before it leaves the stream, because a repeated erasure finds it only there.
+//! Invariant: an event leaves the views before it leaves the stream, because a repeated erasure finds it only there. Since cluster
+//! version 5, the stream withholds it meanwhile, so that no derivation brings it back.
 
 mod lost;
+mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use covey_datasets::dataset;
-use covey_features::group::{EventScan, Search, TraceMatches, key_text};
-use covey_features::stream::{self, Projection, StreamEvent, read_some, stored};
+use covey_features::group::Search;
+use covey_features::stream::{self, Events, Found, read_some, stored};
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;
@@ -20,59 +24,21 @@ use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::{Field, derived};
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
-use covey_state::row::{Row, RowVersion};
+use covey_state::row::RowVersion;
 use covey_state::rows::derivation::StreamCommand;
-use covey_state::value::Value;
-use covey_state::{Command, GroupId, Key, Timestamp};
+use covey_state::topology::Cluster;
+use covey_state::{ClusterFeature, Command, GroupId, Timestamp};
 
 pub(super) use self::lost::LostEvents;
+use self::search::Matches;
+pub(super) use self::search::{scan_stream, scans};
 use super::Run;
 use super::datasets;
 use super::qualifier::refers;
-use super::records::{erase_dead_letters, find, purge_ancestors, unexpected_response};
+use super::records::{erase_dead_letters, purge_ancestors};
 use super::report::Report;
 use super::suppression::tombstones;
 use super::target::key_strings;
-
-/// Events of a view, each by its entity and its event key.
-type Events = BTreeSet<(EntityKey, EntityKey)>;
-
-/// The rows of a stream that refer to the entities.
-#[derive(Default)]
-struct Found {
-    /// The events whose current version does.
-    current: BTreeSet<EntityKey>,
-    /// The replaced versions that do, by event.
-    replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
-    /// Those events that do not survive, by the entity's join keys in the order of the request.
-    by_entity: lost::EventsByEntity,
-    /// All rows of those events, each with its ID.
-    rows: Vec<(EntityKey, Vec<Value>)>,
-    /// For each derived view, what it has of all those events.
-    derived: Vec<Events>,
-}
-
-impl Found {
-    /// What a derived view has of the events.
-    fn events_in(&self, stream: &InstalledView, view: &InstalledView) -> Result<Events, Failure> {
-        let projection = Projection::new(stream, view)?;
-        let mut events = Events::new();
-        for (id, values) in &self.rows {
-            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-            let entity = projection.entity(&id, values);
-            events.extend(entity.map(|entity| (entity, projection.event(&id))));
-        }
-        Ok(events)
-    }
-
-    /// Whether the erasure keeps the event's last version that has values.
-    fn survives(&self, event: &StreamEvent) -> bool {
-        let stored = event.versions.iter().rfind(|(_, values)| values.is_some());
-        let last = event.kept_row().or(stored.map(|(version, _)| version.row));
-        last.zip(self.replaced.get(&event.id))
-            .is_some_and(|(last, erased)| !erased.contains(&last))
-    }
-}
 
 /// Where the events of a stored stream have the entities' join keys; `None` for any other view.
 fn key_fields(run: &Run<'_>, view: &InstalledView) -> Option<Vec<Field>> {
@@ -113,34 +79,16 @@ pub(super) async fn erase(
         let views: Vec<&InstalledView> =
             derived(run.catalog.views.values(), &stream.definition.name).collect();
         drain(run, stream).await?;
-        let found = search(run, stream, &views, lost).await?;
-        erase_letters(run, stream, fields, &views, &found, report).await?;
-        let ids: BTreeSet<&EntityKey> = found.current.iter().chain(found.replaced.keys()).collect();
-        report.record(
-            run,
-            "rows",
-            (ObjectKind::View, &stream.definition.name),
-            ids.len() as u64,
-        );
-        for (view, events) in views.iter().zip(&found.derived) {
-            let own = run.target.views.iter().find(|(it, _)| it.id == view.id);
-            let others = events
-                .iter()
-                .filter(|(entity, _)| own.is_none_or(|(_, keys)| !keys.contains(entity)))
-                .count();
-            report.record(
-                run,
-                "rows",
-                (ObjectKind::View, &view.definition.name),
-                others as u64,
-            );
-            if others > 0 {
-                report_spines(run, view, report).await?;
+        let matches = search::find(run, stream, lost.reachable(run, stream)).await?;
+        erase_letters(run, stream, fields, &views, &matches.found, report).await?;
+        report_found(run, stream, &views, &matches.found, report).await?;
+        if !run.options.dry_run {
+            erase_found(run, stream, &matches, report).await?;
+            if rebuilds(run, stream) && !matches.found.ids().is_empty() {
+                // The reconciliation may have rebuilt a found version under another key meanwhile. It does so only once.
+                let rebuilt = search::find(run, stream, BTreeSet::new()).await?;
+                erase_found(run, stream, &rebuilt, report).await?;
             }
-        }
-        if !ids.is_empty() && !run.options.dry_run {
-            tombstones::write(run, stream, &found.by_entity).await?;
-            erase_found(run, stream, &views, &found, report).await?;
         }
         // Without all groups, the erasure stays pending and is repeated.
         if !run.options.dry_run && run.caller.skipped().is_empty() {
@@ -152,6 +100,37 @@ pub(super) async fn erase(
                 };
                 purge_ancestors(run, position.group, subject, nothing, report).await?;
             }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the stream has yet to take back events from its views.
+fn rebuilds(run: &Run<'_>, stream: &InstalledView) -> bool {
+    run.catalog.version().supports(ClusterFeature::StreamRecovery)
+        && run.catalog.awaits_reconciliation(stream)
+}
+
+async fn report_found(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    views: &[&InstalledView],
+    found: &Found,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let subject = (ObjectKind::View, stream.definition.name.as_str());
+    report.record(run, "rows", subject, found.ids().len() as u64);
+    for view in views {
+        let own = run.target.views.iter().find(|(it, _)| it.id == view.id);
+        let events = found.events_in(stream, view)?;
+        let others = events
+            .iter()
+            .filter(|(entity, _)| own.is_none_or(|(_, keys)| !keys.contains(entity)))
+            .count();
+        let subject = (ObjectKind::View, view.definition.name.as_str());
+        report.record(run, "rows", subject, others as u64);
+        if others > 0 {
+            report_spines(run, view, report).await?;
         }
     }
     Ok(())
@@ -175,36 +154,63 @@ async fn report_spines(run: &Run<'_>, view: &InstalledView, report: &mut Report)
 async fn erase_found(
     run: &Run<'_>,
     stream: &InstalledView,
-    views: &[&InstalledView],
-    found: &Found,
+    matches: &Matches,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    for (view, events) in views.iter().zip(&found.derived) {
-        erase_events(run, view, events, report).await?;
+    let mut found = matches.found.clone();
+    if found.ids().is_empty() {
+        return Ok(());
     }
-    let current = found
-        .current
-        .iter()
-        .map(|id| (id.clone(), EntityKey(Vec::new())))
-        .collect();
-    erase_events(run, stream, &current, report).await?;
-    erase_versions(run, stream, &found.replaced, report).await?;
-    // A node may have read the events before they were erased. From here on, the views reject what it derives from them.
+    let withholds = run.catalog.version().supports(ClusterFeature::StreamRecovery);
+    if withholds {
+        let history = check_history(run).await?;
+        tombstones::write(run, stream, &matches.tombstones).await?;
+        withhold(run, stream, history, &found.versions, report).await?;
+        let latest = fence(run, stream).await?;
+        // An event may have moved to another entity since the search.
+        let mut pending = Vec::from_iter(found.ids());
+        while !pending.is_empty() {
+            for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
+                found.add_rows(&event);
+            }
+        }
+        erase_in_views(run, &latest, stream, &found, report).await?;
+    } else {
+        tombstones::write(run, stream, &matches.tombstones).await?;
+        erase_in_views(run, run.catalog, stream, &found, report).await?;
+    }
+    let whole = found.whole.iter().map(|id| (id.clone(), EntityKey(Vec::new())));
+    erase_events(run, stream, &whole.collect(), report).await?;
+    let versions = found.single_versions();
+    // This lists the remaining events in the outbox, so that they return to the views.
+    erase_versions(run, stream, &versions, report).await?;
+    // A recovered stream does not withhold the events that lack the key, or whose lost versions change.
+    if !withholds || rebuilds(run, stream) {
+        let latest = fence(run, stream).await?;
+        erase_in_views(run, &latest, stream, &found, report).await?;
+        erase_versions(run, stream, &versions, report).await?;
+    }
+    drain(run, stream).await
+}
+
+/// Returns the cluster's history. Fails if a recovery has begun since the erasure did, because the search may have seen outdated events.
+async fn check_history(run: &Run<'_>) -> Result<u128, Failure> {
+    let history = |catalog: &ControlState| catalog.cluster.as_ref().map(Cluster::history);
+    let current = run.ctx.groups.sync_catalog(run.caller).await?;
+    let unchanged = history(&current).filter(|it| Some(*it) == history(run.catalog));
+    unchanged.ok_or_else(|| Failure::unavailable("a group that was recovered during the erasure".to_owned()))
+}
+
+/// Makes the views reject what nodes have read from the stream so far. Returns a catalog with all views that may have received some of it.
+async fn fence(run: &Run<'_>, stream: &InstalledView) -> Result<Arc<ControlState>, Failure> {
     let groups = &run.ctx.groups;
+    let barrier = Command::Stream(StreamCommand::Barrier);
     groups
-        .propose_unique(
-            run.caller,
-            GroupId::CONTROL,
-            Command::Stream(StreamCommand::Barrier),
-        )
+        .propose_unique(run.caller, GroupId::CONTROL, barrier)
         .await?;
     let latest = groups.sync_catalog(run.caller).await?;
-    let catalog = latest.log_time();
-    let stream_now = latest.view_by_id(stream.id).unwrap_or(stream);
-    // A view that was declared during the erasure may have been filled before the events left the stream.
-    let all: Vec<&InstalledView> = derived(latest.views.values(), &stream.definition.name).collect();
-    for view in all {
-        let is_new = views.iter().all(|it| it.id != view.id);
+    for view in derived(latest.views.values(), &stream.definition.name) {
+        let is_new = run.catalog.view_by_id(view.id).is_none();
         let mut walk = GroupWalk::of_span(view.span);
         while let Some(group) = walk.current() {
             if !run.caller.skips(group) {
@@ -212,23 +218,30 @@ async fn erase_found(
                     let install = Command::InstallSchema(view.clone());
                     groups.propose_unique(run.caller, group, install).await?;
                 }
-                groups
-                    .propose_unique(
-                        run.caller,
-                        group,
-                        Command::Stream(StreamCommand::RaiseFloor(view.id, catalog)),
-                    )
-                    .await?;
+                let raise = Command::Stream(StreamCommand::RaiseFloor(view.id, latest.log_time()));
+                groups.propose_unique(run.caller, group, raise).await?;
             }
             walk.advance(&run.ctx.groups, run.caller).await?;
         }
-        let events = found.events_in(stream_now, view)?;
+    }
+    Ok(latest)
+}
+
+/// Erases the events from the stream's views in this catalog.
+async fn erase_in_views(
+    run: &Run<'_>,
+    catalog: &ControlState,
+    stream: &InstalledView,
+    found: &Found,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let stream = catalog.view_by_id(stream.id).unwrap_or(stream);
+    for view in derived(catalog.views.values(), &stream.definition.name) {
+        let events = found.events_in(stream, view)?;
         erase_events(run, view, &events, report).await?;
         erase_leftovers(run, view, &events, report).await?;
     }
-    // This lists the remaining events in the outbox again, so that they return to the views.
-    erase_versions(run, stream, &found.replaced, report).await?;
-    drain(run, stream).await
+    Ok(())
 }
 
 /// Empties a stream's outboxes. That needs every group, so after an erasure without some it is left to their leaders.
@@ -239,125 +252,6 @@ async fn drain(run: &Run<'_>, stream: &InstalledView) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-async fn search(
-    run: &Run<'_>,
-    stream: &InstalledView,
-    views: &[&InstalledView],
-    lost: &LostEvents,
-) -> Result<Found, Failure> {
-    let mut found = Found {
-        current: lost.reachable(run, stream).cloned().collect(),
-        ..Found::default()
-    };
-    let fields = key_fields(run, stream).unwrap_or_default();
-    for scan in scans(run, stream) {
-        let is_current = matches!(scan.from, Key::Latest(..));
-        for (id, row) in scan_stream(run, stream, scan).await? {
-            found.rows.push((id.clone(), row.values.clone()));
-            let parts: Vec<Value> = id.0.iter().map(Value::from).collect();
-            let entity = fields
-                .iter()
-                .filter_map(|it| key_text(it.value(&parts, &row.values)));
-            found
-                .by_entity
-                .entry(entity.collect())
-                .or_default()
-                .push(id.clone());
-            if is_current {
-                found.current.insert(id);
-            } else {
-                found.replaced.entry(id).or_default().insert(row.version());
-            }
-        }
-    }
-    found.replaced.retain(|id, _| !found.current.contains(id));
-    let mut pending: Vec<EntityKey> = found
-        .current
-        .iter()
-        .chain(found.replaced.keys())
-        .cloned()
-        .collect();
-    let mut survivors = BTreeSet::new();
-    while !pending.is_empty() {
-        for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
-            for values in event.rows() {
-                found.rows.push((event.id.clone(), values.clone()));
-            }
-            if found.survives(&event) {
-                survivors.insert(event.id);
-            } else if event.kept_row().is_some() {
-                // Its current version is a lost one, which the search finds among the replaced rows.
-                found.replaced.remove(&event.id);
-                found.current.insert(event.id);
-            }
-        }
-    }
-    for ids in found.by_entity.values_mut() {
-        ids.retain(|id| !survivors.contains(id));
-    }
-    for view in views {
-        let events = found.events_in(stream, view)?;
-        found.derived.push(events);
-    }
-    Ok(found)
-}
-
-/// The first pages of the searches in a stream. The current rows come first, because a correction turns one into a replaced row.
-pub(super) fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
-    let mut scans = Vec::new();
-    for (entity, keys) in run
-        .target
-        .entities
-        .iter()
-        .filter(|(it, _)| project_of(&it.name) == project_of(&stream.definition.entity))
-    {
-        let names: Vec<String> = entity.join_keys.iter().map(|key| key.name.clone()).collect();
-        let until = |key| {
-            run.target
-                .cutoffs
-                .of(&entity.join_keys, key)
-                .unwrap_or(Timestamp::MAX)
-        };
-        let keys: BTreeMap<_, _> = keys.iter().map(|key| (key_strings(key), until(key))).collect();
-        if let Some(fields) = stream.key_fields(&names) {
-            scans.extend(EventScan::start_keys().map(|from| EventScan {
-                stream: stream.id,
-                fields: fields.clone(),
-                keys: keys.clone(),
-                from,
-            }));
-        }
-    }
-    scans
-}
-
-pub(super) async fn scan_stream(
-    run: &Run<'_>,
-    stream: &InstalledView,
-    scan: EventScan,
-) -> Result<Vec<(EntityKey, Row)>, Failure> {
-    let mut rows = Vec::new();
-    let mut walk = GroupWalk::of_span(stream.span);
-    while let Some(group) = walk.current() {
-        let mut next = if run.caller.skips(group) { None } else { Some(scan.from.clone()) };
-        while let Some(from) = next {
-            let TraceMatches::Events(page) = find(
-                run,
-                group,
-                Search::Events(Box::new(EventScan { from, ..scan.clone() })),
-            )
-            .await?
-            else {
-                return Err(unexpected_response());
-            };
-            rows.extend(page.found);
-            next = page.next;
-        }
-        walk.advance(&run.ctx.groups, run.caller).await?;
-    }
-    Ok(rows)
 }
 
 /// Erases the stream's dead letters that refer to the entities, and the views' dead letters of the found events.
@@ -379,12 +273,7 @@ async fn erase_letters(
         erase_dead_letters(run, stream, stream.id, &search, report).await?;
     }
     let names: Vec<String> = stream.join_keys.iter().map(|key| key.name.clone()).collect();
-    let keys: BTreeSet<Vec<String>> = found
-        .current
-        .iter()
-        .chain(found.replaced.keys())
-        .map(key_strings)
-        .collect();
+    let keys: BTreeSet<Vec<String>> = found.ids().iter().map(key_strings).collect();
     for view in views.iter().filter(|it| !keys.is_empty() && !run.target.owns(it)) {
         if let Some(fields) = view.key_fields(&names) {
             let search = Search::EventLetters {
@@ -444,6 +333,24 @@ async fn erase_leftovers(
         propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await?;
     }
     Ok(())
+}
+
+async fn withhold(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    history: u128,
+    versions: &BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let erasure = |versions: &[(&EntityKey, &BTreeSet<RowVersion>)]| Erasure::Withhold {
+        view: stream.id,
+        history,
+        versions: versions
+            .iter()
+            .map(|&(id, it)| (id.clone(), it.clone()))
+            .collect(),
+    };
+    propose_to_owners(run, stream, versions.iter().collect(), &erasure, report).await
 }
 
 async fn erase_versions(

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the groups enforce an entry before its entity's rows are erased.
 
+pub(crate) mod confirmation;
 mod enforcement;
 mod removal;
 mod search;
@@ -17,7 +18,6 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_runtime::group_client::GroupWalk;
 use covey_runtime::rows::TableRows;
 use covey_state::access::ObjectKind;
 use covey_state::access::project::{DEFAULT_PROJECT, project_of};
@@ -28,7 +28,6 @@ use covey_state::rows::suppression::{
 };
 use covey_state::topology::Cluster;
 use covey_state::{ClusterFeature, Command, Digest, GroupId, RequestId, Timestamp, Value};
-use futures::future::try_join_all;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use uuid::Uuid;
 
@@ -89,7 +88,7 @@ pub(super) async fn record(
 
 /// Records that the entities with these hashes have been erased. `catalog` is from before the erasure began.
 ///
-/// Each data group records it too, so that its recovery does not repeat the erasure on rows that were pushed afterwards.
+/// It is also [confirmed](confirmation) in the data groups.
 pub(super) async fn complete(
     ctx: &Context,
     caller: &Caller,
@@ -98,37 +97,17 @@ pub(super) async fn complete(
 ) -> Result<(), Failure> {
     let caller = &internal(caller);
     if catalog.version().supports(ClusterFeature::StreamRecovery) {
-        let roots = all_roots(ctx, catalog).into_iter();
-        try_join_all(roots.map(|it| complete_in_family(ctx, caller, it, hashes))).await?;
-        // A group that was recovered meanwhile may have the end without the erasure. Its repair repeats those that are pending.
+        // A group that was recovered meanwhile may lack the erasure. Its repair repeats those that are pending.
         let history = |catalog: &ControlState| catalog.cluster.as_ref().map(Cluster::history);
-        if history(&*ctx.groups.sync_catalog(caller).await?) != history(catalog) {
+        let current = ctx.groups.sync_catalog(caller).await?;
+        if history(&current) != history(catalog) {
             return Ok(());
         }
+        confirmation::confirm(ctx, caller, &current, hashes).await?;
     }
     for batch in hashes.chunks(SUPPRESSION_BATCH_MAX) {
         let command = SuppressionCommand::Complete(batch.iter().copied().collect());
         propose(ctx, caller, command).await?;
-    }
-    Ok(())
-}
-
-async fn complete_in_family(
-    ctx: &Context,
-    caller: &Caller,
-    root: GroupId,
-    hashes: &[Digest],
-) -> Result<(), Failure> {
-    let mut walk = GroupWalk::new(root);
-    while let Some(group) = walk.current() {
-        if header(ctx, caller, group).await?.is_some() {
-            for batch in hashes.chunks(SUPPRESSION_BATCH_MAX) {
-                let command =
-                    Command::Suppress(SuppressionCommand::Complete(batch.iter().copied().collect()));
-                ctx.groups.propose_unique(caller, group, command).await?;
-            }
-        }
-        walk.advance(&ctx.groups, caller).await?;
     }
     Ok(())
 }

@@ -6,24 +6,34 @@
 //!
 //! Invariant: a copy is removed only after the stream has been offered it, or has been seen to have lost nothing.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::completeness::StreamViews;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::entity::EntityKey;
-use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
+use covey_state::governance::erasure::{ERASURE_BATCH_MAX, ERASURE_MICROS_MAX, Erasure};
 use covey_state::machine::planted::{Bug, is_planted};
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::{LogTime, StreamCommand};
 use covey_state::rows::last_copies::{Copies, EventCopy, copy_for_stream};
-use covey_state::rows::suppression::SuppressionList;
+use covey_state::rows::suppression::{
+    FIRST_ENTRY, SUPPRESSION_BATCH_MAX, SuppressionList, confirmed_erasures,
+};
 use covey_state::topology::Cluster;
-use covey_state::{ClusterFeature, Command, GroupId, Key, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Timestamp, ViewId};
 
-use super::walk::{Page, ScannedEvent};
-use crate::groups::propose;
+use super::walk::{Page, ScannedEvent, first_place};
+use crate::groups::{GroupWalk, propose};
 use crate::projection::COMMAND_BYTES_MAX;
-use crate::{Catalog, Error, Groups, Projection, StreamEvent, read_some};
+use crate::{Catalog, Error, Groups, Projection, Scan, StreamEvent, read_some};
+
+/// The maximum number of confirmed erasures that a command names. The latest are named.
+const CONFIRMED_MAX: usize = 100_000;
+
+/// The times of the erasures that are confirmed in each group. They are read once in a history, before the group's copies.
+#[derive(Default)]
+pub(super) struct Confirmations(BTreeMap<GroupId, BTreeSet<Timestamp>>);
 
 /// A derived view with its stream, in one history of the cluster.
 pub(super) struct Comparison<'a> {
@@ -52,6 +62,66 @@ struct Difference {
     is_unknown: bool,
 }
 
+/// Compares only some events, ahead of the stream's reconciliation. Afterwards, the stream has every surviving version of them.
+pub async fn return_copies(
+    groups: &dyn Groups,
+    stream: ViewId,
+    ids: &BTreeSet<EntityKey>,
+) -> Result<(), Error> {
+    let catalog = groups.renewed().sync_catalog().await?;
+    let Some((cluster, stream)) = catalog.cluster().zip(catalog.view_by_id(stream)) else {
+        return Ok(());
+    };
+    let views = StreamViews::new(stream, catalog.views().values());
+    if ids.is_empty() || !views.awaits_reconciliation(cluster) {
+        return Ok(());
+    }
+    let mut confirmations = Confirmations::default();
+    for view in &views.derived {
+        let comparison = Comparison::new(&*catalog, cluster, &views, view)?;
+        let is_wanted = |it: &ScannedEvent| {
+            let id = stream.event_id(view, &it.entity, &it.key);
+            id.is_some_and(|id| ids.contains(&id))
+        };
+        let mut walk = GroupWalk::of_span(view.span);
+        while let Some(group) = walk.current() {
+            let mut next = Some(first_place());
+            while let Some(from) = next {
+                let groups = &*groups.renewed();
+                let mut page = Page::read(groups, group, view.id, from).await?;
+                page.events.retain(is_wanted);
+                comparison.resolve(groups, &page, &mut confirmations).await?;
+                next = page.next;
+            }
+            walk.advance(&*groups.renewed()).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Confirmations {
+    async fn of(&mut self, groups: &dyn Groups, group: GroupId) -> Result<&BTreeSet<Timestamp>, Error> {
+        let vacant = match self.0.entry(group) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(vacant) => vacant,
+        };
+        let mut entries = BTreeMap::new();
+        let mut next = Some(FIRST_ENTRY);
+        while let Some(from) = next {
+            let scan = Scan::of_kind(from, SUPPRESSION_BATCH_MAX + 1);
+            let mut page = groups.renewed().scan(group, scan).await?;
+            let mut rest = page.split_off(page.len().min(SUPPRESSION_BATCH_MAX));
+            next = rest.pop().map(|(key, _)| key);
+            for entry in page {
+                if let (Key::Suppression(hash), Record::Suppression(entry)) = entry {
+                    entries.insert(hash, entry);
+                }
+            }
+        }
+        Ok(vacant.insert(confirmed_erasures(&entries)))
+    }
+}
+
 impl<'a> Comparison<'a> {
     pub(super) fn new(
         catalog: &'a dyn Catalog,
@@ -69,7 +139,12 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns or removes the copies of a page that differ from the stream.
-    pub(super) async fn resolve(&self, groups: &dyn Groups, page: &Page) -> Result<(), Error> {
+    pub(super) async fn resolve(
+        &self,
+        groups: &dyn Groups,
+        page: &Page,
+        confirmations: &mut Confirmations,
+    ) -> Result<(), Error> {
         let mut differing = self.compare(groups, self.owned(groups, page)).await?;
         if differing.is_empty() {
             return Ok(());
@@ -77,7 +152,9 @@ impl<'a> Comparison<'a> {
         if self.cluster.version.supports(ClusterFeature::StreamRecovery) {
             let copies = differing.iter().map(|(copy, _)| copy);
             let lost = copies.filter(|copy| self.has_lost_writes(self.group_of(&copy.id)));
-            self.return_copies(groups, page.group, lost.collect()).await?;
+            let lost = lost.collect();
+            let confirmed = confirmations.of(groups, page.group).await?;
+            self.send_copies(groups, page.group, lost, confirmed).await?;
             let copies = differing.into_iter().map(|(copy, _)| copy).collect();
             differing = self.compare(groups, copies).await?;
             differing.retain(|(_, difference)| difference.is_ahead || difference.is_unknown);
@@ -155,11 +232,12 @@ impl<'a> Comparison<'a> {
     }
 
     /// Reads copies from the view's group, and sends them to the groups of the stream.
-    async fn return_copies(
+    async fn send_copies(
         &self,
         groups: &dyn Groups,
         group: GroupId,
         copies: Vec<&ViewCopy<'_>>,
+        confirmed: &BTreeSet<Timestamp>,
     ) -> Result<(), Error> {
         let is_backfilled = self.view.phase == Phase::Active && !self.has_lost_writes(group);
         let mut pending = copies.as_slice();
@@ -171,23 +249,29 @@ impl<'a> Comparison<'a> {
             let (first, rest) = pending.split_at(read.len().clamp(1, pending.len()));
             pending = rest;
             let routing = groups.catalog();
-            let mut by_group = BTreeMap::<GroupId, Vec<(EntityKey, EventCopy)>>::new();
+            // After another recovery, the group may lack the confirmed erasures. Every node knows of it before the group serves reads.
+            if routing.cluster().map(Cluster::history) != Some(self.cluster.history()) {
+                return Err(Error::ViewChanging);
+            }
+            let mut by_group = BTreeMap::<(GroupId, bool), Vec<(EntityKey, EventCopy)>>::new();
             for (copy, read) in first.iter().zip(read) {
                 let Some(read) = read else { continue };
                 let stream = self.views.stream;
                 // A backfill passes over an event that lacks one of the new columns.
                 let is_filled = is_backfilled && read.read_at >= self.view.changed_at;
+                let is_unrepaired = self.is_unrepaired(read.read_at);
                 let translated = copy_for_stream(stream, self.view, &copy.scanned.entity, read, is_filled);
                 let target = routing.slots().group_of_entity(stream.span, &copy.id);
                 by_group
-                    .entry(target)
+                    .entry((target, is_unrepaired))
                     .or_default()
                     .push((copy.id.clone(), translated));
             }
-            for (target, events) in by_group {
+            for ((target, is_unrepaired), events) in by_group {
                 for events in batches(events) {
                     let copies = Copies {
                         entity_keys: self.catalog.entity_keys(self.views.stream),
+                        confirmed: if is_unrepaired { BTreeSet::new() } else { relevant(confirmed, &events) },
                         events,
                     };
                     let command = StreamCommand::Return(self.views.stream.id, Box::new(copies));
@@ -237,6 +321,17 @@ impl<'a> Comparison<'a> {
         last_erasure.is_some_and(|it| derived_at <= it) && lost_since.is_none_or(|it| derived_at <= it)
     }
 
+    /// Whether a copy with this time was derived from a group before its repair. It may have reached the view after a confirmed erasure.
+    fn is_unrepaired(&self, read_at: Timestamp) -> bool {
+        let recoveries = &self.cluster.recoveries;
+        let finished = recoveries.finished_repairs.iter().map(|it| &it.since);
+        recoveries
+            .repairs
+            .values()
+            .chain(finished)
+            .any(|it| *it == read_at)
+    }
+
     fn group_of(&self, id: &EntityKey) -> GroupId {
         self.catalog.slots().group_of_entity(self.views.stream.span, id)
     }
@@ -262,6 +357,18 @@ async fn last_erasure(groups: &dyn Groups) -> Result<Option<Timestamp>, Error> {
     let list = groups.get(GroupId::CONTROL, Key::SuppressionList).await?;
     let list = list.and_then(|it| SuppressionList::try_from(it).ok());
     Ok(list.and_then(|it| it.newest))
+}
+
+/// The confirmed erasures that the stream would otherwise apply to copies that were pushed after them.
+fn relevant(confirmed: &BTreeSet<Timestamp>, events: &[(EntityKey, EventCopy)]) -> BTreeSet<Timestamp> {
+    let last_read = events.iter().map(|(_, copy)| copy.read_at).max();
+    let until = last_read.unwrap_or_default().plus_micros(ERASURE_MICROS_MAX);
+    confirmed
+        .range(..=until)
+        .rev()
+        .take(CONFIRMED_MAX)
+        .copied()
+        .collect()
 }
 
 /// Divides copies into the contents of commands.

@@ -19,7 +19,7 @@ use covey_state::{ClusterFeature, Command, GroupId, ViewId};
 use tokio::time::Instant;
 
 use super::TURN;
-use super::copies::Comparison;
+use super::copies::{Comparison, Confirmations};
 use super::walk::{Page, Place, ScannedEvent, Walk, first_place};
 use crate::derive::{Work, derive};
 use crate::erased::ViewSweep;
@@ -36,6 +36,7 @@ pub(super) struct Reconciliation {
     /// The IDs of the stream's views when the pass began.
     members: Vec<ViewId>,
     views: VecDeque<(ViewId, Walk)>,
+    confirmations: Confirmations,
     sweep: ViewSweep,
     stream: Walk,
     count: Option<Count>,
@@ -67,6 +68,7 @@ impl Reconciliation {
             has_barrier: false,
             members: views.members().map(|it| it.id).collect(),
             views: compared.map(|view| (view.id, walk(view))).collect(),
+            confirmations: Confirmations::default(),
             sweep: ViewSweep::new(catalog, views, Selection::All),
             stream: walk(views.stream),
             count: None,
@@ -123,7 +125,7 @@ impl Reconciliation {
             let view = views.derived.iter().find(|it| it.id == *id);
             let view = view.expect("a pass is replaced when the views of its stream change");
             let comparison = Comparison::new(catalog, cluster, views, view)?;
-            comparison.resolve(groups, &page).await?;
+            comparison.resolve(groups, &page, &mut self.confirmations).await?;
             walk.finish_page(groups, page).await?;
         }
         if walk.is_finished() {

@@ -205,6 +205,6 @@ impl ErasedSearch {
         let rows = event.versions().iter().filter(|it| !it.deleted);
         let occurred = rows.map(|it| it.row.event_time).max().unwrap_or(Timestamp::MIN);
         let since = since.max(Timestamp::from_micros(last_index)).max(occurred);
-        Ok(!write.erased_since(group, since)?.is_empty())
+        Ok(!write.tombstoned(group, &|it| it.at >= since)?.is_empty())
     }
 }

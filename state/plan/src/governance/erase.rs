@@ -39,6 +39,14 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::DerivedVersions { view, versions } => {
             crate::rows::derivation::erase_derived_versions(draft, *view, versions)?
         }
+        Erasure::Withhold {
+            view,
+            history,
+            versions,
+        } => {
+            crate::rows::derivation::withhold(draft, *view, *history, versions)?;
+            return Ok(CommandOutput::Number(0));
+        }
         Erasure::DeadLetters { view, letters } => dead_letters(draft, *view, letters)?,
         Erasure::Predictions { place: position, ids } => predictions(draft, position, ids)?,
         Erasure::Outcomes { deployment, outcomes } => self::outcomes(draft, deployment, outcomes)?,

@@ -20,6 +20,7 @@ use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
 use covey_state::rows::event::{Event, EventVersion};
+use covey_state::rows::last_copies::{RecoveryNotes, Withheld};
 use covey_state::rows::read::event_of;
 use covey_state::topology::split::ShardState;
 use covey_state::value::Value;
@@ -199,6 +200,36 @@ pub(crate) fn erase_events(
     Ok(erased)
 }
 
+/// Keeps a stored stream's events from its views, until these versions are erased.
+pub(crate) fn withhold(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    history: u128,
+    versions: &BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+) -> Result<(), PlanError> {
+    check_limit(
+        versions.len(),
+        ERASURE_BATCH_MAX,
+        "events that are erased at once",
+    )?;
+    let oldest = last_copies::require_stream(draft, view)?.stored_since(draft.now);
+    check_owned(draft, versions.keys())?;
+    for (id, versions) in versions {
+        let key = Key::Event(id.clone(), view, EntityKey(Vec::new()));
+        let Some(mut event) = draft.get::<Event>(&key)?.filter(|it| it.is_retained(oldest)) else {
+            continue;
+        };
+        let notes = event.notes.get_or_insert_default();
+        let mut versions = versions.clone();
+        if let Some(earlier) = notes.withheld.take().filter(|it| it.history == history) {
+            versions.extend(earlier.versions);
+        }
+        notes.withheld = Some(Withheld { history, versions });
+        draft.put(key, event);
+    }
+    Ok(())
+}
+
 /// Erases replaced versions of a stored stream's events, and returns the number of these events. Each becomes a deletion, so that the
 /// version before it still ends.
 pub(crate) fn erase_versions(
@@ -211,8 +242,10 @@ pub(crate) fn erase_versions(
         ERASURE_BATCH_MAX,
         "events that are erased at once",
     )?;
-    let oldest = require_head(draft, view)?.stored_since(draft.now);
+    let head = require_head(draft, view)?;
+    let oldest = head.stored_since(draft.now);
     let mut events = Vec::new();
+    let mut outdated = Vec::new();
     check_owned(draft, versions.keys())?;
     for (id, erased) in versions {
         let key = Key::Event(id.clone(), view, EntityKey(Vec::new()));
@@ -220,13 +253,61 @@ pub(crate) fn erase_versions(
             continue;
         };
         let mut remaining = erase_replaced(draft, view, id, &stored, erased);
+        let current = stored
+            .current()
+            .filter(|it| !it.deleted && erased.contains(&it.row));
+        if let Some(current) = current
+            && stored.last_lost().is_some()
+        {
+            remaining.remove(remaining.versions().len() - 1);
+            remaining.insert(EventVersion {
+                deleted: true,
+                ..*current
+            });
+            outdated.push((id.clone(), current.row));
+        }
         last_copies::erase_versions(draft, view, id, &mut remaining, erased);
+        release(&mut remaining);
         draft.put(key, remaining);
         events.push(id.clone());
+    }
+    if !outdated.is_empty() {
+        erase_current_rows(draft, &head, outdated)?;
     }
     let count = events.len();
     enqueue(draft, view, events, Vec::new());
     Ok(count)
+}
+
+/// Forgets that an event was withheld, unless another erasure has yet to remove a version.
+fn release(event: &mut Event) {
+    if event.withheld_in().is_none()
+        && let Some(notes) = &mut event.notes
+    {
+        notes.withheld = None;
+    }
+    event.notes.take_if(|it| **it == RecoveryNotes::default());
+}
+
+/// Deletes the current rows of a stream's events, given in the order of their IDs.
+fn erase_current_rows(
+    draft: &mut Draft<'_>,
+    head: &InstalledView,
+    rows: Vec<(EntityKey, RowVersion)>,
+) -> Result<(), PlanError> {
+    let mut changes = EventChanges::default();
+    let mut batch = Batch {
+        entities: Vec::new(),
+        rows: Vec::new(),
+    };
+    for (index, (id, version)) in rows.into_iter().enumerate() {
+        changes.removed.entry(index).or_default().insert(version);
+        draft.delete(Key::History(id.clone(), head.id, Reverse(version)));
+        batch.entities.push(id);
+    }
+    let keys = batch.current_keys(head.id);
+    let current = draft.get_many::<Row>(&keys)?;
+    put_rows(draft, head, keys, current, batch, &changes)
 }
 
 /// Erases versions of a derived view's events, and returns the number of changed events. One whose current version is among them is

@@ -14,7 +14,7 @@ use covey_state::row::{IncomingRow, Row, RowVersion};
 use covey_state::rows::event::{Event, Replacement, VERSIONS_MAX};
 use covey_state::rows::last_copies::{Content, CopiedVersion, Copies, EventCopy, KnownValues, LostVersion};
 use covey_state::rows::suppression::events::StreamWrite;
-use covey_state::rows::suppression::{SuppressionLevel, suppressed_since};
+use covey_state::rows::suppression::{Suppression, SuppressionLevel, suppressed_by};
 use covey_state::value::Value;
 
 use super::derivation::{check_owned, require_head};
@@ -26,15 +26,22 @@ const LOST_MAX: usize = 2 * VERSIONS_MAX;
 /// An event's lost versions with their values, by state and created time.
 type Merged = BTreeMap<(u64, Timestamp), CopiedVersion>;
 
+/// A copy after the suppression list has been applied.
+struct CheckedCopy {
+    copy: EventCopy,
+    /// The created times of the erased versions, which are now deletions.
+    erased: BTreeSet<Timestamp>,
+}
+
 /// Merges copies into the lost versions of their events. Those of erased and expired events are left out.
 pub(super) fn store(draft: &mut Draft<'_>, stream: ViewId, copies: &Copies) -> Result<(), PlanError> {
     let versions = copies.events.iter().map(|(_, copy)| copy.versions.len());
     check_limit(versions.sum(), ROWS_MAX, "copied versions of one command")?;
     let head = require_stream(draft, stream)?;
     check_owned(draft, copies.events.iter().map(|(id, _)| id))?;
-    let mut by_event = BTreeMap::<&EntityKey, Vec<EventCopy>>::new();
+    let mut by_event = BTreeMap::<&EntityKey, Vec<CheckedCopy>>::new();
     for (id, copy) in &copies.events {
-        if let Some(copy) = without_erased(draft, &head, id, copy, &copies.entity_keys)? {
+        if let Some(copy) = without_erased(draft, &head, id, copy, copies)? {
             by_event.entry(id).or_default().push(copy);
         }
     }
@@ -46,7 +53,13 @@ pub(super) fn store(draft: &mut Draft<'_>, stream: ViewId, copies: &Copies) -> R
         let mut event = event.unwrap_or_default();
         let before = read_merged(draft, stream, id, &event, oldest)?;
         let mut merged = before.clone();
-        for mut copy in copies {
+        for CheckedCopy { mut copy, erased } in copies {
+            // A copy without the erased key may have returned the same versions before the erasure began.
+            for ((state, created_time), version) in &mut merged {
+                if *state <= copy.state && erased.contains(created_time) {
+                    version.content = Content::Deletion;
+                }
+            }
             place_after_stored(&mut copy, &event);
             for version in copy.versions {
                 merge(&mut merged, copy.state, version);
@@ -114,13 +127,17 @@ fn without_erased(
     head: &InstalledView,
     id: &EntityKey,
     copy: &EventCopy,
-    entity_keys: &[Vec<String>],
-) -> Result<Option<EventCopy>, Fault> {
-    let mut copy = copy.clone();
+    copies: &Copies,
+) -> Result<Option<CheckedCopy>, Fault> {
+    let mut checked = CheckedCopy {
+        copy: copy.clone(),
+        erased: BTreeSet::new(),
+    };
     if !draft.has_suppressions {
-        return Ok(Some(copy));
+        return Ok(Some(checked));
     }
-    let mut live: Vec<&mut CopiedVersion> = copy
+    let mut live: Vec<&mut CopiedVersion> = checked
+        .copy
         .versions
         .iter_mut()
         .filter(|it| it.content != Content::Deletion)
@@ -137,15 +154,17 @@ fn without_erased(
     let rows: Vec<IncomingRow> = live.iter().map(incoming).collect();
     // Like a source, a view repeats rows that may be older than an erasure. One that it read after the erasure had ended was pushed again.
     let since = copy.read_at.plus_micros(-ERASURE_MICROS_MAX);
+    let is_unconfirmed = |entry: &Suppression| !copies.confirmed.contains(&entry.at);
+    let entity_keys = &copies.entity_keys;
     let level = SuppressionLevel::Sources;
-    let mut erased = suppressed_since(
+    let mut erased = suppressed_by(
         draft.view(),
         head,
         &rows,
         level,
         entity_keys,
         draft.version,
-        since,
+        &|entry| entry.revision >= since && is_unconfirmed(entry),
     )?;
     let write = StreamWrite {
         stream: head,
@@ -157,19 +176,23 @@ fn without_erased(
         is_partial: false,
         entity_keys,
     };
-    let tombstoned = write.erased_since(draft.view(), since)?;
+    let applies = |entry: &Suppression| entry.at >= since && is_unconfirmed(entry);
+    let tombstoned = write.tombstoned(draft.view(), &applies)?;
     erased.extend(tombstoned.into_iter().flat_map(|(_, ordinals)| ordinals));
-    let Some(last_erased) = erased.last() else {
-        return Ok(Some(copy));
-    };
-    draft.mark_erasure();
-    if *last_erased as usize + 1 == live.len() {
+    let is_last_erased = erased.last().is_some_and(|it| *it as usize + 1 == live.len());
+    erased.extend(write.tombstoned_versions(draft.view(), &applies)?);
+    if !erased.is_empty() {
+        draft.mark_erasure();
+    }
+    if is_last_erased {
         return Ok(None);
     }
     for position in erased {
-        live[position as usize].content = Content::Deletion;
+        let version = &mut live[position as usize];
+        version.content = Content::Deletion;
+        checked.erased.insert(version.created_time);
     }
-    Ok(Some(copy))
+    Ok(Some(checked))
 }
 
 fn read_merged(

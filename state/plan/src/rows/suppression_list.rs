@@ -70,6 +70,18 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
             };
             (update(draft, hashes, complete)?, list.revision)
         }
+        SuppressionCommand::Confirm(hashes, known_at) => {
+            // A recovered log continues at the time in microseconds.
+            let is_recovered = i128::from(draft.position.index) > i128::from(known_at.micros());
+            let confirm = |_: &Digest, stored: Option<Suppression>| {
+                let entry = stored.filter(|it| it.is_pending && it.revision <= *known_at && !is_recovered)?;
+                Some(Suppression {
+                    is_pending: false,
+                    ..entry
+                })
+            };
+            (update(draft, hashes, confirm)?, list.revision)
+        }
         SuppressionCommand::Replicate(keys, entries, reached) => {
             add_keys(&mut list, keys)?;
             let copy = |hash: &Digest, stored: Option<Suppression>| {

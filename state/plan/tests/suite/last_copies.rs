@@ -7,14 +7,17 @@ use covey_state::catalog::{Column, FeatureView, InstalledView};
 use covey_state::entity::{EntityKey, JoinKey};
 use covey_state::governance::erasure::Erasure;
 use covey_state::partial::ColumnSet;
-use covey_state::row::IncomingRow;
+use covey_state::row::{IncomingRow, RowVersion};
 use covey_state::rows::columnar_push::PackedRows;
 use covey_state::rows::derivation::{DerivedRows, LogTime, StreamCommand};
 use covey_state::rows::event::Event;
 use covey_state::rows::last_copies::{
     Content, CopiedVersion, Copies, EventCopy, KnownValues, LostEvent, Outcome, copy_for_stream, read_copy,
 };
-use covey_state::rows::suppression::{HashKey, ListFile, SuppressionCommand, SuppressionLevel};
+use covey_state::rows::suppression::events::{tombstone_hash, version_hash};
+use covey_state::rows::suppression::{
+    HashKey, ListFile, SuppressionCommand, SuppressionLevel, confirmed_erasures,
+};
 use covey_state::time_span::SECOND;
 use covey_state::value::DataType;
 use covey_state::{ClusterVersion, Command, Key, Timestamp, Value, ViewId};
@@ -143,6 +146,7 @@ pub(super) fn returned(state: u64, versions: Vec<(i64, Content)>) -> Command {
     let versions = versions.into_iter().map(version).collect();
     let copies = Copies {
         entity_keys: vec![vec!["card_id".to_owned()]],
+        confirmed: BTreeSet::new(),
         events: vec![(
             id(),
             EventCopy {
@@ -377,6 +381,98 @@ fn a_copy_of_an_erased_entity_does_not_return() {
         assert_eq!(stored(&group).len(), rows, "{card}");
         assert_eq!(replaced_rows(&group), 0);
     }
+}
+
+fn list(group: &TestGroup) -> ListFile {
+    ListFile::read(&group.map).unwrap()
+}
+
+pub(super) fn confirm(known_at: Timestamp) -> Command {
+    let hashes = list(&TestGroup::after([erased_card()])).entries.into_keys();
+    Command::Suppress(SuppressionCommand::Confirm(hashes.collect(), known_at))
+}
+
+#[test]
+fn an_erasure_is_confirmed_unless_its_entry_or_a_recovery_is_later() {
+    let recovered_at = u64::try_from(at(6).micros()).unwrap();
+    for (known_at, index, count) in [(at(5), RESTART, 1), (at(0), RESTART, 0), (at(5), recovered_at, 0)] {
+        let mut group = recovered([erased_card()]);
+        group.index = index;
+        run(&mut group, [confirm(known_at)]);
+        assert_eq!(confirmed_erasures(&list(&group).entries).len(), count);
+    }
+}
+
+#[test]
+fn a_copy_that_was_pushed_after_a_confirmed_erasure_returns() {
+    let view = recovered([erased_card(), confirm(at(5))]);
+    let mut command = returned(LOST, vec![(0, complete_row("c1", 20))]);
+    if let Command::Stream(StreamCommand::Return(_, copies)) = &mut command {
+        copies.confirmed = confirmed_erasures(&list(&view).entries);
+    }
+    let mut group = recovered([erased_card()]);
+    run(&mut group, [command, settled()]);
+    assert_eq!(stored(&group).len(), 1);
+}
+
+#[test]
+fn a_version_with_a_tombstone_is_erased_even_if_it_has_returned() {
+    let keyless = row(&[(AMOUNT, Value::Int32(10))]);
+    let copy = returned(LOST, vec![(0, keyless), (1, complete_row("c2", 20))]);
+    let mut group = recovered([erased_card()]);
+    run(&mut group, [copy.clone()]);
+    assert_eq!(replaced_rows(&group), 2);
+
+    let ListFile { keys, entries } = list(&group);
+    let names = ["card_id".to_owned()];
+    let event = tombstone_hash(&keys[0], "default", &stream(), &names, &[Value::Int64(7)]);
+    let tombstones = entries.into_values().map(|it| (version_hash(&event, at(0)), it));
+    let replicate = SuppressionCommand::Replicate(keys, tombstones.collect(), at(3));
+    run(&mut group, [Command::Suppress(replicate), copy, settled()]);
+    assert_eq!(replaced_rows(&group), 0);
+    assert_eq!(stored(&group).len(), 1);
+}
+
+pub(super) fn withhold(version: RowVersion) -> Command {
+    Command::Erase(Erasure::Withhold {
+        view: VIEW,
+        history: HISTORY,
+        versions: [(id(), [version].into())].into(),
+    })
+}
+
+fn erase_version(version: RowVersion) -> Command {
+    Command::Erase(Erasure::Versions {
+        view: VIEW,
+        versions: [(id(), [version].into())].into(),
+    })
+}
+
+#[test]
+fn an_event_is_withheld_until_each_erasure_has_removed_its_version() {
+    let mut group = recovered([0, 1, 2].map(|it| push(it, complete(&format!("c{it}"), 10), &[])));
+    let versions = Vec::from_iter(event(&group).versions().iter().map(|it| it.row));
+    run(&mut group, [withhold(versions[0]), withhold(versions[1])]);
+    run(
+        &mut group,
+        [push(3, complete("c3", 10), &[]), erase_version(versions[0])],
+    );
+    assert_eq!(event(&group).withheld_in(), Some(HISTORY));
+    run(&mut group, [erase_version(versions[1])]);
+    assert_eq!(event(&group).notes, None);
+}
+
+#[test]
+fn a_stored_row_is_erased_alone_if_a_lost_version_has_replaced_it() {
+    let mut group = recovered([push(0, complete("c1", 10), &[])]);
+    let first = event(&group).versions()[0].row;
+    let moved = returned(LOST, vec![(1, complete_row("c2", 20))]);
+    run(&mut group, [moved, erase_version(first)]);
+    assert_eq!(stored(&group).len(), 0);
+    assert_eq!(group.get(&Key::Latest(id(), VIEW)), None);
+    run(&mut group, [settled()]);
+    assert_eq!(stored(&group), [complete("c2", 20)]);
+    assert_eq!(replaced_rows(&group), 0);
 }
 
 /// One version of the event for card `c1`, read from the stream at this time and with this last write.

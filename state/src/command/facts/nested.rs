@@ -247,7 +247,7 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
         Of::Receipts { receipts: _ } => (DeploymentOutputs, Nothing),
         Of::RowsUntil { view: _, entity: _, until: _ } => (Suppression, Nothing),
         Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } | Of::Notice { projects: _ } => (StoredStreams, Nothing),
-        Of::DerivedVersions { view: _, versions: _ } => (StreamRecovery, Nothing),
+        Of::DerivedVersions { view: _, versions: _ } | Of::Withhold { view: _, history: _, versions: _ } => (StreamRecovery, Nothing),
         Of::SkippedEntry { group, index } => return facts(SkippedEntries.since(), alter("delete skipped entry").on_all(Cluster).detail(entry_name(*group, *index)), Nothing),
         Of::Rewrite { name: _, versions } => (Suppression, Files(versions.iter().flat_map(dataset_files).collect())),
     };
@@ -256,11 +256,12 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
 
 #[rustfmt::skip]
 pub(super) fn suppression(command: &SuppressionCommand) -> Facts<'_> {
-    use SuppressionCommand::{Complete, CreateKey, Import, Override, Replicate, Set, SetAfter};
+    use SuppressionCommand::{Complete, Confirm, CreateKey, Import, Override, Replicate, Set, SetAfter};
     let (feature, operation) = match command {
         Import(_, _) => (Suppression, "import suppression list"),
         CreateKey(_) | Set(_, _) | Complete(_) | Replicate(_, _, _) => (Suppression, "update suppression list"),
         SetAfter(_, _, _) | Override(_) => (ProjectSuccession, "update suppression list"),
+        Confirm(_, _) => (StreamRecovery, "update suppression list"),
     };
     facts(feature.since(), alter(operation), Nothing)
 }

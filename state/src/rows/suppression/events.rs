@@ -3,11 +3,14 @@
 //! An erasure gives each event a *tombstone*: a copy of its entity's entry, under a hash of the event's ID. Tombstones are part
 //! of the list, so exports and restores carry them. They erase nothing and are never pending.
 //!
+//! While a stream may lack writes, an erasure also gives a tombstone to each *version* that only the entity's own views link to it. That
+//! keeps the version out of the [copies](crate::rows::last_copies) that other views return.
+//!
 //! Invariant: a tombstone has no effect on an event that is stored, or that a row with a listed key stores again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{HashKey, SuppressionLevel, SuppressionList, scope_of};
+use super::{HashKey, Suppression, SuppressionLevel, SuppressionList, scope_of};
 use crate::access::project::local_name;
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
@@ -54,6 +57,14 @@ pub fn tombstone_hash(
     for_stream(with_prefix(key.hash(&scope, &parts, id)), &stream.definition.name)
 }
 
+/// The hash of the tombstone of one version, given that of its event. Exported lists depend on it, so it must never change.
+pub fn version_hash(tombstone: &Digest, created_time: Timestamp) -> Digest {
+    let time = created_time.micros().to_be_bytes();
+    rehash_event(tombstone, |event| {
+        Digest::of(&[b"version", event, &time].concat())
+    })
+}
+
 /// The same event's tombstone in the stream with this name. Streams that share an entity can use one ID for different events. The
 /// name has its own bytes of the hash, so that a restore under another name can copy tombstones without knowing their IDs.
 pub fn for_stream(tombstone: Digest, stream: &str) -> Digest {
@@ -89,7 +100,7 @@ impl StreamWrite<'_> {
     /// value is if the entity's entry would have suppressed it.
     pub fn erased_rows(&self, group: &dyn StateReader) -> Result<BTreeSet<u32>, Fault> {
         let mut erased = BTreeSet::new();
-        for (id, ordinals) in self.erased_since(group, Timestamp::MIN)? {
+        for (id, ordinals) in self.tombstoned(group, &|_| true)? {
             if group.get(&Key::Latest(id, self.stream.id))?.is_none() {
                 erased.extend(ordinals);
             }
@@ -97,11 +108,35 @@ impl StreamWrite<'_> {
         Ok(erased)
     }
 
-    /// By event, the rows that the tombstones of the erasures from `since` on apply to, even if the stream has the event.
-    pub fn erased_since(
+    /// The positions of the rows whose versions have a tombstone that `applies` selects.
+    pub fn tombstoned_versions(
         &self,
         group: &dyn StateReader,
-        since: Timestamp,
+        applies: &dyn Fn(&Suppression) -> bool,
+    ) -> Result<BTreeSet<u32>, Fault> {
+        let list = SuppressionList::read(group)?.unwrap_or_default();
+        let scope = scope_of(self.stream);
+        let mut found = BTreeSet::new();
+        for names in self.entity_keys {
+            for &(ordinal, row) in &self.rows {
+                let hash = |key: &HashKey, project: &str| {
+                    let event = tombstone_hash(key, project, self.stream, names, &row.key);
+                    version_hash(&event, row.created_time)
+                };
+                let records = group.get_many(&scope.keys_with(&list, &hash))?;
+                if scope.active_entries(&records)?.iter().any(applies) {
+                    found.insert(ordinal);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// By event, the rows that the tombstones that `applies` selects would suppress, even if the stream has the event.
+    pub fn tombstoned(
+        &self,
+        group: &dyn StateReader,
+        applies: &dyn Fn(&Suppression) -> bool,
     ) -> Result<Vec<(EntityKey, Vec<u32>)>, Fault> {
         let list = SuppressionList::read(group)?.unwrap_or_default();
         let own: Vec<String> = self.stream.join_keys.iter().map(|key| key.name.clone()).collect();
@@ -111,7 +146,7 @@ impl StreamWrite<'_> {
         }
         let mut erased = Vec::new();
         for names in key_names {
-            erased.extend(self.erased_by(group, &list, names, *names == own, since)?);
+            erased.extend(self.erased_by(group, &list, names, *names == own, applies)?);
         }
         Ok(erased)
     }
@@ -123,7 +158,7 @@ impl StreamWrite<'_> {
         list: &SuppressionList,
         names: &[String],
         is_id: bool,
-        since: Timestamp,
+        applies: &dyn Fn(&Suppression) -> bool,
     ) -> Result<BTreeMap<EntityKey, Vec<u32>>, Fault> {
         let mut found: BTreeMap<EntityKey, Vec<u32>> = BTreeMap::new();
         if list.keys.is_empty() {
@@ -155,7 +190,7 @@ impl StreamWrite<'_> {
             let entries = scope.active_entries(records)?;
             if entries
                 .iter()
-                .filter(|it| it.at >= since)
+                .filter(|it| applies(it))
                 .any(|it| lacks_key(row) || (it.level >= self.level && row.event_time <= it.at))
                 && let Some(id) = id_of(row)
             {

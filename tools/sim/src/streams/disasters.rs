@@ -226,6 +226,7 @@ fn note_losses(cluster: &mut Cluster, is_lost: impl Fn(GroupId) -> bool) {
         let in_stream = cluster.floors(id).get(&View::Payments).copied();
         let group = cluster.owner(&EntityKey::integer(id));
         let event = cluster.model.events.entry(id).or_default();
+        event.survivor = None;
         if is_lost(group) && in_stream != event.versions.len().checked_sub(1) {
             event.losses += 1;
         }

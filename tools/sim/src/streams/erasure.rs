@@ -1,27 +1,25 @@
 //! Erases a card. It sends the commands of `node/ops/src/erasure/streams.rs` in the same order, because that code needs a whole node.
 //!
-//! Drains, reads of events and projections are production code. Change both files together.
+//! Drains, reads of events, comparisons and the decisions about each event are production code. Change both files together.
 
 pub(super) mod suppression;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
-use covey_state::row::RowVersion;
+use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::{Command, GroupId, Key, Record, Rejection, Timestamp, Value, ViewId};
+use covey_streams::erased::found::{Events, Found, OwnCopy};
 use covey_streams::outbox::{self, OutboxId};
-use covey_streams::{Catalog as _, Error, Groups as _, Projection, StreamEvent, erased, read_some};
+use covey_streams::{Catalog as _, Error, Groups as _, StreamEvent, backfill, erased, read_some};
 
+use self::suppression::Tombstone;
 use super::group::{Control, Group};
 use super::network::Access;
 use super::schema::{Field, View, card_name};
-
-/// Events of a view, each by its entity and its event key.
-type Events = BTreeSet<(EntityKey, EntityKey)>;
 
 /// One attempt to erase a card.
 struct Run<'a> {
@@ -32,17 +30,8 @@ struct Run<'a> {
     only: Option<GroupId>,
 }
 
-/// The events that refer to the card.
-#[derive(Default)]
-struct Found {
-    /// Those whose current version does.
-    current: BTreeSet<EntityKey>,
-    /// The replaced versions that do, by event.
-    replaced: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
-    tombstones: BTreeSet<EntityKey>,
-    /// All rows of those events, each with its ID.
-    rows: Vec<(EntityKey, Vec<Value>)>,
-}
+/// A row of the stream with the card: its event ID, and whether it is the current one.
+type Match = (EntityKey, Row, bool);
 
 /// An operator's request.
 pub(super) async fn erase(access: &Access, card: u64) -> Result<(), Error> {
@@ -90,31 +79,66 @@ impl<'a> Run<'a> {
     }
 
     async fn erase(&self) -> Result<(), Error> {
-        self.erase_found().await?;
+        let lost = self.suppress_lost().await?;
+        for view in self.card_views() {
+            self.erase_rows(view).await?;
+        }
+        self.drain().await?;
+        let found = self.search(&lost).await?;
+        let is_empty = found.ids().is_empty();
+        self.erase_found(found).await?;
+        if self.control.awaits_reconciliation() && !is_empty {
+            self.erase_found(self.search(&BTreeSet::new()).await?).await?;
+        }
         if self.only.is_none() {
             erased::erase_lost_versions(self.access, &*self.control, self.control.stream()).await?;
         }
         Ok(())
     }
 
-    async fn erase_found(&self) -> Result<(), Error> {
-        let lost = self.suppress_lost().await?;
-        for view in self.card_views() {
-            self.erase_rows(view).await?;
-        }
-        self.drain().await?;
-        let found = self.search(lost).await?;
-        if found.current.is_empty() && found.replaced.is_empty() {
+    async fn erase_found(&self, mut found: Found) -> Result<(), Error> {
+        if found.ids().is_empty() {
             return Ok(());
         }
-        self.write_tombstones(&found.tombstones).await?;
-        for view in self.control.stream_views().derived {
-            self.erase_derived(view, &found).await?;
+        let history = self.control.cluster_record().history();
+        if self
+            .access
+            .fresh()
+            .sync_control()
+            .await?
+            .cluster_record()
+            .history()
+            != history
+        {
+            return Err(Error::ViewChanging);
         }
-        let current = found.current.iter().map(|id| (id.clone(), EntityKey(Vec::new())));
-        self.erase_events(self.stream(), &Events::from_iter(current))
+        let erased = found.versions.keys().filter(|id| !found.survivors.contains(id));
+        self.write_tombstones(&erased.map(|id| (id.clone(), None)).collect())
+            .await?;
+        let withhold = |versions: Vec<(EntityKey, BTreeSet<RowVersion>)>| Erasure::Withhold {
+            view: self.stream(),
+            history,
+            versions: versions.into_iter().collect(),
+        };
+        self.commit_in_owners(Vec::from_iter(found.versions.clone()), withhold)
+            .await?;
+        let latest = self.fence().await?;
+        for event in self.read_events(Vec::from_iter(found.ids())).await? {
+            found.add_rows(&event);
+        }
+        self.erase_in_views(&latest, &found).await?;
+        let whole = found.whole.iter().map(|id| (id.clone(), EntityKey(Vec::new())));
+        self.erase_events(self.stream(), &Events::from_iter(whole))
             .await?;
         self.erase_versions(&found).await?;
+        if self.control.awaits_reconciliation() {
+            self.erase_in_views(&*self.fence().await?, &found).await?;
+            self.erase_versions(&found).await?;
+        }
+        self.drain().await
+    }
+
+    async fn fence(&self) -> Result<Arc<Control>, Error> {
         let barrier = Command::Stream(StreamCommand::Barrier);
         self.access.fresh().commit(GroupId::CONTROL, barrier).await?;
         let latest = self.access.fresh().sync_control().await?;
@@ -125,61 +149,60 @@ impl<'a> Run<'a> {
             }
             let raise = Command::Stream(StreamCommand::RaiseFloor(view.id, latest.log_time()));
             self.access.broadcast(&raise, |it| self.includes(it)).await?;
-            self.erase_derived(view, &found).await?;
         }
-        self.erase_versions(&found).await?;
-        self.drain().await
+        Ok(latest)
     }
 
-    /// Gives tombstones to the events that only the card's own views name, and returns those whose groups are included.
-    async fn suppress_lost(&self) -> Result<BTreeSet<EntityKey>, Error> {
+    /// Gives tombstones to what only the card's own views link to it, and returns those whose groups are included.
+    async fn suppress_lost(&self) -> Result<BTreeSet<Tombstone>, Error> {
         let control = &self.control;
         let group = control.group_of(&self.entity());
         let mut lost = BTreeSet::new();
         if !self.includes(group) || (self.only.is_none() && !control.awaits_reconciliation()) {
             return Ok(lost);
         }
-        let views = control.stream_views();
-        let is_current = views
-            .lost_since(control.cluster_record(), &control.slots, group)
-            .is_none();
         for view in self.card_views() {
-            let mut states = self.current_events(group, view).await?;
-            let skipped = states.extract_if(.., |id, _| !self.includes(control.group_of(id)));
-            let skipped = Vec::from_iter(skipped.map(|(id, _)| id));
-            if is_current {
-                lost.extend(skipped);
+            let mut states = BTreeMap::new();
+            for (id, copy) in self.own_copies(group, view).await? {
+                let source = control.group_of(&id);
+                let is_skipped = !self.includes(source);
+                match copy {
+                    OwnCopy::Current(state) if !is_skipped => drop(states.insert(id, state)),
+                    OwnCopy::Current(_) if !self.has_lost_writes(group) => drop(lost.insert((id, None))),
+                    OwnCopy::Earlier(times) if is_skipped || self.has_lost_writes(source) => {
+                        lost.extend(times.into_iter().map(|it| (id.clone(), Some(it))));
+                    }
+                    OwnCopy::Current(_) | OwnCopy::Earlier(_) => {}
+                }
             }
             for event in self.read_events(states.keys().cloned().collect()).await? {
                 let written = event.versions.iter().map(|(it, _)| it.row.log_index).max();
                 if written < states.get(&event.id).copied() {
-                    lost.insert(event.id);
+                    lost.insert((event.id, None));
                 }
             }
         }
         if !lost.is_empty() {
             self.write_tombstones(&lost).await?;
         }
-        lost.retain(|id| self.includes(control.group_of(id)));
+        lost.retain(|(id, _)| self.includes(control.group_of(id)));
         Ok(lost)
     }
 
-    /// The events that the card has now in a view, each with the state of the stream that it follows.
-    async fn current_events(&self, group: GroupId, view: ViewId) -> Result<BTreeMap<EntityKey, u64>, Error> {
+    /// What a view of cards links to the card, by event.
+    async fn own_copies(&self, group: GroupId, view: ViewId) -> Result<BTreeMap<EntityKey, OwnCopy>, Error> {
         let card = self.entity();
         let from = Key::Event(card.clone(), view, EntityKey(Vec::new()));
         let is_own = |key: &Key| matches!(key, Key::Event(entity, id, _) if *entity == card && *id == view);
         let request = self.access.fresh();
         let records = request.read(group, |data| Ok(data.scan(&from, is_own, usize::MAX)));
-        let mut states = BTreeMap::new();
+        let mut copies = BTreeMap::new();
         for entry in records.await? {
-            if let (Key::Event(_, _, id), Record::Event(event)) = entry
-                && event.current().is_some_and(|it| !it.deleted)
-            {
-                states.insert(id, event.derived_from.unwrap_or_default().index);
+            if let (Key::Event(_, _, id), Record::Event(event)) = entry {
+                copies.insert(id, OwnCopy::new(&event, Timestamp::MAX));
             }
         }
-        Ok(states)
+        Ok(copies)
     }
 
     /// Erases the card's own rows, in its former owners too.
@@ -216,47 +239,45 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn search(&self, lost: BTreeSet<EntityKey>) -> Result<Found, Error> {
-        let mut found = Found {
-            current: lost,
-            ..Found::default()
-        };
-        let mut rows = Vec::new();
-        for (id, _, values) in self.scan_stream(|key| matches!(key, Key::Latest(..))).await? {
-            found.current.insert(id.clone());
-            rows.push((id, values));
-        }
-        for (id, version, values) in self.scan_stream(|key| matches!(key, Key::Replaced(..))).await? {
-            found.replaced.entry(id.clone()).or_default().insert(version);
-            rows.push((id, values));
-        }
-        found.tombstones.extend(rows.iter().map(|(id, _)| id.clone()));
-        found.replaced.retain(|id, _| !found.current.contains(id));
-        let ids = Vec::from_iter(found.current.iter().chain(found.replaced.keys()).cloned());
-        for event in self.read_events(ids).await? {
-            rows.extend(event.rows().map(|values| (event.id.clone(), values.clone())));
-            let stored = event.versions.iter().rfind(|(_, values)| values.is_some());
-            let last = event.kept_row().or(stored.map(|(version, _)| version.row));
-            let erased = found.replaced.get(&event.id);
-            if last
-                .zip(erased)
-                .is_some_and(|(last, erased)| !erased.contains(&last))
-            {
-                found.tombstones.remove(&event.id);
-            } else if event.kept_row().is_some() {
-                found.replaced.remove(&event.id);
-                found.current.insert(event.id);
+    async fn search(&self, lost: &BTreeSet<Tombstone>) -> Result<Found, Error> {
+        let mut rows = self.matching_rows().await?;
+        if self.control.awaits_reconciliation() {
+            if self.only.is_none() {
+                let ids = rows
+                    .iter()
+                    .map(|(id, ..)| id)
+                    .chain(lost.iter().map(|(id, _)| id));
+                let ids = ids.cloned().collect();
+                backfill::return_copies(self.access, self.stream(), &ids).await?;
+                rows = self.matching_rows().await?;
+            } else {
+                let entry = suppression::entry(self.access, GroupId::CONTROL, self.card).await?;
+                if entry.is_some_and(|it| it.is_pending) {
+                    rows.retain(|(id, ..)| !self.has_lost_writes(self.control.group_of(id)));
+                }
             }
         }
-        found.rows = rows;
+        let named = lost.iter().filter(|(_, version)| version.is_none());
+        let mut found = Found::new(named.map(|(id, _)| id.clone()).collect());
+        for (id, row, is_current) in rows {
+            found.add_match(id, row, is_current);
+        }
+        let fields = self.control.stream().key_fields(&[Field::Card.name().to_owned()]);
+        let fields = fields.expect("the stream has the card");
+        for event in self.read_events(Vec::from_iter(found.ids())).await? {
+            found.decide(&event, &fields);
+        }
         Ok(found)
     }
 
-    /// The stream's rows with the card under keys of one kind, each with its event ID and version.
-    async fn scan_stream(
-        &self,
-        is_wanted: fn(&Key) -> bool,
-    ) -> Result<Vec<(EntityKey, RowVersion, Vec<Value>)>, Error> {
+    async fn matching_rows(&self) -> Result<Vec<Match>, Error> {
+        let mut rows = self.scan_stream(|key| matches!(key, Key::Latest(..))).await?;
+        rows.extend(self.scan_stream(|key| matches!(key, Key::Replaced(..))).await?);
+        Ok(rows)
+    }
+
+    /// The stream's rows with the card under keys of one kind.
+    async fn scan_stream(&self, is_wanted: fn(&Key) -> bool) -> Result<Vec<Match>, Error> {
         let card = Value::String(card_name(self.card));
         let scan = |data: &Group| {
             let mut rows = Vec::new();
@@ -265,7 +286,7 @@ impl<'a> Run<'a> {
                     && *view == self.stream()
                     && row.values.contains(&card)
                 {
-                    rows.push((id.clone(), row.version(), row.values.clone()));
+                    rows.push((id.clone(), row.clone(), matches!(entry.0, Key::Latest(..))));
                 }
             }
             Ok(rows)
@@ -292,22 +313,25 @@ impl<'a> Run<'a> {
         Ok(events)
     }
 
-    async fn write_tombstones(&self, events: &BTreeSet<EntityKey>) -> Result<(), Error> {
+    async fn write_tombstones(&self, events: &BTreeSet<Tombstone>) -> Result<(), Error> {
         suppression::write_tombstones(self.access, self.card, events, |it| self.includes(it)).await
     }
 
-    async fn erase_derived(&self, view: &InstalledView, found: &Found) -> Result<(), Error> {
-        let projection = Projection::new(self.control.stream(), view)?;
-        let mut events = Events::new();
-        for (id, values) in &found.rows {
-            let id = Vec::from_iter(id.0.iter().map(Value::from));
-            events.extend(
-                projection
-                    .entity(&id, values)
-                    .map(|it| (it, projection.event(&id))),
-            );
+    async fn erase_in_views(&self, control: &Control, found: &Found) -> Result<(), Error> {
+        for view in control.stream_views().derived {
+            let events = found.events_in(control.stream(), view)?;
+            self.erase_events(view.id, &events).await?;
+            let card = self.entity();
+            if self.card_views().contains(&view.id) && events.iter().any(|(entity, _)| *entity == card) {
+                let leftovers = |_| Erasure::RowsUntil {
+                    view: view.id,
+                    entity: card.clone(),
+                    until: Timestamp::MIN,
+                };
+                self.commit_in_owners(vec![(card.clone(), ())], leftovers).await?;
+            }
         }
-        self.erase_events(view.id, &events).await
+        Ok(())
     }
 
     async fn erase_events(&self, view: ViewId, events: &Events) -> Result<(), Error> {
@@ -324,7 +348,7 @@ impl<'a> Run<'a> {
             view: self.stream(),
             versions: versions.into_iter().collect(),
         };
-        self.commit_in_owners(Vec::from_iter(found.replaced.clone()), erasure)
+        self.commit_in_owners(Vec::from_iter(found.single_versions()), erasure)
             .await
     }
 
@@ -358,6 +382,14 @@ impl<'a> Run<'a> {
         let is_own = |view: View| view.key() == Field::Card;
         let views = self.control.declared().filter(|(view, _)| is_own(*view));
         views.map(|(_, installed)| installed.id).collect()
+    }
+
+    fn has_lost_writes(&self, group: GroupId) -> bool {
+        let control = &self.control;
+        let views = control.stream_views();
+        views
+            .lost_since(control.cluster_record(), &control.slots, group)
+            .is_some()
     }
 
     fn includes(&self, group: GroupId) -> bool {

@@ -47,6 +47,8 @@ pub(super) struct Event {
     pub(super) losses: u32,
     /// Set if it ever had an erased card. Clients no longer write to it.
     pub(super) erasure: Option<Erasure>,
+    /// The last version, if the view of cards had it under another card when an erasure began, and no group was lost since.
+    pub(super) survivor: Option<Version>,
 }
 
 /// What an erasure has done to an event.
@@ -136,10 +138,17 @@ impl Model {
         !write.is_deletion && self.erased_cards.contains(&write.card)
     }
 
-    pub(super) fn begin_erasure(&mut self, card: u64) {
+    /// `floors` are those of the card's events.
+    pub(super) fn begin_erasure(&mut self, card: u64, floors: &BTreeMap<i64, Floors>) {
         self.erased_cards.insert(card);
-        for id in self.events_of(card) {
-            self.events.entry(id).or_default().erasure = Some(Erasure::InProgress);
+        for (id, floors) in floors {
+            let event = self.events.entry(*id).or_default();
+            let is_kept = |version: &Version| {
+                let write = &event.versions[*version];
+                event.is_last(*version) && !write.is_deletion && !self.erased_cards.contains(&write.card)
+            };
+            event.survivor = floors.get(&View::ByCard).copied().filter(is_kept);
+            event.erasure = Some(Erasure::InProgress);
         }
     }
 

@@ -11,6 +11,7 @@ use super::node::trace_error;
 
 /// Repairs the listed groups while the node leads the control group.
 pub(super) async fn run(access: Access) {
+    let mut confirmed_in = None;
     loop {
         access.sim.pause(1_000, 1_000).await;
         if !access.leads(GroupId::CONTROL) {
@@ -20,6 +21,14 @@ pub(super) async fn run(access: Access) {
         for (group, as_of) in &control.cluster_record().recoveries.repairs {
             if let Err(error) = repair(&access, *group, *as_of).await {
                 trace_error(&access, "repair", &error);
+            }
+        }
+        let cluster = control.cluster_record();
+        if cluster.restored_from.is_some() && confirmed_in != Some(cluster.history()) {
+            match erasure::suppression::confirm_ended(&access).await {
+                Ok(true) => confirmed_in = Some(cluster.history()),
+                Ok(false) => {}
+                Err(error) => trace_error(&access, "confirmation", &error),
             }
         }
     }

@@ -167,8 +167,9 @@ impl Scenario {
         let mut cluster = self.sim.lock();
         for card in &cards {
             cluster.note("erasures", format_args!("c{card}"));
-            cluster.model.begin_erasure(*card);
             let events = cluster.model.events_of(*card);
+            let floors = events.iter().map(|id| (*id, cluster.floors(*id))).collect();
+            cluster.model.begin_erasure(*card, &floors);
             for hosted in cluster.groups.values_mut() {
                 hosted.data.copies.forget_derived(&events);
             }

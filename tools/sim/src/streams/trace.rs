@@ -55,6 +55,12 @@ impl fmt::Display for Entry<'_> {
                     .keys()
                     .try_for_each(|id| write!(f, " #{} ;", key_text(id)))
             }
+            Command::Erase(Erasure::Withhold { versions, .. }) => {
+                f.write_str("withhold")?;
+                versions
+                    .keys()
+                    .try_for_each(|id| write!(f, " #{} ;", key_text(id)))
+            }
             Command::Erase(Erasure::DerivedVersions { view, versions }) => {
                 write!(f, "erase versions in {view}")?;
                 let mut events = versions.keys();

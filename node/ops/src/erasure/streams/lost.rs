@@ -2,13 +2,14 @@
 //!
 //! For example, a card is erased while a group of its stream has no quorum. The view of merchants has one of the card's payments without
 //! the card, and would return it to the stream after the recovery. Only the view of cards links the two, so it is read before its rows are
-//! erased. The payment's tombstone then keeps it out of the stream, and the reconciliation removes it from the other views.
+//! erased. The payment's tombstone then keeps it out of the stream, and the reconciliation removes it from the other views. If the
+//! payment has since moved to another card, only its earlier version gets a tombstone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_features::group::key_text;
-use covey_features::stream::{read_some, stored};
+use covey_features::stream::{OwnCopy, read_some, stored};
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
@@ -19,16 +20,13 @@ use covey_state::{ClusterFeature, GroupId, Key, Record, Timestamp};
 use super::covers;
 use crate::erasure::Run;
 use crate::erasure::report::Report;
-use crate::erasure::suppression::tombstones;
+use crate::erasure::suppression::tombstones::{self, Tombstone, Tombstones};
 
 /// The number of an entity's events that are read at once.
 const PAGE_EVENTS: usize = 4_096;
 
-/// Event IDs by the entity's join keys, in the order of the request.
-pub(super) type EventsByEntity = BTreeMap<Vec<String>, Vec<EntityKey>>;
-
-/// By stream name, the events that only the entities' own views name.
-pub(in crate::erasure) struct LostEvents(BTreeMap<String, EventsByEntity>);
+/// By stream name, the events and versions that only the entities' own views name.
+pub(in crate::erasure) struct LostEvents(BTreeMap<String, Tombstones>);
 
 impl LostEvents {
     /// Searches the views of the streams that may lack events, and gives those events tombstones.
@@ -64,17 +62,13 @@ impl LostEvents {
     }
 
     /// Those of a stream's events whose groups are available. The stream may have an outdated version, or a copy without the entity.
-    pub(super) fn reachable<'a>(
-        &'a self,
-        run: &'a Run<'_>,
-        stream: &'a InstalledView,
-    ) -> impl Iterator<Item = &'a EntityKey> {
-        let events = self.0.get(&stream.definition.name).into_iter();
-        let ids = events.flat_map(BTreeMap::values).flatten();
-        ids.filter(|id| {
-            !run.caller
-                .skips(run.catalog.slots.group_of_entity(stream.span, id))
-        })
+    pub(super) fn reachable(&self, run: &Run<'_>, stream: &InstalledView) -> BTreeSet<Tombstone> {
+        let tombstones = self.0.get(&stream.definition.name).into_iter();
+        let all = tombstones.flat_map(BTreeMap::values).flatten();
+        let group_of = |id| run.catalog.slots.group_of_entity(stream.span, id);
+        all.filter(|it| !run.caller.skips(group_of(it.id())))
+            .cloned()
+            .collect()
     }
 }
 
@@ -87,8 +81,8 @@ fn has_kept_events(run: &Run<'_>, stream: &InstalledView) -> bool {
         .is_some_and(|it| it.kept > 0)
 }
 
-async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<EventsByEntity, Failure> {
-    let mut events = EventsByEntity::new();
+async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<Tombstones, Failure> {
+    let mut events = Tombstones::new();
     let is_derived =
         |view: &InstalledView| view.is_derived() && view.definition.is_fed_by(&stream.definition.name);
     for (view, entities) in run.target.views.iter().filter(|(view, _)| is_derived(view)) {
@@ -107,13 +101,13 @@ async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<EventsByEntity,
     Ok(events)
 }
 
-/// The IDs of an entity's current events in a view, if the stream is not known to have a state that is as late.
+/// An entity's current events in a view, if the stream is not known to have a state that is as late, and its earlier versions of others.
 async fn search_entity(
     run: &Run<'_>,
     stream: &InstalledView,
     view: &InstalledView,
     entity: &EntityKey,
-) -> Result<Vec<EntityKey>, Failure> {
+) -> Result<Vec<Tombstone>, Failure> {
     let slots = &run.catalog.slots;
     let group = slots.group_of_entity(view.span, entity);
     if run.caller.skips(group) {
@@ -123,19 +117,24 @@ async fn search_entity(
     let until = until.unwrap_or(Timestamp::MAX);
     // In a recovered group, the view may have an event that has moved to another entity since.
     let is_current = run.catalog.lost_since(stream, group).is_none();
+    let has_versions = run.catalog.version().supports(ClusterFeature::StreamRecovery);
     let mut ids = Vec::new();
     let mut states = BTreeMap::new();
     for (key, event) in read_events(run, group, view, entity).await? {
-        let is_erased = event
-            .current()
-            .is_some_and(|it| !it.deleted && it.row.event_time <= until);
-        let id = stream.event_id(view, entity, &key);
-        if is_erased && let Some(id) = id {
-            if !run.caller.skips(slots.group_of_entity(stream.span, &id)) {
-                states.insert(id, event.derived_from.unwrap_or_default().index);
-            } else if is_current {
-                ids.push(id);
+        let Some(id) = stream.event_id(view, entity, &key) else {
+            continue;
+        };
+        let source = slots.group_of_entity(stream.span, &id);
+        let is_skipped = run.caller.skips(source);
+        match OwnCopy::new(&event, until) {
+            OwnCopy::Current(state) if !is_skipped => drop(states.insert(id, state)),
+            OwnCopy::Current(_) if is_current => ids.push(Tombstone::Event(id)),
+            OwnCopy::Earlier(times)
+                if has_versions && (is_skipped || run.catalog.lost_since(stream, source).is_some()) =>
+            {
+                ids.extend(times.into_iter().map(|it| Tombstone::Version(id.clone(), it)));
             }
+            OwnCopy::Current(_) | OwnCopy::Earlier(_) => {}
         }
     }
     let mut pending: Vec<EntityKey> = states.keys().cloned().collect();
@@ -143,7 +142,7 @@ async fn search_entity(
         for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
             let written = event.versions.iter().map(|(it, _)| it.row.log_index).max();
             if written < states.get(&event.id).copied() {
-                ids.push(event.id);
+                ids.push(Tombstone::Event(event.id));
             }
         }
     }

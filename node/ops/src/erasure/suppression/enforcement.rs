@@ -58,7 +58,7 @@ pub async fn import(
     erase_entries(ctx, caller, pending, reply).await
 }
 
-/// Repeats the erasures since a time in a recovered group, except those whose end it has. The caller skips the other data groups.
+/// Repeats the erasures since a time in a recovered group, except those that are confirmed there. The caller skips the other data groups.
 pub(crate) async fn repeat_since(
     ctx: &Context,
     caller: &Caller,
@@ -83,7 +83,7 @@ pub(crate) async fn repeat_since(
     erase_entries(ctx, caller, recent, reply).await.map(drop)
 }
 
-/// The entries whose erasures have ended both in the cluster and in a group's own log.
+/// The entries whose erasures have ended in the cluster, and are confirmed in a group.
 async fn ended_in(
     ctx: &Context,
     caller: &Caller,

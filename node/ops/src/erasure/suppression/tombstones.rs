@@ -1,6 +1,6 @@
 //! Writes the tombstones of erased events; see [`covey_state::rows::suppression::events`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_features::suppression::{header, replicate};
@@ -8,47 +8,105 @@ use covey_runtime::error::Failure;
 use covey_state::access::project::project_of;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::rows::suppression::Suppression;
-use covey_state::rows::suppression::events::tombstone_hash;
-use covey_state::{GroupId, Value};
+use covey_state::rows::suppression::events::{tombstone_hash, version_hash};
+use covey_state::rows::suppression::{HashKey, Suppression, SuppressionList};
+use covey_state::{GroupId, Timestamp, Value};
 
 use super::{add_entries, internal};
 use crate::erasure::Run;
 
-/// Copies the entry of each entity to its events. `events` has their IDs by the entity's join keys, in the order of the request.
+/// Tombstones by the entity's join keys, in the order of the request.
+pub(in crate::erasure) type Tombstones = BTreeMap<Vec<String>, BTreeSet<Tombstone>>;
+
+/// What a tombstone covers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::erasure) enum Tombstone {
+    Event(EntityKey),
+    /// The version of an event with this created time.
+    Version(EntityKey, Timestamp),
+}
+
+impl Tombstone {
+    /// The event's ID.
+    pub(in crate::erasure) const fn id(&self) -> &EntityKey {
+        match self {
+            Self::Event(id) | Self::Version(id, _) => id,
+        }
+    }
+}
+
+/// Copies the entry of each entity to its tombstones.
 pub(in crate::erasure) async fn write(
     run: &Run<'_>,
     stream: &InstalledView,
-    events: &BTreeMap<Vec<String>, Vec<EntityKey>>,
+    tombstones: &Tombstones,
 ) -> Result<(), Failure> {
-    let groups = &run.ctx.groups;
     let target = run.target;
-    let list = header(run.ctx, run.caller, GroupId::CONTROL)
-        .await?
-        .unwrap_or_default();
+    let list = read_list(run).await?;
     let listed = target.listed_names(&target.names);
-    let mut tombstones = Vec::new();
+    let mut entries = Vec::new();
     let names = if target.owns(stream) { &target.names } else { &listed };
     let project = project_of(&stream.definition.entity);
-    for (entity, ids) in events {
-        let values: Vec<Value> = entity.iter().cloned().map(Value::String).collect();
-        let keys = list.entry_keys(project, &listed, &values);
-        let records = groups
-            .get_many(run.caller, GroupId::CONTROL, keys, Consistency::Linearizable)
-            .await?;
-        for (key, record) in list.keys.iter().zip(records) {
-            let entry = record.and_then(|it| Suppression::try_from(it).ok());
-            // A finished erasure has written its tombstones. Its repetition in a recovered group also finds events that have moved since.
-            let Some(entry) = entry.filter(|it| it.is_active() && it.is_pending) else {
-                continue;
-            };
-            for id in ids {
-                let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-                tombstones.push((tombstone_hash(key, project, stream, names, &id), entry));
+    for (entity, tombstones) in tombstones {
+        // A finished erasure has written its tombstones. Its repetition in a recovered group also finds events that have moved since.
+        for (key, entry) in pending_entries(run, &list, stream, entity).await? {
+            for tombstone in tombstones {
+                let id: Vec<Value> = tombstone.id().0.iter().map(Value::from).collect();
+                let event = tombstone_hash(&key, project, stream, names, &id);
+                let hash = match tombstone {
+                    Tombstone::Event(_) => event,
+                    Tombstone::Version(_, created_time) => version_hash(&event, *created_time),
+                };
+                entries.push((hash, entry));
             }
         }
     }
-    add_entries(run.ctx, &internal(run.caller), &list.keys, &tombstones).await?;
+    add_entries(run.ctx, &internal(run.caller), &list.keys, &entries).await?;
     let roots: Vec<GroupId> = stream.span.roots().collect();
     replicate(run.ctx, &internal(run.caller), roots).await
+}
+
+/// Those of the entities whose erasure has yet to end.
+pub(in crate::erasure) async fn pending_entities(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    entities: BTreeSet<Vec<String>>,
+) -> Result<BTreeSet<Vec<String>>, Failure> {
+    let list = read_list(run).await?;
+    let mut pending = BTreeSet::new();
+    for entity in entities {
+        if !pending_entries(run, &list, stream, &entity).await?.is_empty() {
+            pending.insert(entity);
+        }
+    }
+    Ok(pending)
+}
+
+async fn read_list(run: &Run<'_>) -> Result<SuppressionList, Failure> {
+    let list = header(run.ctx, run.caller, GroupId::CONTROL).await?;
+    Ok(list.unwrap_or_default())
+}
+
+/// An entity's pending entries, each with its hash key.
+async fn pending_entries(
+    run: &Run<'_>,
+    list: &SuppressionList,
+    stream: &InstalledView,
+    entity: &[String],
+) -> Result<Vec<(HashKey, Suppression)>, Failure> {
+    let values: Vec<Value> = entity.iter().cloned().map(Value::String).collect();
+    let names = run.target.listed_names(&run.target.names);
+    let keys = list.entry_keys(project_of(&stream.definition.entity), &names, &values);
+    let groups = &run.ctx.groups;
+    let records = groups
+        .get_many(run.caller, GroupId::CONTROL, keys, Consistency::Linearizable)
+        .await?;
+    let mut entries = Vec::new();
+    for (key, record) in list.keys.iter().zip(records) {
+        let entry = record.and_then(|it| Suppression::try_from(it).ok());
+        if let Some(entry) = entry.filter(|it| it.is_active() && it.is_pending) {
+            entries.push((*key, entry));
+        }
+    }
+    Ok(entries)
 }

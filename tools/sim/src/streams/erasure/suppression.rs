@@ -4,18 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::access::project::DEFAULT_PROJECT;
 use covey_state::entity::EntityKey;
-use covey_state::rows::suppression::events::{is_tombstone, tombstone_hash};
+use covey_state::rows::suppression::events::{is_tombstone, tombstone_hash, version_hash};
 use covey_state::rows::suppression::{
     HashKey, ListFile, Suppression, SuppressionCommand, SuppressionLevel, SuppressionList,
 };
-use covey_state::{Command, Digest, GroupId, Key, Value};
-use covey_streams::Error;
+use covey_state::{Command, Digest, GroupId, Key, Timestamp, Value};
+use covey_streams::{Catalog as _, Error};
 
-use crate::streams::group::IN_MEMORY;
+use crate::streams::group::{Control, IN_MEMORY};
 use crate::streams::network::Access;
 use crate::streams::schema::{Field, card_name};
 
 const HASH_KEY: HashKey = HashKey::new([7; 32]);
+
+/// An event's ID, with a created time if only that version is covered.
+pub(super) type Tombstone = (EntityKey, Option<Timestamp>);
 
 /// Lists a card as pending, and returns once all groups enforce its entry.
 pub(super) async fn record(access: &Access, card: u64) -> Result<(), Error> {
@@ -27,14 +30,39 @@ pub(super) async fn record(access: &Access, card: u64) -> Result<(), Error> {
 
 /// Records the end of an erasure that began in this history of the cluster.
 pub(super) async fn complete(access: &Access, card: u64, history: u128) -> Result<(), Error> {
-    let command = SuppressionCommand::Complete(BTreeSet::from([hash(card)]));
-    access
-        .broadcast(&Command::Suppress(command.clone()), |_| true)
-        .await?;
-    if access.fresh().sync_control().await?.cluster_record().history() != history {
+    let control = access.fresh().sync_control().await?;
+    if control.cluster_record().history() != history {
         return Ok(());
     }
-    commit(access, command).await
+    confirm(access, &control, card).await?;
+    commit(access, SuppressionCommand::Complete(BTreeSet::from([hash(card)]))).await
+}
+
+/// Confirms the erasures that have ended, once no recovery is in progress. Returns whether it has.
+pub(in crate::streams) async fn confirm_ended(access: &Access) -> Result<bool, Error> {
+    let control = access.fresh().sync_control().await?;
+    let cards = access.sim.lock().model.erased_cards.clone();
+    for card in cards {
+        if entry(access, GroupId::CONTROL, card)
+            .await?
+            .is_some_and(|it| !it.is_pending)
+        {
+            confirm(access, &control, card).await?;
+        }
+    }
+    Ok(!is_recovering(&control))
+}
+
+async fn confirm(access: &Access, control: &Control, card: u64) -> Result<(), Error> {
+    if is_recovering(control) {
+        return Ok(());
+    }
+    let command = SuppressionCommand::Confirm(BTreeSet::from([hash(card)]), control.log_time().time);
+    access.broadcast(&Command::Suppress(command), |_| true).await
+}
+
+fn is_recovering(control: &Control) -> bool {
+    !control.cluster_record().recoveries.repairs.is_empty() || control.awaits_reconciliation()
 }
 
 /// A group's entry for a card.
@@ -47,7 +75,7 @@ pub(super) async fn entry(access: &Access, group: GroupId, card: u64) -> Result<
 pub(super) async fn write_tombstones(
     access: &Access,
     card: u64,
-    events: &BTreeSet<EntityKey>,
+    events: &BTreeSet<Tombstone>,
     includes: impl Fn(GroupId) -> bool + Send + Sync,
 ) -> Result<(), Error> {
     let control = access.control();
@@ -56,9 +84,10 @@ pub(super) async fn write_tombstones(
         .await?
         .filter(|it| it.is_pending)
     {
-        for id in events {
+        for (id, created_time) in events {
             let id = Vec::from_iter(id.0.iter().map(Value::from));
             let hash = tombstone_hash(&HASH_KEY, DEFAULT_PROJECT, control.stream(), &key_names(), &id);
+            let hash = created_time.map_or(hash, |it| version_hash(&hash, it));
             tombstones.insert(hash, entry);
         }
     }

@@ -69,6 +69,10 @@ impl Recount<'_> {
             return self.is_absent().then_some(Fate::Erased);
         }
         if self.event.erasure == Some(Erasure::Uncertain) {
+            let survivor = self.event.survivor.filter(|it| self.event.is_last(*it));
+            if survivor.is_some_and(|it| self.shown[&View::ByCard] != [it]) {
+                return None;
+            }
             // A copy without the card may be all that is left of the event. Nothing then links it to the card.
             return (!self.shows_erased_row(has_card)).then_some(Fate::Uncertain);
         }

@@ -1,0 +1,169 @@
+//! Searches a stored stream for the events that refer to the entities.
+//!
+//! Invariant: an erasure that has yet to end never decides about an event from a state that a recovery may have outdated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_features::group::{EventScan, Search, TraceMatches, key_text};
+use covey_features::stream::{self, Found, read_some};
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::GroupWalk;
+use covey_state::access::project::project_of;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::row::Row;
+use covey_state::value::Value;
+use covey_state::{Key, Timestamp};
+
+use super::{key_fields, rebuilds};
+use crate::erasure::Run;
+use crate::erasure::records::{self, unexpected_response};
+use crate::erasure::suppression::tombstones::{self, Tombstone, Tombstones};
+use crate::erasure::target::key_strings;
+
+/// The result of a search.
+pub(super) struct Matches {
+    pub(super) found: Found,
+    /// Those of the events that do not survive.
+    pub(super) tombstones: Tombstones,
+}
+
+/// A row of the stream that refers to an entity.
+struct Match {
+    /// The entity's join keys, in the order of the request.
+    entity: Vec<String>,
+    id: EntityKey,
+    row: Row,
+    is_current: bool,
+}
+
+/// Finds the events. `lost` is what only the entities' own views link to them.
+pub(super) async fn find(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    lost: BTreeSet<Tombstone>,
+) -> Result<Matches, Failure> {
+    let mut rows = matching_rows(run, stream).await?;
+    if rebuilds(run, stream) && !run.options.dry_run {
+        if run.caller.skipped().is_empty() {
+            let ids = rows.iter().map(|it| &it.id).chain(lost.iter().map(Tombstone::id));
+            let ids = ids.cloned().collect();
+            stream::return_copies(run.ctx, stream.id, &ids).await?;
+            // That rewrites the rows of lost versions.
+            rows = matching_rows(run, stream).await?;
+        } else {
+            rows = without_undecided(run, stream, rows).await?;
+        }
+    }
+    let named = lost.iter().filter(|it| matches!(it, Tombstone::Event(_)));
+    let mut found = Found::new(named.map(|it| it.id().clone()).collect());
+    let mut tombstones = Tombstones::new();
+    for it in rows {
+        let event = Tombstone::Event(it.id.clone());
+        tombstones.entry(it.entity).or_default().insert(event);
+        found.add_match(it.id, it.row, it.is_current);
+    }
+    let fields = key_fields(run, stream).unwrap_or_default();
+    let mut pending = Vec::from_iter(found.ids());
+    while !pending.is_empty() {
+        for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
+            found.decide(&event, &fields);
+        }
+    }
+    for events in tombstones.values_mut() {
+        events.retain(|it| !found.survivors.contains(it.id()));
+    }
+    Ok(Matches { found, tombstones })
+}
+
+/// Leaves a recovered group's events to the repetition of a pending erasure. Only all views together know whether they have moved.
+async fn without_undecided(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    mut rows: Vec<Match>,
+) -> Result<Vec<Match>, Failure> {
+    let entities = BTreeSet::from_iter(rows.iter().map(|it| it.entity.clone()));
+    let pending = tombstones::pending_entities(run, stream, entities).await?;
+    rows.retain(|it| {
+        let group = run.catalog.slots.group_of_entity(stream.span, &it.id);
+        !pending.contains(&it.entity) || run.catalog.lost_since(stream, group).is_none()
+    });
+    Ok(rows)
+}
+
+async fn matching_rows(run: &Run<'_>, stream: &InstalledView) -> Result<Vec<Match>, Failure> {
+    let fields = key_fields(run, stream).unwrap_or_default();
+    let mut matches = Vec::new();
+    for scan in scans(run, stream) {
+        let is_current = matches!(scan.from, Key::Latest(..));
+        for (id, row) in scan_stream(run, stream, scan).await? {
+            let parts: Vec<Value> = id.0.iter().map(Value::from).collect();
+            let entity = fields
+                .iter()
+                .filter_map(|it| key_text(it.value(&parts, &row.values)));
+            matches.push(Match {
+                entity: entity.collect(),
+                id,
+                row,
+                is_current,
+            });
+        }
+    }
+    Ok(matches)
+}
+
+/// The first pages of the searches in a stream. The current rows come first, because a correction turns one into a replaced row.
+pub(in crate::erasure) fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
+    let mut scans = Vec::new();
+    for (entity, keys) in run
+        .target
+        .entities
+        .iter()
+        .filter(|(it, _)| project_of(&it.name) == project_of(&stream.definition.entity))
+    {
+        let names: Vec<String> = entity.join_keys.iter().map(|key| key.name.clone()).collect();
+        let until = |key| {
+            run.target
+                .cutoffs
+                .of(&entity.join_keys, key)
+                .unwrap_or(Timestamp::MAX)
+        };
+        let keys: BTreeMap<_, _> = keys.iter().map(|key| (key_strings(key), until(key))).collect();
+        if let Some(fields) = stream.key_fields(&names) {
+            scans.extend(EventScan::start_keys().map(|from| EventScan {
+                stream: stream.id,
+                fields: fields.clone(),
+                keys: keys.clone(),
+                from,
+            }));
+        }
+    }
+    scans
+}
+
+pub(in crate::erasure) async fn scan_stream(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    scan: EventScan,
+) -> Result<Vec<(EntityKey, Row)>, Failure> {
+    let mut rows = Vec::new();
+    let mut walk = GroupWalk::of_span(stream.span);
+    while let Some(group) = walk.current() {
+        let mut next = if run.caller.skips(group) { None } else { Some(scan.from.clone()) };
+        while let Some(from) = next {
+            let TraceMatches::Events(page) = records::find(
+                run,
+                group,
+                Search::Events(Box::new(EventScan { from, ..scan.clone() })),
+            )
+            .await?
+            else {
+                return Err(unexpected_response());
+            };
+            rows.extend(page.found);
+            next = page.next;
+        }
+        walk.advance(&run.ctx.groups, run.caller).await?;
+    }
+    Ok(rows)
+}
