@@ -6,6 +6,7 @@
 
 pub mod backfill;
 pub mod completeness;
+pub mod event_roles;
 pub mod evolution;
 pub mod load;
 pub mod revision;
@@ -21,6 +22,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::access::project::local_name;
+use crate::catalog::event_roles::EventDefinition;
 use crate::catalog::evolution::StorageSchema;
 use crate::catalog::load::Loads;
 use crate::catalog::transformation::Transformation;
@@ -69,14 +71,23 @@ pub struct Entity {
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
+    /// What the columns of its stored stream mean. Read it through [`Self::event_definition`].
+    #[n(5)]
+    #[serde(skip)]
+    pub events: Option<Box<EventDefinition>>,
 }
 
 impl Entity {
+    /// What the columns of its stored stream mean, also if it was declared before cluster version 5.
+    pub fn event_definition(&self) -> Option<EventDefinition> {
+        let declared = self.events.as_deref().cloned();
+        declared.or_else(|| event_roles::annotation(&self.description))
+    }
     /// The oldest cluster version that can store it.
     #[rustfmt::skip]
     pub(crate) fn required_version(&self) -> ClusterVersion {
-        let Self { name: _, description: _, join_keys: _, namespace: _, annotations } = self;
-        needs([(Feature::Annotations, !annotations.is_empty())])
+        let Self { name: _, description: _, join_keys: _, namespace: _, annotations, events } = self;
+        needs([(Feature::Annotations, !annotations.is_empty()), (Feature::EventRules, events.is_some())])
     }
 }
 

@@ -74,7 +74,16 @@ fn as_defined(mut stored: Object, desired: &Object) -> Object {
                 stored.regions = None;
             }
         }
-        (Object::Entity(stored), _) => stored.namespace.clear(),
+        (Object::Entity(stored), Object::Entity(desired)) => {
+            if desired.namespace.is_empty() {
+                stored.namespace.clear();
+            }
+            match (&mut stored.events, &desired.events) {
+                (Some(stored), Some(desired)) => stored.adopted = desired.adopted,
+                (events, None) => *events = None,
+                (None, Some(_)) => {}
+            }
+        }
         (
             Object::Training(v1::SubmitJobRequest {
                 spec: Some(stored), ..

@@ -7,6 +7,7 @@ mod alert;
 mod catalog;
 mod document;
 mod ensemble;
+mod event_roles;
 mod files;
 mod grid;
 mod labels;

@@ -1,6 +1,7 @@
 //! The catalog: entities, feature views and feature services; and the rejected rows of a push.
 
 mod aggregate;
+mod event_roles;
 
 use covey_state::DataType;
 use covey_state::access::project::DEFAULT_NAMESPACE;
@@ -41,6 +42,7 @@ impl TryFrom<v1::Entity> for Entity {
     fn try_from(entity: v1::Entity) -> Result<Self, InvalidField> {
         let join_keys = try_convert_all(entity.join_keys, "join_keys")?;
         Ok(Self {
+            events: event_roles::declared(entity.events, &entity.description)?,
             name: entity.name,
             description: entity.description,
             join_keys,
@@ -59,6 +61,7 @@ impl TryFrom<v1::Entity> for Entity {
 impl From<Entity> for v1::Entity {
     fn from(entity: Entity) -> Self {
         Self {
+            events: event_roles::of_entity(&entity),
             name: entity.name,
             description: entity.description,
             join_keys: convert_all(entity.join_keys),

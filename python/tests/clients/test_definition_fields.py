@@ -38,7 +38,9 @@ EFFECTIVE = {
     "Project": "name description namespace locations created_at_micros quota",
     "Quota": "requests_per_second bytes_per_second in_flight stored_rows running_jobs",
     "Share": "view projects dependents",
-    "Entity": "name description join_keys namespace owner tags",
+    "Entity": "name description join_keys namespace owner tags events",
+    "EventRoles": "id time arrived known long_names adopted",
+    "KnownColumn": "column after_micros at",
     "JoinKey": "name data_type",
     "FeatureView": (
         "name description entity columns ttl_micros future_tolerance_micros aggregates retention_micros "
@@ -66,7 +68,7 @@ EFFECTIVE = {
     "DatasetSpec": "name service spine label negative_sampling keep",
     "NegativeSampling": "fraction seed",
     "Spine": "view file served grid",
-    "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties at_arrival",
+    "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties at_arrival filter",
     "Spine.GridSpine": (
         "view from_micros until_micros every_micros period_micros horizons function delay_micros "
         "skip_empty skip_inactive"

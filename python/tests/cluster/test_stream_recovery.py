@@ -293,8 +293,8 @@ def test_an_erasure_removes_only_its_entitys_versions_of_the_events_that_a_strea
     lost = (key for key in groups if 1 in groups[key])
     safe = (key for key in groups if 1 not in groups[key])
     early, late, other = itertools.islice(safe, 3)
-    # The cards of each payment's versions before and after the backup, and the versions that must remain. `early` is erased before the
-    # loss, and `late` after it. `None` stands for the first erasure.
+    # The cards of each payment's versions before and after the backup, and the versions that must remain.
+    # `early` is erased before the loss, and `late` after it. `None` stands for the first erasure.
     cases = {
         "pushed again": ([early], [None, early], [1]),
         "pushed again for another card": ([early], [None, other], [1]),
@@ -327,7 +327,12 @@ def test_an_erasure_removes_only_its_entitys_versions_of_the_events_that_a_strea
     shell.kill(1)
     recover = "covey recover groups --from-backup later --lost-nodes n2 --accept-loss"
     if during == "outage":
-        wait_until(lambda: "only in the other groups" in shell.run(f"covey feature erase --entity card={late} 2>&1 || true"))
+        wait_until(
+            lambda: (
+                "only in the other groups"
+                in shell.run(f"covey feature erase --entity card={late} 2>&1 || true")
+            )
+        )
         shell.run(recover)
     else:
         shell.run(f"{recover} --wait 0s")

@@ -5,6 +5,7 @@
 
 pub(crate) mod backfill;
 mod dependents;
+mod event_roles;
 mod evolution;
 mod feature_view;
 pub(crate) mod lineage;
@@ -104,8 +105,12 @@ pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
         Some(_) => {}
         None => drop(draft.ready_namespace(&entity.namespace)?),
     }
-    if existing.as_ref() != Some(entity) {
-        draft.put(entity_key, entity.clone());
+    let mut entity = entity.clone();
+    if draft.version.supports(ClusterFeature::EventRules) {
+        entity.events = event_roles::resolve(&entity, existing.as_ref())?.map(Box::new);
+    }
+    if existing.as_ref() != Some(&entity) {
+        draft.put(entity_key, entity);
     }
     Ok(CommandOutput::Done)
 }

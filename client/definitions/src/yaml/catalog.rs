@@ -11,6 +11,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use super::document::empty_is_default;
+use super::event_roles::EventsDefinition;
 use super::schema::aliases;
 use super::vector_index::IndexDefinition;
 
@@ -52,6 +53,7 @@ pub(super) struct EntityDefinition {
     /// Empty for the namespace of its project.
     #[serde(default, deserialize_with = "empty_is_default")]
     namespace: String,
+    events: Option<EventsDefinition>,
 }
 
 impl TryFrom<EntityDefinition> for v1::Entity {
@@ -82,6 +84,7 @@ impl TryFrom<EntityDefinition> for v1::Entity {
             tags: entity.tags,
             join_keys,
             namespace: entity.namespace,
+            events: entity.events.map(TryInto::try_into).transpose()?,
         })
     }
 }

@@ -14,6 +14,7 @@ pub(super) fn check(
     visibility: &Visibility,
     pii_policy: &PiiPolicy,
 ) -> Result<(), Failure> {
+    catalog.check_event_roles(declared)?;
     for entity in &declared.entities {
         check_key_parts(catalog, entity, pii_policy)?;
     }
@@ -62,14 +63,14 @@ pub(super) fn check(
     Ok(())
 }
 
-/// An entity's description says which columns a generated key is made of, and so which marks it inherits.
+/// An entity's `events` say which columns a generated key is made of, and so which marks it inherits.
 fn check_key_parts(catalog: &ControlState, entity: &Entity, pii_policy: &PiiPolicy) -> Result<(), Failure> {
     for stream in catalog.streams_losing_key_parts(entity) {
         let name = &stream.definition.name;
         let mut keys = stream.join_keys.iter();
         if let Some(key) = keys.find(|key| pii_policy.hides_in_view(name, &key.name)) {
             let reason = format!(
-                "its description declares that `{}` is made of a PII column of `{name}`: only users who may read that column may \
+                "it declares that `{}` is made of a PII column of `{name}`: only users who may read that column may \
                  change the declaration",
                 key.name
             );

@@ -335,6 +335,7 @@ pub(super) mod tests {
             join_keys: keys.iter().map(key).collect(),
             namespace: "default".to_owned(),
             annotations: Default::default(),
+            events: None,
         }
     }
 

@@ -1,22 +1,20 @@
 //! The roles of a stored stream's columns: its ID, its time, its arrival, and when each column becomes known.
 //!
-//! `client.events` declares them as JSON after a marker in the description of the stream's entity. Clients of release 0.4 write and read
-//! the same text, so their streams need no migration.
+//! The stream's entity [declares](covey_state::catalog::event_roles) them by the user's names, which are resolved here to the stream's columns.
 
 use std::collections::BTreeMap;
 
 use covey_files::EventColumns;
-use covey_state::Digest;
 use covey_state::access::project::{project_of, qualify};
-use covey_state::catalog::{Entity, FeatureService, InstalledView};
+use covey_state::catalog::event_roles::{EventDefinition, KnownAt, annotation};
+use covey_state::catalog::{Column, Entity, FeatureService, FeatureView, InstalledView};
+use covey_state::governance::lifecycle::Declarations;
 use covey_state::rows::event_rules::{EventRules, Known, Writer};
+use covey_state::{DataType, Digest};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use super::ControlState;
-
-/// Precedes the JSON in the description of a generated object.
-const MARKER: &str = "covey.expressions: ";
+use crate::error::Failure;
 /// Precedes the percent-encoded form of a column name that has another meaning in Covey.
 const ESCAPE: char = '~';
 /// The number of hexadecimal digits of the hash that ends a shortened name.
@@ -33,31 +31,12 @@ pub struct EventRoles {
     pub late: BTreeMap<String, KnownAt>,
 }
 
-/// When a late column becomes known.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(untagged)]
-pub enum KnownAt {
-    /// This many microseconds after the event.
-    Delay(i64),
-    /// At the time in this column.
-    Column(String),
-}
-
 /// The roles of all streams that declare them.
 #[derive(Debug, Default)]
 pub(super) struct RolesByStream {
     roles: BTreeMap<String, EventRoles>,
     /// See [`covey_state::governance::lineage::Catalog::key_parts`].
     key_parts: BTreeMap<String, Vec<String>>,
-}
-
-/// The arguments of `client.events`, with the user's column names.
-#[derive(Deserialize)]
-struct Declaration {
-    id: Vec<String>,
-    time: String,
-    arrived: Option<String>,
-    known: BTreeMap<String, KnownAt>,
 }
 
 /// The annotation of a generated service.
@@ -82,7 +61,7 @@ impl ControlState {
 
     /// The streams whose generated key would no longer be traced to its parts if their entity became this one.
     pub fn streams_losing_key_parts(&self, entity: &Entity) -> Vec<&InstalledView> {
-        let parts = |entity: &Entity| annotation::<Declaration>(&entity.description).map(|it| it.id);
+        let parts = |entity: &Entity| entity.event_definition().map(|it| it.id);
         if self
             .entities
             .get(&entity.name)
@@ -92,6 +71,43 @@ impl ControlState {
         }
         let streams = self.key_parts().keys().filter_map(|name| self.views.get(name));
         streams.filter(|it| it.definition.entity == entity.name).collect()
+    }
+
+    /// Rejects declared roles that name a column which the stream will not have. A misspelled late column would be visible too early.
+    pub fn check_event_roles(&self, declared: &Declarations) -> Result<(), Failure> {
+        let is_declared = |name: &String| declared.views.iter().any(|it| it.name == *name);
+        let stored = self.views.values().map(|it| &it.definition);
+        let unchanged = stored.filter(|it| !is_declared(&it.name));
+        let views: Vec<&FeatureView> = declared.views.iter().chain(unchanged).collect();
+        for view in &views {
+            let mut entity = declared.entities.iter().find(|it| it.name == view.entity);
+            if !self.views.contains_key(&view.name) {
+                entity = entity.or_else(|| self.entities.get(&view.entity));
+            }
+            // The Python client of release 0.4 does not know that a column has been dropped.
+            let is_adopted = |it: &&Entity| annotation::<EventDefinition>(&it.description).is_some();
+            let Some(entity) = entity.filter(|it| !is_adopted(it)) else {
+                continue;
+            };
+            let Some(events) = entity.events.as_deref() else {
+                continue;
+            };
+            let has_stream = || {
+                views
+                    .iter()
+                    .any(|it| it.entity == view.entity && it.stores_stream())
+            };
+            if view.stores_stream() {
+                check_columns(entity, events, view)?;
+            } else if *events != EventDefinition::default() && !has_stream() {
+                let reason = format!(
+                    "`{}` is not a stored stream, so it would ignore the roles of its entity",
+                    view.name
+                );
+                return Err(Failure::invalid("events", reason));
+            }
+        }
+        Ok(())
     }
 
     /// The stream of events that a generated service was built for. Its columns describe the service's requests.
@@ -109,7 +125,7 @@ impl ControlState {
             let mut all = RolesByStream::default();
             for (name, view) in self.views.iter().filter(|(_, it)| it.definition.stores_stream()) {
                 let entity = self.entities.get(&view.definition.entity);
-                let Some(declaration) = entity.and_then(|it| annotation(&it.description)) else {
+                let Some(declaration) = entity.and_then(Entity::event_definition) else {
                     continue;
                 };
                 let roles = EventRoles::new(view, &declaration);
@@ -126,8 +142,8 @@ impl ControlState {
 
 impl EventRoles {
     /// Leaves out the roles of columns that the stream no longer has.
-    fn new(stream: &InstalledView, declaration: &Declaration) -> Self {
-        let column = |name: &String| find_column(stream, name);
+    fn new(stream: &InstalledView, declaration: &EventDefinition) -> Self {
+        let column = |name: &String| find_column(&stream.definition, name).map(|it| it.name.clone());
         let mut late = BTreeMap::new();
         for (name, known) in &declaration.known {
             let known = match known {
@@ -182,19 +198,60 @@ impl EventRoles {
     }
 }
 
-fn annotation<T: DeserializeOwned>(description: &str) -> Option<T> {
-    serde_json::from_str(description.split_once(MARKER)?.1).ok()
+fn check_columns(entity: &Entity, events: &EventDefinition, stream: &FeatureView) -> Result<(), Failure> {
+    let require = |field: &str, name: &str| {
+        let reason = format!("`{name}` is not a column of the stream `{}`", stream.name);
+        find_column(stream, name).ok_or_else(|| Failure::invalid(field, reason))
+    };
+    let mut times = Vec::new();
+    if !events.time.is_empty() {
+        times.push(("events.time", &events.time));
+    }
+    times.extend(events.arrived.iter().map(|it| ("events.arrived", it)));
+    for (column, known) in &events.known {
+        require("events.known", column)?;
+        if let KnownAt::Column(time) = known {
+            times.push(("events.known", time));
+        }
+    }
+    for (field, name) in times {
+        let data_type = require(field, name)?.data_type;
+        if data_type != DataType::Timestamp {
+            return Err(Failure::invalid(
+                field,
+                format!("`{name}` is {data_type}, not a timestamp"),
+            ));
+        }
+    }
+    match events.id.as_slice() {
+        [name] if entity.join_keys.iter().any(|key| is_named(&key.name, name)) => Ok(()),
+        [name] => Err(Failure::invalid(
+            "events.id",
+            format!("`{name}` is not a join key of the entity"),
+        )),
+        parts => parts.iter().try_for_each(|it| require("events.id", it).map(drop)),
+    }
 }
 
-/// The declared name of the column that a user calls `name`. A client escapes reserved names, and shortens long ones.
-fn find_column(stream: &InstalledView, name: &str) -> Option<String> {
-    let hash = Digest::of(format!("('{name}',)").as_bytes()).to_string();
-    let is_named = |stored: &str| match stored.strip_prefix(ESCAPE) {
-        Some(escaped) => percent_encoding::percent_decode_str(escaped).eq(name.bytes()),
-        None => stored == name || stored.ends_with(&hash[..HASH_DIGITS]),
+/// The column that a user calls `name`.
+fn find_column<'a>(stream: &'a FeatureView, name: &str) -> Option<&'a Column> {
+    let has_name = |it: &&Column| {
+        is_named(&it.name, name)
+            || stream
+                .former_name(it)
+                .is_some_and(|former| is_named(former, name))
     };
-    let definition = &stream.definition;
-    let mut columns = definition.columns.iter();
-    let found = columns.find(|it| is_named(&it.name) || definition.former_name(it).is_some_and(is_named));
-    found.map(|it| it.name.clone())
+    stream.columns.iter().find(has_name)
+}
+
+/// Whether a declared name stands for the user's `name`. A client escapes reserved names, and shortens long ones.
+fn is_named(declared: &str, name: &str) -> bool {
+    if let Some(escaped) = declared.strip_prefix(ESCAPE) {
+        return percent_encoding::percent_decode_str(escaped).eq(name.bytes());
+    }
+    if declared == name {
+        return true;
+    }
+    let hash = Digest::of(format!("('{name}',)").as_bytes()).to_string();
+    declared.ends_with(&hash[..HASH_DIGITS])
 }

@@ -77,6 +77,7 @@ fn entities_views_and_services_round_trip() {
         join_keys: vec![key],
         namespace: "payments".to_owned(),
         annotations: annotations(),
+        events: None,
     };
     assert_eq!(Entity::try_from(v1::Entity::from(entity.clone())), Ok(entity));
     let view = view();

@@ -21,6 +21,7 @@ from .catalog import (
     Source,
 )
 from .data import Dataset, Gate, Grid, NegativeSampling, Pipeline, Predict, Schedule, Search, Spine, Training
+from .event_roles import EventRoles, Known
 from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
 from .projects import Project, Quota, Share
@@ -72,6 +73,7 @@ __all__ = [
     "Deployment",
     "DriftReference",
     "Entity",
+    "EventRoles",
     "Fallback",
     "FeatureService",
     "FeatureView",
@@ -79,6 +81,7 @@ __all__ = [
     "Grant",
     "Grid",
     "IcebergCatalog",
+    "Known",
     "LabelPolicy",
     "Limits",
     "Member",

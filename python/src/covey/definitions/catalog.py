@@ -15,6 +15,7 @@ from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2
 from .aggregate import Aggregate as Aggregate
 from .aggregate import Function as Function
+from .event_roles import EventRoles
 from .type_names import type_name, typed_names
 from .vector_index import VectorIndex
 
@@ -65,6 +66,8 @@ class Entity(Normalized):
     # The responsible owner and search tags. Views and services have the same fields.
     owner: str = ""
     tags: Sequence[str] = ()
+    # What the columns of its stored stream mean. `None` keeps the stored roles.
+    events: EventRoles | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "join_keys", typed_names(self.join_keys))
@@ -83,6 +86,7 @@ class Entity(Normalized):
             namespace=self.namespace or "",
             owner=self.owner,
             tags=self.tags,
+            events=None if self.events is None else self.events.wire(),
         )
 
 

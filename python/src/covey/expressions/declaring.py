@@ -52,7 +52,7 @@ def annotated(definition: features.Entity | features.FeatureService | None) -> d
     """The fields of an object's annotation, which may follow other text. Empty if it has none."""
     with contextlib.suppress(ValueError, TypeError):
         return dict(json.loads(definition.description.partition(_MARKER)[2])) if definition else {}
-    return {}
+    return _declared_events(definition) if isinstance(definition, features.Entity) else {}
 
 
 def declare(
@@ -113,6 +113,21 @@ def name_in_use(kind: str, name: str) -> AlreadyExistsError:
     return AlreadyExistsError(f"{kind} `{name}` exists, and has another purpose", "pass another `name`")
 
 
+def _declared_events(entity: features.Entity) -> dict[str, Any]:
+    """The annotation that stands for an entity's `events`. Expressions need a time column and one key."""
+    roles = entity.events
+    if not roles.time or len(entity.join_keys) != 1:
+        return {}
+    fields = {
+        "kind": "events",
+        "id": list(roles.id) or [entity.join_keys[0].name],
+        "time": roles.time,
+        "arrived": roles.arrived or None,
+        "known": {it.column: it.at or it.after_micros for it in roles.known},
+    }
+    return fields | ({"long_names": list(roles.long_names)} if roles.long_names else {})
+
+
 def _after_backfills(client: Client, views: Sequence[features.FeatureView]) -> Catalog:
     """The catalog, once these views can be read and changed."""
     deadline = time.monotonic() + _BACKFILL_SECONDS_MAX
@@ -136,6 +151,7 @@ def _changes(
             raise name_in_use("entity", entity.name)
         if annotated(merged) != annotated(entity):
             merged.description = merged.description.partition(_MARKER)[0] + entity.description
+            merged.ClearField("events")
         if merged != catalog.entities.get(entity.name):
             changes.append(wire.Definition(entity=merged))
     for view in views:

@@ -27,10 +27,18 @@ def catalog_definitions(
     found = [catalog.views[it] for it in sorted(names | {catalog.views[it].stream or it for it in names})]
     readers = [catalog.services[it.name] for it in found if annotated(catalog.services.get(it.name))]
     return [
-        *(wire.Definition(entity=catalog.entities[it.entity]) for it in found),
+        *(_entity(catalog.entities[it.entity]) for it in found),
         *(wire.Definition(feature_view=it) for it in found),
         *(wire.Definition(feature_service=it) for it in (*readers, *services)),
     ]
+
+
+def _entity(entity: features.Entity) -> wire.Definition:
+    """An entity without the roles that its description holds, so that every release can apply it."""
+    definition = wire.Definition(entity=entity)
+    if entity.events.adopted:
+        definition.entity.ClearField("events")
+    return definition
 
 
 def dataset_definitions(

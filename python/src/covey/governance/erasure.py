@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ..errors import Error
+from ..errors import Error, StateError
 from ..expressions.erasing import stored_keys
 from ..transport import api, effects
 from ..transport.effects import Plan
@@ -73,7 +73,13 @@ def erase(
             suppression = features.SuppressPushesRequest(entities=table)
             yield from effects.call(api.SUPPRESS_PUSHES, suppression, is_long=True)
         method = api.ERASE_AND_REWRITE if rewrite_datasets else api.ERASE_ENTITIES
-        reply = yield from effects.call(method, features.EraseEntitiesRequest(entities=table), is_long=True)
+        request = features.EraseEntitiesRequest(entities=table)
+        try:
+            reply = yield from effects.call(method, request, is_long=True)
+        except StateError as error:
+            # An erasure that lacks a group fails after it has changed the others.
+            next_step = "meet the precondition in the message, then retry; an erasure is safe to repeat"
+            raise StateError(error.reason, next_step, error.code) from None
     if reply.failed_rewrites:
         raise Error(
             f"training set versions that could not be rewritten still hold the entities "

@@ -61,6 +61,7 @@ pub(crate) fn card() -> Entity {
         }],
         namespace: "default".to_owned(),
         annotations: Default::default(),
+        events: None,
     }
 }
 
@@ -273,6 +274,7 @@ pub(crate) fn dataset() -> DatasetManifest {
             keep_ties: false,
             recompute: false,
             at_arrival: false,
+            filter: None,
             keep: Vec::new(),
         },
         version: 0,

@@ -84,6 +84,7 @@ impl Field {
             join_keys: vec![key],
             namespace: "default".to_owned(),
             annotations: Annotations::default(),
+            events: None,
         }
     }
 }

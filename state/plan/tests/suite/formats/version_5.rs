@@ -1,5 +1,6 @@
 //! Samples of the formats that cluster version 5 adds.
 
+use covey_state::catalog::event_roles::{EventDefinition, KnownAt};
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
 use covey_state::jobs::pipeline::{Cause, Pipeline};
@@ -100,6 +101,22 @@ fn repair_order() -> Command {
     Command::Stream(StreamCommand::RepairOrder(samples::VIEW, [event].into()))
 }
 
+fn declared_events() -> Command {
+    let known = [
+        ("fraud".to_owned(), KnownAt::Delay(7)),
+        ("refund".to_owned(), KnownAt::Column("refunded".to_owned())),
+    ];
+    let mut entity = samples::card();
+    entity.events = Some(Box::new(EventDefinition {
+        id: vec!["shop".to_owned(), "number".to_owned()],
+        time: "ts".to_owned(),
+        arrived: Some("received".to_owned()),
+        known: known.into(),
+        long_names: vec!["long".to_owned()],
+    }));
+    Command::PutEntity(entity)
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     let following = Pipeline {
         deployment: Some("fraud-live".to_owned()),
@@ -124,6 +141,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::CreateVersion { model, spec },
         ),
         ("FinishGate.holdout", finish),
+        ("PutEntity.events", declared_events()),
         ("PutPipeline.champion_features", Command::PutPipeline(inheriting)),
         ("PutPipeline.deployment", Command::PutPipeline(following)),
         (
@@ -146,6 +164,11 @@ fn commands() -> Vec<(&'static str, Command)> {
             "Erase.DerivedVersions",
             last_copies::erased_derived_versions(&[0]).1,
         ),
+        (
+            "Erase.Withhold",
+            last_copies::withhold(last_copies::kept_event().lost()[0].row),
+        ),
+        ("Suppress.Confirm", last_copies::confirm(START)),
         ("Recover.Reconciled", reconciled()),
         (
             "ReplaceNode",
