@@ -94,6 +94,7 @@ async fn populate(features: &mut FeaturesClient<Channel>) {
         until_micros: NOON + HOUR,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,

@@ -22,6 +22,7 @@ mod prefix;
 mod rebuild;
 mod registration;
 mod rewrite;
+mod row_filter;
 mod served_spine;
 mod shuffle;
 mod slice;

@@ -128,6 +128,7 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
         until_micros: START + 2 * DAY,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,

@@ -148,6 +148,7 @@ async fn training_features(fleet: &Fleet) -> Vec<Vec<Option<f64>>> {
         until_micros: NOON + 1_000 * HOUR,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     };
     let spec = v1::DatasetSpec {
         spine: Some(v1::Spine {

@@ -40,6 +40,7 @@ pub(crate) fn training_set() -> v1::DatasetSpec {
         until_micros: NOON + 24 * HOUR,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     };
     v1::DatasetSpec {
         negative_sampling: None,

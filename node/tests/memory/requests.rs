@@ -204,6 +204,7 @@ pub(crate) fn view_dataset() -> v1::DatasetSpec {
         until_micros: NOON + HOUR,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     };
     v1::DatasetSpec {
         label: "text".to_owned(),

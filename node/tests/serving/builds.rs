@@ -38,6 +38,7 @@ async fn build(
         until_micros: START + 4 * DAY,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     }));
     spec.spine = Some(v1::Spine { kind });
     let mut request = tonic::Request::new(v1::BuildDatasetRequest {

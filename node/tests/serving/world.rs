@@ -157,6 +157,7 @@ pub(crate) async fn build(cluster: &Nodes, days: i64) {
         until_micros: START + days * DAY,
         keep_ties: false,
         at_arrival: false,
+        filter: String::new(),
     };
     let spec = v1::DatasetSpec {
         negative_sampling: None,

@@ -57,6 +57,7 @@ impl TrainingFixture {
             until_micros: START + 400 * DAY,
             keep_ties: false,
             at_arrival: false,
+            filter: String::new(),
         };
         let spec = v1::DatasetSpec {
             negative_sampling: None,

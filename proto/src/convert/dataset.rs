@@ -1,13 +1,14 @@
 //! Training sets: their specifications and manifests.
 
 use covey_state::jobs::dataset::{
-    DatasetManifest, DatasetSpec, GridOptions, GridSpine, LabelFunction, NegativeSampling, Spine,
+    DatasetManifest, DatasetSpec, ExampleFilter, GridOptions, GridSpine, LabelFunction, NegativeSampling,
+    Spine,
 };
 use covey_state::rows::read::Cutoff;
 use covey_state::serving::labels::LabelRule;
 use covey_state::{GroupId, Timestamp};
 
-use super::{InvalidField, digest, non_empty, required};
+use super::{InvalidField, digest, expression, non_empty, required};
 use crate::v1;
 use crate::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
 
@@ -82,6 +83,7 @@ impl From<Spine> for v1::Spine {
                 until_micros: until.micros(),
                 keep_ties: false,
                 at_arrival: false,
+                filter: String::new(),
             }),
             Spine::Grid(grid) => Kind::Grid(v1::spine::GridSpine {
                 view: grid.view,
@@ -141,6 +143,12 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
                 "a grid or a prediction log has no other columns; omit it",
             ));
         }
+        let filter = match &spine.kind {
+            Some(Kind::View(view)) if !view.filter.is_empty() => {
+                Some(Box::new(example_filter(&view.filter)?))
+            }
+            _ => None,
+        };
         Ok(Self {
             name: spec.name,
             service: spec.service,
@@ -153,15 +161,28 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
             label: non_empty(spec.label),
             keep: spec.keep,
             sampling,
+            filter,
         })
     }
+}
+
+fn example_filter(text: &str) -> Result<ExampleFilter, InvalidField> {
+    let parsed = expression::parse(text).map_err(|reason| InvalidField::new("spine.filter", reason))?;
+    Ok(ExampleFilter {
+        text: text.to_owned(),
+        expression: parsed,
+    })
 }
 
 impl From<DatasetSpec> for v1::DatasetSpec {
     fn from(spec: DatasetSpec) -> Self {
         let mut spine = v1::Spine::from(spec.spine);
         match &mut spine.kind {
-            Some(Kind::View(view)) => (view.keep_ties, view.at_arrival) = (spec.keep_ties, spec.at_arrival),
+            Some(Kind::View(view)) => {
+                view.keep_ties = spec.keep_ties;
+                view.at_arrival = spec.at_arrival;
+                view.filter = spec.filter.map(|it| it.text).unwrap_or_default();
+            }
             Some(Kind::Served(served)) => served.recompute = spec.recompute,
             Some(Kind::File(_) | Kind::Grid(_)) | None => {}
         }
@@ -290,6 +311,7 @@ mod tests {
             recompute: false,
             at_arrival: false,
             keep: Vec::new(),
+            filter: None,
         };
         DatasetManifest {
             part_rows: Some(2),

@@ -1,5 +1,6 @@
 //! Point-in-time training sets: their specification, and the manifest from which a set can be rebuilt.
 
+mod filter;
 mod grid;
 mod parts;
 mod sampling;
@@ -16,6 +17,7 @@ use crate::registry::Artifact;
 use crate::rows::read::Cutoff;
 use crate::serving::labels::LabelRule;
 
+pub use self::filter::ExampleFilter;
 pub use self::grid::{
     GridOptions, GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_DATE_COLUMN,
     TARGET_TIME_COLUMN,
@@ -117,6 +119,10 @@ pub struct DatasetSpec {
     #[cbor(n(8), skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub keep: Vec<String>,
+    /// Selects the examples among the rows of a view spine. Since cluster version 5.
+    #[n(9)]
+    #[serde(skip)]
+    pub filter: Option<Box<ExampleFilter>>,
 }
 
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
@@ -220,6 +226,12 @@ impl DatasetSpec {
         }
     }
 
+    /// The join keys and columns that its filter reads.
+    pub fn filter_inputs(&self) -> Vec<String> {
+        let names = self.filter.iter().flat_map(|it| it.expression.features());
+        names.map(str::to_owned).collect()
+    }
+
     /// The field of a setting that needs [`Feature::Fingerprints`], if it has one.
     pub fn option_of_version_4(&self) -> Option<&'static str> {
         match &self.spine {
@@ -242,12 +254,13 @@ impl DatasetManifest {
             spec, version: _, log_indexes: _, view_versions: _, artifact: _, rows: _, columns: _, partitions: _, content: _, created_at: _,
             cutoff: _, masked, erased_at: _, service_revision, labels, part_rows, pinned_at, files, rewritten, rules,
         } = self;
-        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling, recompute: _, at_arrival: _, keep: _ } = spec;
+        let DatasetSpec { name: _, service: _, spine, label: _, keep_ties, sampling, recompute: _, at_arrival: _, keep: _, filter } = spec;
         needs([
             (Feature::Erasure, !masked.is_empty()),
             (Feature::PredictionLog, matches!(spine, Spine::Served { .. })),
             (Feature::DatasetBuilds, matches!(spine, Spine::Grid(_)) || part_rows.is_some() || pinned_at.is_some() || *keep_ties || sampling.is_some()),
             (Feature::Fingerprints, rules.is_some() || spec.option_of_version_4().is_some()),
+            (Feature::ExampleFilters, filter.is_some()),
             (Feature::LabelPolicies, labels.is_some()),
             (Feature::OutputFiles, !files.is_empty()),
             (Feature::Revisions, service_revision.is_some()),

@@ -252,6 +252,7 @@ impl JobSpec {
             (Feature::CustomJobs, run.is_some()),
             (Feature::ExtendedTraining, search.is_some() || !text_parameters.is_empty()),
             (Feature::DatasetBuilds, build.is_some()),
+            (Feature::ExampleFilters, build.iter().any(|it| it.spec.filter.is_some())),
             (Feature::Projects, run.iter().any(|it| it.project.is_some())),
         ]);
         batch.iter().map(BatchPrediction::required_version).fold(version, Ord::max)

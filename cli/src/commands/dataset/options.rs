@@ -67,6 +67,9 @@ pub struct Build {
     /// Let each example of the spine view also see the earlier events that arrived up to its created time, as a recorded event does
     #[arg(long, requires = "spine_view", conflicts_with_all = ["timestamp", "period"])]
     at_arrival: bool,
+    /// Only include the rows of the spine view for which this SQL condition is true. Features are still computed from all rows
+    #[arg(long, value_name = "SQL", requires = "spine_view", conflicts_with = "period")]
+    filter: Option<String>,
     /// Compute the features that a prediction has not logged with the service's definition as of that prediction, instead of leaving them null
     #[arg(long, requires = "spine_deployment")]
     recompute: bool,
@@ -144,6 +147,7 @@ impl Build {
             (Some(view), _) => Kind::View(ViewSpine {
                 keep_ties: self.keep_ties,
                 at_arrival: self.at_arrival,
+                filter: self.filter.unwrap_or_default(),
                 view,
                 timestamp,
                 from_micros: self.from.map_or(i64::MIN, Timestamp::micros),

@@ -52,6 +52,7 @@ struct SpineDefinition {
     recompute: bool,
     #[serde(default, deserialize_with = "empty_is_default")]
     at_arrival: bool,
+    filter: Option<String>,
 }
 
 impl TryFrom<SpineDefinition> for spine::Kind {
@@ -67,6 +68,9 @@ impl TryFrom<SpineDefinition> for spine::Kind {
         if spine.at_arrival && (spine.deployment.is_some() || spine.grid.is_some()) {
             return Err("only a view spine without `grid` has the field `at_arrival`".to_owned());
         }
+        if spine.filter.is_some() && (spine.deployment.is_some() || spine.grid.is_some()) {
+            return Err("only a view spine without `grid` has the field `filter`".to_owned());
+        }
         if let Some(grid) = spine.grid {
             if spine.deployment.is_some() || spine.timestamp.is_some() || spine.keep_ties {
                 return Err("a spine with `grid` has no `deployment`, `timestamp` or `keep_ties`".to_owned());
@@ -80,6 +84,7 @@ impl TryFrom<SpineDefinition> for spine::Kind {
             (Some(view), None) => Ok(Self::View(spine::ViewSpine {
                 keep_ties: spine.keep_ties,
                 at_arrival: spine.at_arrival,
+                filter: spine.filter.unwrap_or_default(),
                 view,
                 timestamp: spine.timestamp.unwrap_or_default(),
                 from_micros: from.ok_or_else(|| missing("from"))?,

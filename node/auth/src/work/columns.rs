@@ -226,13 +226,15 @@ pub(super) async fn of_dataset(
     ))
 }
 
-/// The columns among [`ServicePlan::spine_selectors`].
+/// The columns among [`ServicePlan::spine_selectors`] and the inputs of the spine's filter.
 fn of_selectors(control: &ControlState, spec: &DatasetSpec, service: ServiceRef<'_>) -> Columns {
     let Some(view) = spec.spine.view() else {
         return Columns::new();
     };
     let plan = ServicePlan::from_catalog(control, service).unwrap_or_default();
-    sources(control, Owner::View(view), &plan.spine_selectors(&spec.spine))
+    let mut names = plan.spine_selectors(&spec.spine);
+    names.extend(spec.filter_inputs());
+    sources(control, Owner::View(view), &names)
 }
 
 fn sources<'a>(

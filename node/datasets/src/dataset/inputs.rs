@@ -18,7 +18,7 @@ use covey_state::rows::read::Cutoff;
 use covey_state::serving::labels::{LabelPolicy, LabelRule};
 use covey_state::{ClusterFeature, ClusterVersion, GroupId, Rejection};
 
-use super::{MaskPredicate, grid_spine, with_step_deadline};
+use super::{MaskPredicate, grid_spine, row_filter, with_step_deadline};
 
 /// The number of marks in a part of a requested size, which determines how closely that size is met.
 const MARKS_PER_PART_MIN: u64 = 64;
@@ -109,6 +109,9 @@ impl BuildInputs {
             && !schemas.contains_key(view)
         {
             schemas.insert(view.to_owned(), schema::usable(ctx, caller, view).await?);
+        }
+        if let Some(view) = spec.spine.view() {
+            row_filter::check(&ctx.control.current(), spec, &schemas[view])?;
         }
         let mut groups: BTreeSet<GroupId> = schemas.values().flat_map(|view| view.span.roots()).collect();
         let mut labels = None;
@@ -271,6 +274,18 @@ fn masked(
     schemas: &Schemas,
     hidden: MaskPredicate<'_>,
 ) -> Result<Vec<String>, Failure> {
+    for column in spec.filter_inputs() {
+        if spec
+            .spine
+            .view()
+            .is_some_and(|view| hidden(Owner::View(view), &column))
+        {
+            let reason = format!(
+                "the spine column `{column}` has personal data that you may not see, and filtering by it would reveal it"
+            );
+            return Err(Failure::Denied { reason });
+        }
+    }
     for column in plan.spine_selectors(&spec.spine) {
         if spec
             .spine

@@ -58,10 +58,14 @@ pub(super) async fn plan(
     };
     let census = ExampleSource::census(build, unsplit_rows_max).await?;
     if census.rows == 0 {
-        return Err(Failure::invalid(
-            "spine",
-            "it yields no example: check the view, the times and the label",
-        ));
+        let reason = match &spec.filter {
+            Some(filter) => format!(
+                "no example matches `{}`: check it, the times and the label",
+                filter.text
+            ),
+            None => "it yields no example: check the view, the times and the label".to_owned(),
+        };
+        return Err(Failure::invalid("spine", reason));
     }
     let parts = if census.rows > unsplit_rows_max && !census.marks.is_empty() {
         split(

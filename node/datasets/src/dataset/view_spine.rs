@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{self, AtomicU64};
 
 use arrow_array::cast::AsArray;
@@ -31,6 +32,7 @@ use super::gather::gather;
 use super::inputs::Build;
 use super::memory::{BuildMemory, COPIES, buffer_bytes};
 use super::prefix::Prefix;
+use super::row_filter::{self, RowFilter};
 use super::shuffle::{self, Bucket, Shuffle};
 use super::spool::{Spool, load_all, total_bytes};
 use super::with_step_deadline;
@@ -53,6 +55,7 @@ pub(super) struct ViewSpine {
     current: Option<(RecordBatch, UInt32Array)>,
     /// Set if a label policy makes the mature rows without a label examples too.
     filler: Option<LabelFiller>,
+    filter: Option<Arc<RowFilter>>,
 }
 
 impl ViewSpine {
@@ -72,7 +75,10 @@ impl ViewSpine {
             .schemas
             .get(name)
             .ok_or_else(|| Failure::not_found("view", name))?;
-        let mut named = required_columns(view, &inputs.plan, spec.label.as_deref(), &spec.keep)?;
+        let formula = spec.filter.as_deref().map(|it| row_filter::compile(it, view));
+        let formula = formula.transpose()?;
+        let others = [spec.keep.clone(), spec.filter_inputs()].concat();
+        let mut named = required_columns(view, &inputs.plan, spec.label.as_deref(), &others)?;
         if spec.at_arrival {
             named.push((CREATED_TIME, CREATED_TIME_POSITION));
         }
@@ -121,6 +127,7 @@ impl ViewSpine {
             output: ExampleOutput::Rows,
             cursor: None,
         };
+        let filter = formula.map(|it| RowFilter::new(it, &schema)).transpose()?;
         let catalog = build.ctx.control.current();
         let spine = Self {
             schema,
@@ -129,6 +136,7 @@ impl ViewSpine {
             ranges: ranges.into(),
             current: None,
             filler: None,
+            filter: filter.map(Arc::new),
         };
         spine.with_label_rule(inputs.pinned.labels.as_ref().unwrap_or(&LabelRule::NONE))
     }
@@ -195,7 +203,7 @@ impl ViewSpine {
         let counted = AtomicU64::new(0);
         let mut scans = Vec::new();
         for pinned in &self.groups {
-            let mut scan = GroupScan::new(build, *pinned, self.query.clone());
+            let mut scan = GroupScan::new(build, *pinned, self.query.clone(), self.filter.clone());
             let counted = &counted;
             scans.push(async move {
                 let mut pages = Vec::new();
@@ -234,7 +242,7 @@ impl ViewSpine {
         let mut scans = Vec::new();
         for pinned in &self.groups {
             // A group and its later children share one shuffle, so that an entity's ties keep their order across a split.
-            let mut scan = GroupScan::new(build, *pinned, query.clone());
+            let mut scan = GroupScan::new(build, *pinned, query.clone(), self.filter.clone());
             let ranges = query.splits.len() + 1;
             let buffer = buffer_bytes(build.ctx) / COPIES;
             let mut shuffle = Shuffle::new(build.ctx, &spool, memory, ranges, buffer);
@@ -329,22 +337,44 @@ impl ViewSpine {
 struct GroupScan {
     query: ExampleQuery,
     pages: Pages,
+    filter: Option<Arc<RowFilter>>,
 }
 
 impl GroupScan {
     /// A scan that begins before an upgrade is finalized keeps its kind of query.
-    fn new(build: Build<'_>, pinned: (GroupId, u64), query: ExampleQuery) -> Self {
+    fn new(
+        build: Build<'_>,
+        pinned: (GroupId, u64),
+        query: ExampleQuery,
+        filter: Option<Arc<RowFilter>>,
+    ) -> Self {
         let first = if build.is_bulk() {
             Query::Bulk(BulkQuery::Examples(Box::new(query.clone())))
         } else {
             Query::Spine(query.page.clone())
         };
         let pages = Pages::new(pinned, first);
-        Self { query, pages }
+        Self { query, pages, filter }
     }
 
     /// The next page, with this output; `None` at the end.
     async fn next(
+        &mut self,
+        build: Build<'_>,
+        output: ExampleOutput,
+    ) -> Result<Option<ExamplePage>, Failure> {
+        let Some(filter) = self.filter.clone() else {
+            return self.read(build, output).await;
+        };
+        let Some(page) = self.read(build, ExampleOutput::Rows).await? else {
+            return Ok(None);
+        };
+        let apply = move || filter.apply(page, output);
+        build.ctx.compute.run(apply).await.map(Some)
+    }
+
+    /// The next page as the group returns it.
+    async fn read(
         &mut self,
         build: Build<'_>,
         output: ExampleOutput,
@@ -366,6 +396,7 @@ impl GroupScan {
 /// Turns a uniform sample of `rows` examples into marks. A mark names an entity only where the time does not suffice.
 fn marks(mut sample: Vec<ViewPosition>, rows: u64) -> Vec<(SpinePosition, u64)> {
     sample.sort_unstable();
+    sample.dedup();
     let mark = |index: usize| {
         let mut position = sample[index].clone();
         if sample[index - 1].at < position.at {
@@ -443,7 +474,7 @@ fn column_type(view: &InstalledView, position: usize) -> DataType {
     }
 }
 
-/// The service's inputs, the label and the kept columns, each with the position of its column.
+/// The service's inputs, the label and the columns to keep or filter by, each with the position of its column.
 fn required_columns<'a>(
     view: &InstalledView,
     plan: &'a ServicePlan,
@@ -513,8 +544,6 @@ fn label_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use arrow_array::{Int64Array, StringArray};
     use arrow_select::concat::concat_batches;
 

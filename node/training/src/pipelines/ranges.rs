@@ -104,6 +104,7 @@ mod tests {
             keep_ties: false,
             recompute: false,
             at_arrival: false,
+            filter: None,
             keep: Vec::new(),
         }
     }

@@ -70,6 +70,8 @@ class Spine(Normalized):
     recompute: bool = False
     # Whether a row of the view also sees the earlier events that arrived up to its `created_time`.
     at_arrival: bool = False
+    # An SQL condition on the view's columns. Only the rows for which it is true are examples.
+    filter: str | None = None
     # The view's column with the time of each example; the same as `timestamp`.
     time: InitVar[ColumnName | None] = None
 
@@ -85,8 +87,9 @@ class Spine(Normalized):
             raise InvalidError("a spine requires either `view` or `deployment`", "specify exactly one")
         if self.recompute and self.deployment is None:
             raise InvalidError("only a deployment spine accepts `recompute`", "omit it")
-        if self.at_arrival and (self.deployment or self.grid):
-            raise InvalidError("only a view spine without `grid` accepts `at_arrival`", "omit it")
+        if (self.at_arrival or self.filter) and (self.deployment or self.grid):
+            field = "at_arrival" if self.at_arrival else "filter"
+            raise InvalidError(f"only a view spine without `grid` accepts `{field}`", "omit it")
         if self.grid and (self.deployment or self.timestamp or self.keep_ties):
             reason = "a spine with `grid` has no `deployment`, `timestamp` or `keep_ties`"
             raise InvalidError(reason, "omit them")
@@ -113,6 +116,7 @@ class Spine(Normalized):
             until_micros=until,
             keep_ties=self.keep_ties,
             at_arrival=self.at_arrival,
+            filter=self.filter or "",
         )
         return features.Spine(view=view_spine)
 

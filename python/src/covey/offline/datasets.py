@@ -33,10 +33,12 @@ from ..values.mixed import with_typed
 from ..values.tables import Rows, from_parquet, require_columns, to_original_table, to_parquet
 from ..values.timestamps import TimeArgument, converted_times
 from ..wire import features_pb2 as features
+from ..wire import monitoring_pb2 as monitoring
 from ..wire import training_pb2 as training
 from .waiting import wait_for_success
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_FILTER_VERSION_MIN = 5
 
 
 class TrainingSet(Frame):
@@ -229,7 +231,12 @@ def verify_dataset(name: DatasetName, version: int | None = None) -> Plan[Record
 
 
 def require_support(spec: features.DatasetSpec) -> Plan[None]:
-    """Rejects kept columns if a node of an earlier release would ignore them."""
+    """Rejects kept columns and a filter if a node of an earlier release would ignore them."""
+    if spec.spine.view.filter:
+        reply = yield from effects.call(api.LIST_PIPELINES, monitoring.ListPipelinesRequest())
+        if reply.cluster_version < _FILTER_VERSION_MIN:
+            reason = "a filter on the examples needs cluster version 5"
+            raise StateError(reason, "upgrade the cluster, and finalize the upgrade")
     # Both came with the same cluster version.
     if spec.keep and not (yield from conversion.is_supported(is_required=True)):
         raise StateError("`keep` needs cluster version 4", "upgrade the cluster, or omit it")

@@ -207,5 +207,7 @@ features! {
         EventOrder,
         /// Arrival times and late columns in every write to a stream, merged tables, and the rows that sources have last sent.
         EventRules,
+        /// Filters on the view spine of a training set.
+        ExampleFilters,
     }
 }
