@@ -40,12 +40,20 @@ class Examples:
 
 
 def event_set(
-    events: Events, features: Iterable[Expression], label: object, period: Period, name: str | None
+    events: Events,
+    features: Iterable[Expression],
+    label: object,
+    period: Period,
+    name: str | None,
+    condition: str = "",
 ) -> TrainingData:
-    """See `Events.training_set`."""
+    """See `Events.training_set`. The SQL `condition` selects the examples."""
     events.refresh()
-    target = Target(events, None if label is None else find_column("label", label, events.columns))
-    default = object_name(f"{events.name}_{'features' if label is None else label}")
+    column = None if label is None else find_column("label", label, events.columns)
+    target = Target(events, column, condition=condition)
+    # The models of different subsets must not replace each other.
+    subset = f" where {condition}" if condition else ""
+    default = object_name(f"{events.name}_{'features' if label is None else label}{subset}")
     compiled = compile_features(target, features, default if name is None else checked_name(name))
     return build(target, compiled, spine(target, compiled, period))
 
@@ -81,7 +89,9 @@ def compile_features(target: Target, features: Iterable[Expression], name: str) 
     compiler.add_inputs(features)
     if target.grid and target.label is not None:
         compiler.derive(events.by(*target.keys), [target.label])
-    return compiler.finish(name, annotation(source=events.name, label=target.label, keys=target.keys))
+    # An endpoint with `keys` forecasts.
+    keys = {"keys": (), "at": target.keys} if target.has_cutoffs else {"keys": target.keys}
+    return compiler.finish(name, annotation(source=events.name, label=target.label, **keys))
 
 
 def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = False) -> Examples:
@@ -102,21 +112,33 @@ def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = 
             end -= (end - start) % length
         return Examples(wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end)))
     if missing := hindsight.check(target, compiled, (first, last + 1), strict=strict).unlabeled:
+        subject = "events, counted before `where`," if target.condition else "events"
         warn(
-            f"{missing} events have no `{label}` and are left out; if only positives are reported, label the "
-            "others too, or deploy with labels=covey.LabelPolicy(maturity=..., default=False) and retrain"
+            f"{missing} {subject} have no `{label}` and are left out; if only positives are reported, label "
+            "the others too, or deploy with labels=covey.LabelPolicy(maturity=..., default=False) and retrain"
         )
-    view = wire.Spine.ViewSpine(view=events.name, from_micros=first, until_micros=last + 1)
+    view = wire.Spine.ViewSpine(
+        view=events.name, from_micros=first, until_micros=last + 1, filter=target.condition
+    )
     return Examples(wire.Spine(view=view), found.is_binary)
 
 
 def build(
     target: Target, compiled: Compiled, examples: Examples, *, name: str = "", as_newest: bool = False
 ) -> TrainingData:
-    """Builds a training set. An identical version is reused: any, or with `as_newest` only the newest."""
+    """Builds a training set; see `build_version`."""
+    built = build_version(target, compiled, examples.spine, name=name, as_newest=as_newest)
+    return TrainingData(target, compiled, built, is_binary=examples.is_binary)
+
+
+def build_version(
+    target: Target, compiled: Compiled, examples: wire.Spine, *, name: str = "", as_newest: bool = False
+) -> wire.DatasetManifest:
+    """Builds a dataset version. An identical one is reused: any, or with `as_newest` only the newest."""
     client, service = target.events.client, compiled.service.name
     label = "" if target.label is None else stored_name(target.label)
-    spec = wire.DatasetSpec(name=name or service, service=service, spine=examples.spine, label=label)
+    spec = wire.DatasetSpec(name=name or service, service=service, spine=examples, label=label)
+    run(client, datasets.require_support(spec))
     earlier = sorted(run(client, datasets.versions(spec.name)), key=lambda it: it.version)
     if any(it.spec.service != service for it in earlier):
         raise name_in_use("dataset", spec.name)
@@ -131,9 +153,8 @@ def build(
         if _content(each) == _content(built) and not each.HasField("erased_at_micros"):
             with contextlib.suppress(PermissionDeniedError, StateError):
                 client.delete("dataset", spec.name, version)
-            built = each
-            break
-    return TrainingData(target, compiled, built, is_binary=examples.is_binary)
+            return each
+    return built
 
 
 def _content(manifest: wire.DatasetManifest) -> tuple[object, ...]:

@@ -29,12 +29,16 @@ _REQUEST_TYPES = {"int32": "int64", "float32": "float64", "date": "timestamp"}
 
 @dataclass(frozen=True)
 class Target:
-    """What a model predicts: a column of each event or, with a grid, its future periods for some keys."""
+    """What a model predicts: a column of each event, or for some keys a label or a grid's future periods."""
 
     events: Events
     label: str | None
     grid: Grid | None = None
     keys: tuple[str, ...] = ()
+    # Whether the examples are keys at chosen times, which have their own label.
+    has_cutoffs: bool = False
+    # The SQL condition of the events that are examples. Empty for all.
+    condition: str = ""
 
 
 @dataclass(frozen=True)
@@ -72,7 +76,7 @@ class Compiler:
     def add_inputs(self, features: Iterable[Expression]) -> None:
         """Adds a model's features. A repeated one counts once."""
         defined: dict[str, str] = {}
-        for feature in _checked(features):
+        for feature in checked_features(features):
             sql, name = self.sql(feature), stored_name(feature.name)
             if defined.setdefault(name, sql) != sql:
                 raise InvalidError(f"two features are named `{feature.name}`", f"write {feature}.alias(NAME)")
@@ -85,6 +89,10 @@ class Compiler:
                 self._transformations[name] = sql
             self._inputs[name] = feature.name
         self._request_id_parts()
+        if self._target.has_cutoffs:
+            # No spine view passes the PII marks of the keys on to the training set, so request features do.
+            for key in self._target.keys:
+                self.reference("at", self._target.events[key])
         if not self._selected and not self._request:
             # A service needs more than transformations of the time. Requests may omit what no model reads.
             events = self._target.events
@@ -175,7 +183,7 @@ class Compiler:
         """Logs the keys within a composite ID, so that erasing one finds the predictions with that ID."""
         target, events = self._target, self._target.events
         parts = events.settings["id"]
-        for name in parts if len(parts) > 1 and not target.grid else ():
+        for name in parts if len(parts) > 1 and not target.keys else ():
             is_known = name != target.label and name not in events.late_columns
             if is_known and events.columns[name] in ("string", "int64"):
                 self.reference("id", events[name])
@@ -217,10 +225,11 @@ class Compiler:
         events, label = self._target.events, self._target.label
         reads_label = node.group.events.name == events.name and label in (*node.columns, *node.group.keys)
         if reads_label and not (self._target.grid or label in events.known or node.aggregate.offset):
+            rename = "; if `at` has another label, rename that" if self._target.has_cutoffs else ""
             raise InvalidError(
                 f"`{node}` reads the labels of earlier events, which may leak labels that were not known yet",
                 f"store the events with known={{{label!r}: TIME_COLUMN_OR_DELAY}}, or give the window an "
-                "`offset` after which every label is known",
+                f"`offset` after which every label is known{rename}",
             )
 
     def _lag(self, node: Lag) -> str:
@@ -242,7 +251,8 @@ def _feature(role: str, view: str, name: str) -> str:
     return "__".join(filter(None, (role, view, name)))
 
 
-def _checked(features: Any) -> list[Expression]:
+def checked_features(features: Any) -> list[Expression]:
+    """The argument `features` as a list."""
     is_list = isinstance(features, Iterable) and not isinstance(features, str)
     given = list(features) if is_list else [features]
     for each in given or [given]:

@@ -21,12 +21,13 @@ from ..suggestions import search
 from ..values.arguments import is_scalar, listed
 from ..values.columns import TIMESTAMP
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
-from . import building, merging, reading, storing, timing, versions
+from . import building, cutoffs, merging, reading, storing, timing, versions
 from .columns import Field, JoinedTable
 from .expression import Expression, require
 from .grouping import Group
 from .names import find_column, stored_name
 from .source import Source
+from .subset import Subset
 from .table import Table
 
 if TYPE_CHECKING:
@@ -172,6 +173,15 @@ class Events(Source):
         return dataclasses.replace(other, keys=keys, prefix=f"{prefix}_{other.prefix}", code=code)
 
     @checked
+    def where(self, condition: Expression) -> Subset:
+        """The events that match, as the examples of `training_set`. Windows still see all events.
+
+        Args:
+            condition: A boolean expression of the event's own columns, except the label and late ones.
+        """
+        return Subset.of(self, condition)
+
+    @checked
     def training_set(
         self,
         features: Iterable[Expression],
@@ -180,6 +190,7 @@ class Events(Source):
         since: Timestamp | None = None,
         until: Timestamp | None = None,
         name: str | None = None,
+        at: object = None,
     ) -> TrainingData:
         """Declares the features, and computes them for each event as of just before it.
 
@@ -189,7 +200,11 @@ class Events(Source):
             since: The time of the first example. Windows also see earlier events.
             until: The exclusive end of the examples.
             name: The name of the service, dataset and model. Defaults to `EVENTS_LABEL`.
+            at: Cutoffs to use as the examples instead of the events: rows with the features' keys, the time
+                column and the label. The name then defaults to `EVENTS_by_KEY_LABEL`.
         """
+        if at is not None:
+            return cutoffs.training_set(self, features, label, at, (since, until), name)
         return building.event_set(self, features, label, (since, until), name)
 
     suggest = checked(search.suggest)

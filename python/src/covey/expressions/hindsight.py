@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
+
 import pyarrow as pa
 
 from ..errors import InvalidError, PermissionDeniedError, UnsupportedError, warn
@@ -12,8 +15,11 @@ from ..wire import features_pb2 as wire
 from . import legacy
 from .compiler import Compiled, Target
 from .declaring import Catalog, run
-from .names import stored_name
+from .names import quoted, stored_name
 from .versions import micros
+
+# A string or, as its group, a column name in generated SQL.
+_QUOTED = re.compile(r"""'[^']*'|((?:"[^"]*")+)""")
 
 
 def survey(
@@ -38,8 +44,13 @@ def survey(
 
 
 def check(target: Target, compiled: Compiled, period: tuple[int, int], *, strict: bool) -> wire.ExampleSurvey:
-    """Warns of an input that an event did not have when it could be scored, or if `strict` rejects it."""
-    events, read = target.events, _request_columns(target, compiled)
+    """Warns of an input that an event did not have when it could be scored, or if `strict` rejects it.
+
+    A condition on such a column is always rejected.
+    """
+    events = target.events
+    selectors = _condition_columns(target)
+    read = _request_columns(target, compiled) | {stored_name(it) for it in selectors}
     inputs = [it for it in events.columns if stored_name(it) in read and it not in (events.id, events.time)]
     names = {stored_name(it): it for it in events.columns}
     found = survey(target, period, inputs if inputs or events.known or events.arrived else None)
@@ -52,9 +63,22 @@ def check(target: Target, compiled: Compiled, period: tuple[int, int], *, strict
             "read it only in windows over earlier events; or, if the new values were known at the time, "
             f"call client.events({events.name!r}, events.history().arrow.select({kept}))",
         )
-        if strict:
+        if strict or column in selectors:
             raise error
         warn(LeakWarning(printable(str(error), multiline=True)))
+    _warn_of_early_values(target, compiled, found)
+    return found
+
+
+def check_windows(target: Target, compiled: Compiled, until: int) -> None:
+    """Warns of the values that windows see too early, for examples that are not events."""
+    if target.events.known or target.events.arrived:
+        _warn_of_early_values(target, compiled, survey(replace(target, label=None), (None, until), []))
+
+
+def _warn_of_early_values(target: Target, compiled: Compiled, found: wire.ExampleSurvey) -> None:
+    events = target.events
+    names = {stored_name(it): it for it in events.columns}
     views = [it for it in compiled.views if it.stream == events.name]
     in_windows = {column.name for view in views for column in view.columns}
     for early in found.early:
@@ -67,7 +91,6 @@ def check(target: Target, compiled: Compiled, period: tuple[int, int], *, strict
                 "that, `remove` them, and store all events with replace=True"
             )
             warn(LeakWarning(printable(message)))
-    return found
 
 
 def check_inputs(target: Target, compiled: Compiled, examples: pa.Table, *, strict: bool) -> None:
@@ -82,6 +105,18 @@ def _counted(target: Target, column: wire.ExampleSurvey.Column) -> str:
     for _, value in column.first_event.ListFields():
         example = f", such as `{target.events.id}` {value},"
     return f"{column.events} events{example}"
+
+
+def _condition_columns(target: Target) -> list[str]:
+    """The columns that select the examples. Rejects those that an event lacks when it is scored."""
+    events = target.events
+    identifiers = _QUOTED.findall(target.condition)
+    columns = [it for it in events.columns if quoted(stored_name(it)) in identifiers]
+    for column in columns:
+        if column == target.label or column in events.late_columns:
+            reason = f"where: `{column}` is not known when the event is scored, so it would leak the label"
+            raise InvalidError(reason, "select the events by other columns")
+    return columns
 
 
 def _request_columns(target: Target, compiled: Compiled) -> set[str]:

@@ -24,6 +24,9 @@ def label(
     events, column = target.events, target.label
     if column is None:
         raise InvalidError(f"`{spec.name}` was trained without a label", "pass `label` to `training_set`")
+    if column not in events.columns:
+        reason = f"`{column}` is a label of the cutoffs in `at`, and not a column of `{events.name}`"
+        raise InvalidError(reason, "for live quality, call `Client.predict` with `ids`, and `Client.label`")
     key = _IMPRESSION if spec.HasField("retrieval") else events.id
     rows = reading.ids_or_rows(events, key, given)
     if not rows.num_rows:

@@ -107,6 +107,9 @@ def declare(model: FittedModel, spec: serving_pb2.DeploymentSpec, settings: Retr
     if not spec.alias or data.label is None:
         reason = f"`retrain` needs a gate, but `{spec.name}` has `quantiles` or no label"
         raise InvalidError(reason, "omit it, and deploy new models yourself")
+    if data.target.has_cutoffs:
+        reason = f"`retrain` needs new examples, but those of `{data.name}` are the cutoffs in `at`"
+        raise InvalidError(reason, "omit it, and deploy models that you train on newer cutoffs")
     if not is_supported(data.client):
         raise UnsupportedError("`retrain` needs cluster version 5", "upgrade the cluster, and finalize it")
     if any(it.name == name and it.deployment != spec.name for it in _list(data.client).pipelines):

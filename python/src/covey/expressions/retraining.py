@@ -61,10 +61,16 @@ def retrain(
     if not spec.alias:
         reason = f"`{spec.name}` pins its versions, as a model with `quantiles` does, so it has no gate"
         raise StateError(reason, "train a new model, compare it with `backtest`, and deploy it")
+    if endpoint.target.label is None:
+        reason = f"`{spec.name}` was trained without a label, so it has no gate"
+        raise StateError(reason, "call `training_set` and `train` again, and deploy the new model")
     is_legacy = not loop.is_supported(endpoint.client)
     if is_legacy:
         legacy.check_no_rollout(deployment)
     seen = endpoint.training_set().spec.spine
+    if seen.HasField("file"):
+        reason = f"`{spec.name}` was trained on the cutoffs in `at`, and its events do not yield new examples"
+        raise StateError(reason, "call `training_set` with newer cutoffs, then `train` and `deploy`")
     data = _current_data(endpoint, spec, seen, features)
     algorithm, parameters = _settings(data, champion, algorithm, parameters)
     gate = gate or Gate(_metric(data, algorithm, parameters))
@@ -112,7 +118,8 @@ def _current_data(
     features: Iterable[Expression] | None,
 ) -> TrainingData:
     """The mature examples, from the start of those that the champion has seen."""
-    target = replace(endpoint.target, grid=forecasts.grid_of(seen.grid) if seen.HasField("grid") else None)
+    grid = forecasts.grid_of(seen.grid) if seen.HasField("grid") else None
+    target = replace(endpoint.target, grid=grid, condition=seen.view.filter)
     target.events.refresh()
     if features is None:
         compiled = endpoint.features()
@@ -126,7 +133,9 @@ def _current_data(
     until = None
     if spec.HasField("labels") and not target.grid:
         until = np.datetime64(versions.now() - spec.labels.maturity_micros, "us")
-        labeling.store_defaults(target, spec.labels, until)
+        # Events outside a subset must not get its default. The pipeline applies that without storing it.
+        if not target.condition:
+            labeling.store_defaults(target, spec.labels, until)
     # A candidate with a leak would pass the gate.
     examples = building.spine(
         target, compiled, (np.datetime64(time_range(seen)[0], "us"), until), strict=True
