@@ -12,10 +12,11 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from . import backtesting, local
-from .calls import checked, checked_plan
+from .calls import checked, checked_plan, rewording
 from .catalog import applying, discovery, lifecycle, objects, projects, shards
 from .deployments import approvals, recommending, rollouts, serving
 from .errors import DeadlineError, UnavailableError, UnsupportedError
+from .expressions import error_names
 from .expressions.endpoint import Endpoint
 from .expressions.events import Events
 from .expressions.table import Table
@@ -190,6 +191,10 @@ class Client:
 
     def __repr__(self) -> str:
         return f"Client({', '.join(self._connection.access.endpoints)})"
+
+
+# This covers only `events`, `table` and `endpoint`. The other methods take and report stored names.
+rewording.register(Client, error_names.reword)
 
 
 class AsyncClient:

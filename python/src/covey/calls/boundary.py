@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, get_args, get_o
 
 from ..errors import ArgumentTypeError, Error
 from ..values.arguments import listed
-from . import mistakes
+from . import mistakes, rewording
 from .annotations import alternatives, evaluate, reference_of
 from .references import Reference
 
@@ -34,6 +34,7 @@ def checked(function: Callable[P, T], name: str | None = None) -> Callable[P, T]
             return function(*args, **kwargs)
         except Exception as error:
             parameters.explain(error, args, kwargs)
+            rewording.apply(args[0] if args else None, error)
             raise
 
     @functools.wraps(function)

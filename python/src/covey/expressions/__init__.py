@@ -5,5 +5,6 @@
     endpoint = data.train().deploy()
 
 Expressions are immutable values, and building one sends no request. `compiler` turns them into views and a
-feature service, which `declaring` merges into the catalog. All state is in the cluster.
+feature service, which `declaring` merges into the catalog. All state is in the cluster. `names` derives the
+stored names, and `user_names` recovers the user's from the definitions, for errors, reports and exports.
 """

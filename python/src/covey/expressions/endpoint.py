@@ -24,7 +24,19 @@ from ..transport import api, effects
 from ..values.durations import Duration, Timestamp, timestamp_micros
 from ..wire import definitions_pb2 as wire
 from ..wire import features_pb2, monitoring_pb2, registry_pb2, serving_pb2
-from . import deletion, deploying, export, forecasts, labeling, loop, retraining, scoring, versions, yaml_text
+from . import (
+    deletion,
+    deploying,
+    export,
+    forecasts,
+    labeling,
+    loop,
+    reports,
+    retraining,
+    scoring,
+    versions,
+    yaml_text,
+)
 from .compiler import Compiled, Target
 from .declaring import Catalog, annotated, run
 from .events import Events
@@ -175,8 +187,36 @@ class Endpoint:
         return version
 
     def drift(self, **options: Any) -> Frame:
-        """The drift of each feature up to the latest prediction, with the options of `Client.drift`."""
-        return self.client.drift(self.name, **{"flush": True, **options})
+        """The drift of each feature up to the latest prediction, with the options of `Client.drift`.
+
+        The column `name` has your name of each feature, and `feature` the stored one.
+        """
+        return reports.with_names(self.client, self.client.drift(self.name, **{"flush": True, **options}))
+
+    @checked
+    def drift_alerts(self, **options: Any) -> Frame:
+        """The drift alerts with your names of the features, and the options of `Client.drift_alerts`."""
+        return reports.alerts(self.client, self.client.drift_alerts(self.name, **options))
+
+    @checked
+    def drift_distribution(self, feature: str, **options: Any) -> Frame:
+        """Compares a feature with its reference, with the options of `Client.drift_distribution`.
+
+        Args:
+            feature: The feature's `name` in `drift`.
+            options: The window, segment and version.
+        """
+        stored = reports.stored_input(self.client, _inputs(self.serving()), feature)
+        return self.client.drift_distribution(self.name, stored, **options)
+
+    @checked
+    def prediction_log(self, **options: Any) -> Frame:
+        """The logged predictions with your names, and the options of `Client.prediction_log`.
+
+        It omits the stored values that features and rules are computed from.
+        """
+        log = self.client.prediction_log(self.name, **{"flush": True, **options})
+        return reports.predictions(self.client, log)
 
     def performance(self, **options: Any) -> Frame:
         """The quality on the labels so far, with the options of `Client.performance`."""
@@ -243,11 +283,8 @@ class Endpoint:
         if self.training_set().stale_features:
             reason = f"service `{self.service}` now has other features than version {version.number}"
             raise StateError(reason, "pass the features to `retrain`, or call `training_set` with them first")
-        # A vector is listed by its components.
-        names = (re.sub(r"\[\d+\]$", "", it.name) for it in version.spec.signature)
-        return Compiled(
-            [], [], Catalog(self.client).services[self.service], {it: user_name(it) for it in names}
-        )
+        inputs = {it: user_name(it) for it in _inputs(version)}
+        return Compiled([], [], Catalog(self.client).services[self.service], inputs)
 
     def remember(self, model: FittedModel) -> None:
         """Keeps a version's features, which later training sets replace in the service."""
@@ -267,3 +304,8 @@ class Endpoint:
 
     def __repr__(self) -> str:
         return f"Endpoint({self.name!r})"
+
+
+def _inputs(version: registry_pb2.ModelVersion) -> list[str]:
+    """The stored names of a version's features. Its signature lists a vector by its components."""
+    return list(dict.fromkeys(re.sub(r"\[\d+\]$", "", it.name) for it in version.spec.signature))

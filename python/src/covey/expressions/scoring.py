@@ -13,8 +13,9 @@ from ..errors import InvalidError, PermissionDeniedError, warn
 from ..frame import Frame
 from ..values.columns import TIMESTAMP
 from . import reading, storing, timing, versions
-from .declaring import run
+from .declaring import Catalog, run
 from .names import find_column, stored_name, user_name
+from .user_names import UserNames
 
 if TYPE_CHECKING:
     from .events import Events
@@ -79,7 +80,7 @@ def record(
 def presented(events: Events, result: Predictions, identifiers: pa.Table) -> Predictions:
     """Puts the identifying columns first, and gives the others the user's names."""
     result.arrow = with_user_names(events, result.arrow, identifiers)
-    result.explanations = Frame(with_user_names(events, result.explanations.arrow, pa.table({})))
+    result.explanations = Frame(_explanations(events, result.explanations.arrow))
     return result
 
 
@@ -90,6 +91,22 @@ def with_user_names(events: Events, rows: pa.Table, identifiers: pa.Table) -> pa
     names = {it: user_name(it) for it in columns} | {stored_name(it): it for it in events.columns}
     taken = {it for it in columns if names[it] == it}
     return pa.table({it if names[it] in taken else names[it]: columns[it] for it in columns})
+
+
+def _explanations(events: Events, contributions: pa.Table) -> pa.Table:
+    """The contributions of all inputs. Those of joined vectors, which are stored features, come last."""
+    table = with_user_names(events, contributions, pa.table({}))
+    vectors = [it for it in contributions.column_names if "__" in it]
+    if not vectors:
+        return table
+    try:
+        names = UserNames.of(Catalog(events.client))
+    except PermissionDeniedError:
+        names = UserNames([])
+    for stored in vectors:
+        name = names.feature(stored)
+        table = table.append_column(stored if name in table.column_names else name, contributions[stored])
+    return table
 
 
 def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, Any]) -> Predictions:

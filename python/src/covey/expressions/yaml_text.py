@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import Any, TypeAlias
 
@@ -14,6 +14,7 @@ from ..catalog.documents import content, identify
 from ..presentation.records import to_record
 from ..values.durations import duration_micros, format_duration
 from ..wire import definitions_pb2 as wire
+from .user_names import UserNames
 
 Fields: TypeAlias = dict[str, Any]
 
@@ -32,19 +33,22 @@ _INLINED = {
     "Spine": ("view", "served", "grid"),
     **dict.fromkeys(("Step", "Case", "Weighted", "Fallback"), ("member",)),
 }
+_SQL_FIELDS = ("expression", "when", "where", "filter")
 _PLAIN = re.compile(r"(?!(true|false|null|yes|no|on|off|y|n|nan|inf|infinity)$)[a-z][a-z0-9_-]*|\d+[smhd]")
 
 
 def to_yaml(definitions: Iterable[wire.Definition]) -> str:
-    """One document for each object."""
+    """One document for each object. A line with generated names has the user's in a comment."""
+    objects = {identify(it): it for it in definitions}
+    names = UserNames(list(objects.values()))
     documents = []
-    for (kind, _), definition in {identify(it): it for it in definitions}.items():
+    for (kind, _), definition in objects.items():
         lines = [f"kind: {kind}"]
         for name, value in _fields(content(definition)).items():
             if isinstance(value, list) and isinstance(value[0], dict):
-                lines += [f"{name}:", *(f"  - {_flow(it)}" for it in value)]
+                lines += [f"{name}:", *(f"  - {_flow(it)}{_comment(names, name, it)}" for it in value)]
             else:
-                lines.append(f"{name}: {_flow(value)}")
+                lines.append(f"{name}: {_flow(value)}{_comment(names, name, value)}")
         documents.append("\n".join(lines) + "\n")
     return "---\n".join(documents)
 
@@ -131,6 +135,27 @@ _ADJUSTMENTS: dict[str, Callable[[Fields, Fields], None]] = {
     "Pipeline": _pipeline,
     "Monitor": _monitor,
 }
+
+
+def _comment(names: UserNames, field: str, value: object) -> str:
+    """The values in a line that read differently with the user's names."""
+    readable = ", ".join(dict.fromkeys(_translations(names, field, value)))
+    # A line break would end the comment.
+    escaped = "".join(it if it.isprintable() else ascii(it)[1:-1] for it in readable)
+    return f"  # {escaped}".rstrip() if escaped else ""
+
+
+def _translations(names: UserNames, field: str, value: object) -> Iterator[str]:
+    if isinstance(value, dict):
+        for name, each in value.items():
+            yield from _translations(names, name, each)
+    elif isinstance(value, list):
+        for each in value:
+            yield from _translations(names, field, each)
+    elif isinstance(value, str):
+        translated = names.sql(value) if field in _SQL_FIELDS else names.name(value)
+        if translated != value:
+            yield translated
 
 
 def _flow(value: object) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -12,7 +13,8 @@ from typing import Any, TypeVar
 import grpc
 
 from .. import errors
-from . import retry, stale_reads
+from ..wire import definitions_pb2
+from . import api, retry, stale_reads
 from .access import Access
 from .effects import Block, Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
@@ -29,6 +31,7 @@ class Connection:
         self._cache: dict[str, Any] = {}
         self._stubs: dict[tuple[int, str], grpc.UnaryUnaryMultiCallable[bytes, bytes]] = {}
         self._is_closed = False
+        self._thread = threading.local()
         credentials = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
         self._channels = [
@@ -48,6 +51,11 @@ class Connection:
     def channel(self) -> grpc.Channel:
         """The channel to the node that requests currently go to."""
         return self._channels[self._node]
+
+    def last_applied(self) -> list[definitions_pb2.Definition]:
+        """The definitions that this thread has sent last. An error refers to their parts by position."""
+        request = getattr(self._thread, "applied", b"")
+        return list(definitions_pb2.ApplyRequest.FromString(request).definitions)
 
     def run(self, plan: Plan[T], intercept: Intercept | None = None) -> T:
         """Executes a plan and returns its result.
@@ -96,6 +104,8 @@ class Connection:
         response: T | None = intercept(rpc) if intercept else None
         if response is not None:
             return response
+        if rpc.method is api.APPLY:
+            self._thread.applied = rpc.request
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             node, path = attempts.node, rpc.method.path
