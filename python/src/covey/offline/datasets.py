@@ -33,12 +33,10 @@ from ..values.mixed import with_typed
 from ..values.tables import Rows, from_parquet, require_columns, to_original_table, to_parquet
 from ..values.timestamps import TimeArgument, converted_times
 from ..wire import features_pb2 as features
-from ..wire import monitoring_pb2 as monitoring
 from ..wire import training_pb2 as training
 from .waiting import wait_for_success
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
-_FILTER_VERSION_MIN = 5
 
 
 class TrainingSet(Frame):
@@ -232,14 +230,28 @@ def verify_dataset(name: DatasetName, version: int | None = None) -> Plan[Record
 
 def require_support(spec: features.DatasetSpec) -> Plan[None]:
     """Rejects kept columns and a filter if a node of an earlier release would ignore them."""
-    if spec.spine.view.filter:
-        reply = yield from effects.call(api.LIST_PIPELINES, monitoring.ListPipelinesRequest())
-        if reply.cluster_version < _FILTER_VERSION_MIN:
-            reason = "a filter on the examples needs cluster version 5"
-            raise StateError(reason, "upgrade the cluster, and finalize the upgrade")
+    if spec.spine.view.filter and not (yield from _reads_filters(spec.name)):
+        reason = "a filter on the examples needs cluster version 5"
+        raise StateError(reason, "upgrade the cluster, and finalize the upgrade")
     # Both came with the same cluster version.
     if spec.keep and not (yield from conversion.is_supported(is_required=True)):
         raise StateError("`keep` needs cluster version 4", "upgrade the cluster, or omit it")
+
+
+def _reads_filters(name: str) -> Plan[bool]:
+    """Whether the node rejects an invalid filter. Such a node also checks the cluster version in a build.
+
+    Unlike the calls that return that version, this needs only permission on the dataset.
+    """
+    spine = features.Spine(view=features.Spine.ViewSpine(filter="("))
+    request = features.CheckDatasetRequest(spec=features.DatasetSpec(name=name, spine=spine))
+    try:
+        yield from effects.call(api.CHECK_DATASET, request)
+    except InvalidError as error:
+        return "spine.filter" in error.reason
+    except UnsupportedError:
+        pass
+    return False
 
 
 def versions(name: str, *, chunks_of: int | None = None) -> Plan[list[features.DatasetManifest]]:
@@ -276,6 +288,9 @@ def build(spec: features.DatasetSpec, on_progress: ProgressCallback, part_rows: 
         version, warnings = finished.version, finished.build.warnings
     else:
         raise UnavailableError(f"the build of dataset `{spec.name}` ended without a result", "build it again")
+    if spec.spine.view.filter and not (yield from find(spec.name, version)).spec.spine.view.filter:
+        reason = f"a node of an earlier release has built `{spec.name}@{version}` without its filter"
+        raise StateError(reason, "delete that version, and finish the upgrade")
     for warning in warnings:
         warn(warning)
     return version
