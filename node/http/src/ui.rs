@@ -48,6 +48,7 @@ static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
     let files = files![
         "index.html" "style.css" "icon.svg"
         "app.js" "api.js" "login.js" "route.js" "dom.js" "words.js" "parts.js" "controls.js" "live.js" "chart.js"
+        "names.js" "sql.js" "waiting.js"
         "overview.js" "problems.js" "cluster.js" "usage.js" "audit.js"
         "sources.js" "letters.js" "features.js" "datasets.js" "lineage.js" "layout.js"
         "search.js" "catalog.js" "definition.js" "streams.js" "view.js" "services.js" "feature.js"
@@ -134,7 +135,7 @@ mod tests {
     #[test]
     fn ui_is_small_and_all_referenced_assets_exist() {
         let bytes: usize = FILES.iter().map(|file| file.text.len()).sum();
-        assert!(bytes < 300_000, "{bytes} bytes");
+        assert!(bytes < 330_000, "{bytes} bytes");
         for file in FILES.iter() {
             let quoted = file.text.split(['"', '\'']);
             let modules = quoted.filter_map(|text| text.strip_prefix("./").or(text.strip_prefix("page/")));

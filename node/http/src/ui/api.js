@@ -7,6 +7,9 @@ import { sessionToken } from './login.js';
 /** The token's key in per-tab session storage. */
 const TOKEN_KEY = 'covey-token';
 
+/** How long a page waits for a response, and a call in the background. */
+const [TIMEOUT_SECONDS, BACKGROUND_TIMEOUT_SECONDS] = [30, 300];
+
 /** An API error. The code is `unavailable` if there was no response. */
 export class ApiError extends Error {
   /**
@@ -17,6 +20,9 @@ export class ApiError extends Error {
     super(message);
     this.code = code;
   }
+
+  /** Whether the node sent no response at all. */
+  isUnanswered = false;
 }
 
 /** Denied requests. They are not retried, because every denial adds an audit record. */
@@ -58,8 +64,9 @@ export async function send(path, request = {}) {
     ...(bearer && { authorization: `Bearer ${bearer}` }),
     ...(project.name && { 'covey-project': encodeURIComponent(project.name) }),
   };
-  const response = await fetch(path, { ...request, headers }).catch(() => {
-    throw new ApiError('unavailable', 'The node is not responding.');
+  const response = await fetch(path, { ...request, headers }).catch(({ name }) => {
+    const message = name === 'TimeoutError' ? 'The node has not responded in time.' : 'The node is not responding.';
+    throw Object.assign(new ApiError('unavailable', message), { isUnanswered: true });
   });
   const staleness = response.headers.get('covey-staleness-ms');
   if (staleness !== null) Object.assign(stale, { at: performance.now(), milliseconds: Number(staleness) });
@@ -72,12 +79,14 @@ export async function send(path, request = {}) {
  * Makes a call such as `Cluster/GetStatus`.
  * @param {string} method
  * @param {object} [request]
+ * @param {number} [seconds] The timeout.
  * @returns {Promise<Reply>}
  */
-export async function call(method, request = {}) {
+export async function call(method, request = {}, seconds = TIMEOUT_SECONDS) {
   // The web UI changes nothing, so local state is better than an error.
   const headers = { 'content-type': 'application/json', 'covey-allow-stale': 'true' };
-  const response = await send(`covey.v1.${method}`, { method: 'POST', headers, body: JSON.stringify(request) });
+  const signal = AbortSignal.timeout(seconds * 1e3);
+  const response = await send(`covey.v1.${method}`, { method: 'POST', headers, body: JSON.stringify(request), signal });
   return response.json().catch(() => {
     throw new ApiError('unavailable', 'The response is incomplete.');
   });
@@ -134,6 +143,9 @@ export function cachedCall(method) {
   return reply;
 }
 
+/** Discards a cached response, after a newer one has been read. @param {string} method */
+export const forget = (method) => void cache.delete(method);
+
 /** The event that a background call has a new result. */
 export const ARRIVED = 'covey-arrived';
 /** The maximum number of kept results, and how many times its own duration a result is kept at least. */
@@ -158,7 +170,7 @@ export function backgroundCall(method, request) {
     Object.assign(entry, { result, until: Date.now() + Math.max(milliseconds, CACHE_TTL_MS) });
     dispatchEvent(new Event(ARRIVED));
   };
-  call(method, request).then(
+  call(method, request, BACKGROUND_TIMEOUT_SECONDS).then(
     (reply) => keep(reply, (Date.now() - started) * REST_FACTOR),
     (error) => keep(error, error.code === 'permission_denied' ? Infinity : 0),
   );

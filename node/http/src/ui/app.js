@@ -14,6 +14,7 @@ import { lineage } from './lineage.js';
 import { clearSamples, needsSecondSample, sample } from './live.js';
 import { endLogin, finishLogin, hasSession, listIssuers, startLogin } from './login.js';
 import { models } from './models.js';
+import { loadNames } from './names.js';
 import { overview } from './overview.js';
 import { badge, empty, head, prose } from './parts.js';
 import { pipelines } from './pipelines.js';
@@ -24,6 +25,7 @@ import { services } from './services.js';
 import { sources } from './sources.js';
 import { streams } from './streams.js';
 import { usage } from './usage.js';
+import { startWaiting, stopWaiting } from './waiting.js';
 
 /** @typedef {import('./parts.js').Section} Section */
 
@@ -40,6 +42,9 @@ const SECTIONS = new Map([...GROUPS, { search }].flatMap((group) => Object.entri
 /** The theme's key in local storage. */
 const THEME_KEY = 'covey-colours';
 
+/** The pause before a failed request is repeated. */
+const RETRY_SECONDS = 3;
+
 const side = /** @type {HTMLElement} */ (document.getElementById('side'));
 const content = /** @type {HTMLElement} */ (document.getElementById('content'));
 
@@ -50,33 +55,46 @@ let next;
 /** @type {{name: string, who: any, projects: string[]}} */
 let session = { name: '', who: null, projects: [] };
 
+/** Whether the node has said who the user is, or that it needs credentials. No page loads before. */
+let isIdentified = false;
+
 /** A URL without its query. @param {string} address */
 const pathOf = (address) => address.split('?')[0];
 
 /** Fetches and renders the current route. */
 async function refresh() {
+  if (!isIdentified) return;
   clearTimeout(next);
   const { path, query } = route();
   const section = SECTIONS.get(path[0]);
   const address = location.hash;
   const started = performance.now();
-  if (address !== shown) content.setAttribute('aria-busy', 'true');
+  if (address !== shown || !content.firstChild) content.setAttribute('aria-busy', 'true');
+  startWaiting({ isBackground: !content.hasAttribute('aria-busy') });
   // Live charts also cover the time spent on other pages, which do not depend on this call.
   if (!section?.isLive) sample().catch(() => null);
   const found = section
-    ? await section.show(path.slice(1), query).catch(errorView)
+    ? await load(section, path.slice(1), query).catch(errorView)
     : [head('Page not found', 'This URL does not match any section.'), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
   if (address !== location.hash) return;
   if (pathOf(address) !== pathOf(shown)) content.replaceChildren();
   show(content, [stale.at >= started && staleBanner(), found]);
   content.removeAttribute('aria-busy');
+  stopWaiting();
   shown = address;
   document.title = [...path.filter(Boolean).reverse(), session.name, 'Covey'].filter(Boolean).join(' · ');
   clearTimeout(next);
   // Retrying would not help, and every denial adds an audit record.
   if (content.querySelector('.denied')) return;
-  const seconds = section?.isLive && needsSecondSample() ? 1 : (section?.every ?? 60);
+  const usual = section?.isLive && needsSecondSample() ? 1 : (section?.every ?? 60);
+  const seconds = content.querySelector('.retrying') ? RETRY_SECONDS : usual;
   next = setTimeout(() => document.hidden || refresh(), seconds * 1e3);
+}
+
+/** @type {(section: Section, path: string[], query: URLSearchParams) => Promise<import('./dom.js').Child>} */
+async function load(section, path, query) {
+  if (!section.skipsNames) await loadNames();
+  return section.show(path, query);
 }
 
 /** The warning above a page that shows the node's local state. */
@@ -97,7 +115,10 @@ function staleBanner() {
  * @param {unknown} failure
  */
 function errorView(failure) {
-  if (!(failure instanceof ApiError)) throw failure;
+  if (!(failure instanceof ApiError)) {
+    reportError(failure);
+    return [head('This page could not be shown', 'The web UI has a fault.'), empty(String(failure))];
+  }
   if (failure.code === 'unauthenticated') return loginForm(failure.message);
   if (failure.code === 'permission_denied')
     return h('div.denied', head('Permission denied', 'Your role does not allow this.'), h('p', prose(failure.message)));
@@ -106,7 +127,7 @@ function errorView(failure) {
     ['invalid_argument', 'Invalid URL'],
   ]).get(failure.code);
   if (title) return [head(title, prose(failure.message)), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
-  return [head('Request failed', 'Retrying automatically.'), empty(failure.message, 'covey status')];
+  return [head('Request failed', h('span.retrying', 'Retrying automatically.')), empty(failure.message, 'covey status')];
 }
 
 /**
@@ -157,9 +178,19 @@ function changeUser(text) {
 /** Identifies the user and renders the whole UI. @param {string} [failure] Why single sign-on failed. */
 async function initialize(failure) {
   shown = '';
+  clearTimeout(next);
+  startWaiting({ isBackground: false });
   // The user may not be a member of the chosen project.
   project.name = '';
   const who = await call('Access/WhoAmI').catch((error) => error);
+  isIdentified = !who.isUnanswered;
+  if (!isIdentified) {
+    menu();
+    show(content, await errorView(who));
+    stopWaiting();
+    next = setTimeout(() => initialize(failure), RETRY_SECONDS * 1e3);
+    return;
+  }
   const isAuthenticated = who.code !== 'unauthenticated';
   const [status, listed] = await Promise.all(
     ['Cluster/GetStatus', 'Projects/ListProjects'].map((method) => (isAuthenticated ? tryCall(method).catch(() => null) : null)),
@@ -168,8 +199,9 @@ async function initialize(failure) {
   project.name = chosenProject() || (projects.length > 1 ? ALL_PROJECTS : (who.project ?? ''));
   session = { name: status?.name ?? '', who: who instanceof ApiError ? null : who, projects };
   menu();
-  if (isAuthenticated) await refresh();
-  else content.replaceChildren(await loginForm(who.message, failure));
+  if (isAuthenticated) return refresh();
+  content.replaceChildren(await loginForm(who.message, failure));
+  stopWaiting();
 }
 
 /** The project selector, if the user has a choice. That includes leaving a project that a link has named. */
@@ -250,6 +282,8 @@ addEventListener('keydown', (event) => {
 });
 
 setTheme(localStorage.getItem(THEME_KEY));
+menu();
+startWaiting({ isBackground: false });
 finishLogin().then(
   () => initialize(),
   ({ message }) => initialize(message),

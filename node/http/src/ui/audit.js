@@ -16,6 +16,7 @@ export const audit = {
   name: 'Audit',
   key: '9',
   every: 15,
+  skipsNames: true,
   async show() {
     const records = list((await call('Audit/ListNewestAudit', { limit: SHOWN })).records);
     const search = (/** @type {Event} */ event) => {

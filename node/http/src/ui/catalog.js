@@ -1,7 +1,9 @@
 // The catalog as a graph of features: their names, definitions, and the features that they are computed from.
 
-import { list } from './api.js';
+import { call, forget, list } from './api.js';
+import { nameOf, readNames, readable, viewName } from './names.js';
 import { at } from './route.js';
+import { identifiers } from './sql.js';
 import { number, span, word } from './words.js';
 
 /**
@@ -104,8 +106,8 @@ export class Catalog {
       const lookups = named(all, this.keysOf(selection));
       for (const name of selection.features ?? offered.map(({ name }) => name)) {
         const sources = named(offered, [name]);
-        const { declared = {}, formula = `latest ${name} in ${selection.view}` } = sources[0] ?? {};
-        const keys = Object.entries(selection.keys ?? {}).map(([key, value]) => `, with ${key} = ${value}`);
+        const { declared = {}, formula = `latest ${nameOf(name)} in ${viewName(selection.view)}` } = sources[0] ?? {};
+        const keys = Object.entries(selection.keys ?? {}).map(([key, value]) => `, with ${nameOf(key)} = ${nameOf(value)}`);
         const prefix = selection.role ? `${selection.role}__` : '';
         const inputs = [...sources, ...lookups];
         add(prefix + vectorName(selection.view, name), { kind: 'stored', declared, inputs, formula: formula + keys.join('') });
@@ -120,11 +122,13 @@ export class Catalog {
   }
 }
 
-/** Hides the metadata that the Python client keeps in a description. @param {any} definition */
-const readable = (definition) => ({
-  ...definition,
-  description: definition.description?.replace(/^covey\.expressions: .*/s, ''),
-});
+/** Reads the current catalog, and the user's names in it. */
+export async function readCatalog() {
+  const reply = await call('Features/GetCatalog');
+  forget('Features/GetCatalog');
+  await readNames(reply);
+  return new Catalog(reply);
+}
 
 /** Whether a view stores a stream. @param {any} view */
 export const isStream = ({ name, stream }) => name === stream;
@@ -140,20 +144,6 @@ export const vectorName = (view, feature) => `${view.split('.').at(-1)}__${featu
 
 /** The feature behind a model input, which may be one component of a vector. @param {string} input */
 export const featureOfInput = (input) => input.replace(/\[\d+\]$/, '');
-
-/**
- * Splits SQL into parts, each with the name that it refers to, if any. Strings and functions have none.
- * @param {string} sql
- * @returns {[string, string?][]}
- */
-export const tokens = (sql) =>
-  [...sql.matchAll(/'(?:[^']|'')*'|"((?:[^"]|"")*)"|\w+\s*\(|([\p{L}\p{N}_]+)|./gsu)].map(([text, quoted, plain]) => [
-    text,
-    quoted?.replaceAll('""', '"') ?? plain,
-  ]);
-
-/** The names that SQL refers to. */
-export const identifiers = (sql = '') => tokens(sql).flatMap(([, name]) => name ?? []);
 
 /** @param {any} aggregate */
 function functionName({ function: kind, quantile, count }) {
@@ -175,9 +165,9 @@ function aggregateName(aggregate) {
 /** @type {(aggregate: any, keys: Feature[]) => string} */
 const formula = (aggregate, keys) =>
   [
-    `${functionName(aggregate)}(${aggregate.column}) over ${windowOf(aggregate)}`,
+    `${functionName(aggregate)}(${nameOf(aggregate.column)}) over ${windowOf(aggregate)}`,
     number(aggregate.offsetMicros) && `ending ${span(aggregate.offsetMicros)} earlier`,
-    keys.length && `by ${keys.map(({ name }) => name).join(', ')}`,
+    keys.length && `by ${keys.map(({ name }) => nameOf(name)).join(', ')}`,
     aggregate.condition && `where ${aggregate.condition}`,
   ]
     .filter(Boolean)

@@ -14,6 +14,7 @@ export const cluster = {
   name: 'Cluster',
   key: '2',
   every: 3,
+  skipsNames: true,
   async show([group]) {
     if (group) return one(group.replace(/^g/, ''));
     const [status, groups, spaces] = await Promise.all([

@@ -2,7 +2,8 @@
 
 import { call, list } from './api.js';
 import { h } from './dom.js';
-import { badge, card, chips, empty, facts, head, lineageLink, link, quiet, row, table, time } from './parts.js';
+import { nameOf, names } from './names.js';
+import { badge, card, chips, empty, facts, fold, head, lineageLink, link, quiet, row, table, time, viewLink } from './parts.js';
 import { at } from './route.js';
 import { bytes, count, duration, minute, number, plural } from './words.js';
 
@@ -27,7 +28,7 @@ export const datasets = {
           {
             dataset: ({ spec }) => link('datasets', spec.name),
             service: ({ spec }) => spec.service,
-            label: ({ spec }) => spec.label || '–',
+            label: ({ spec }) => nameOf(spec.label || '–'),
             '#versions': ({ versions }) => count(versions),
             ...COLUMNS,
           },
@@ -57,10 +58,11 @@ function spineFacts({ view, served, file } = {}) {
   };
   return {
     spine: view
-      ? ['view ', link('features', view.view)]
+      ? ['view ', viewLink(view.view)]
       : served
         ? ['prediction log of ', link('deployments', served.deployment)]
         : 'uploaded file',
+    filter: view?.filter ? h('code', names.sql(view.filter)) : '',
     ...(!file && { from: bound((view ?? served)?.fromMicros), until: bound((view ?? served)?.untilMicros) }),
   };
 }
@@ -82,6 +84,8 @@ function one(name, versions, wanted) {
       : list(dataset.personal).includes(column)
         ? 'PII'
         : column === spec.label && 'label';
+  const tagged = (/** @type {string[]} */ columns) => chips(columns.map((it) => [nameOf(it), ' ', quiet(tag(it))]));
+  const intermediates = list(dataset.columns).filter((it) => names.trained.has(spec.service) && names.intermediates.has(it));
   return [
     head(
       title,
@@ -95,20 +99,24 @@ function one(name, versions, wanted) {
       breadcrumbs,
     ),
     erasedAtMicros && empty(`The file was erased at ${minute(erasedAtMicros)} UTC, because it contained an erased entity.`),
-    staleFeatures && card('Stale features', 'added, removed or redefined since the build', chips(staleFeatures)),
+    staleFeatures && card('Stale features', 'added, removed or redefined since the build', chips([...new Set(staleFeatures.map(nameOf))])),
     card(
       'Definition',
       facts({
         service: [link('services', spec.service), dataset.serviceRevision && `, revision ${dataset.serviceRevision}`],
-        views: row(Object.keys(dataset.viewVersions ?? {}).map((view) => link('features', view))),
+        views: row(Object.keys(dataset.viewVersions ?? {}).map((view) => viewLink(view))),
         ...spineFacts(spec.spine),
-        label: spec.label ?? '',
+        label: nameOf(spec.label ?? ''),
         'label maturity': labelPolicy ? duration(number(labelPolicy.maturityMicros) / 1e6) : '',
         'mature until': labelPolicy ? minute(dataset.labelCutoffMicros) : '',
         'SHA-256': dataset.contentSha256 ? h('code', { title: dataset.contentSha256 }, dataset.contentSha256.slice(0, 12)) : '',
       }),
     ),
-    card('Columns', chips(list(dataset.columns).map((column) => [column, ' ', quiet(tag(column))]))),
+    card(
+      'Columns',
+      tagged(list(dataset.columns).filter((it) => !intermediates.includes(it))),
+      intermediates.length > 0 && fold(plural(intermediates.length, 'intermediate value'), tagged(intermediates)),
+    ),
     card(
       'Versions',
       table(versions, {

@@ -1,15 +1,17 @@
 // The parts of definitions that several catalog pages show.
 
 import { list } from './api.js';
-import { named, tokens } from './catalog.js';
+import { named } from './catalog.js';
 import { h } from './dom.js';
+import { nameOf, names } from './names.js';
 import { badge, quiet } from './parts.js';
+import { tokens } from './sql.js';
 import { word } from './words.js';
 
 /** @typedef {import('./catalog.js').Feature} Feature */
 
 /** @param {Feature} feature */
-export const featureLink = ({ href, name }) => h('a', { href }, name);
+export const featureLink = ({ href, name }) => h('a', { href }, nameOf(name));
 
 /**
  * SQL in which the names of features link to their pages.
@@ -21,13 +23,20 @@ export const linkedSql = (sql, features) =>
     'code',
     tokens(sql).map(([text, name = '']) => {
       const [feature] = named(features, [name]);
-      return feature ? h('a', { href: feature.href }, text) : text;
+      const shown = names.token([text, name]);
+      return feature ? h('a', { href: feature.href }, shown) : shown;
     }),
   );
 
 /** How a feature gets its value. @param {Feature} feature */
-export const definitionOf = ({ kind, formula, inputs }) =>
-  formula ? linkedSql(formula, inputs) : quiet(kind === 'request' ? 'sent with each request' : kind);
+export function definitionOf(feature) {
+  const { kind, formula, inputs } = renamed(feature) ?? feature;
+  return formula ? linkedSql(formula, inputs) : quiet(kind === 'request' ? 'sent with each request' : kind);
+}
+
+/** The intermediate feature to which a transformation only gives the user's name. @param {Feature} feature */
+export const renamed = ({ kind, formula = '', inputs: [input] }) =>
+  kind === 'transformation' && tokens(formula).length === 1 && names.intermediates.has(input?.name) ? input : undefined;
 
 /** The type in a declaration or profile; empty if it has none. @param {any} typed */
 export function typeName({ dataType, element, dimension } = {}) {

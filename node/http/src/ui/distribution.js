@@ -4,6 +4,7 @@ import { call, list } from './api.js';
 import { DIGIT, scale, steps, valueAxis } from './chart.js';
 import { choice } from './controls.js';
 import { h, plot, s } from './dom.js';
+import { inputName, segmentName } from './names.js';
 import { card, chips, empty, facts, head, restricted, table, versionLink } from './parts.js';
 import { at, withQuery } from './route.js';
 import { distributionUrl, finding, ranked, reference, status, windowQuery } from './verdict.js';
@@ -30,7 +31,7 @@ export async function distribution(deployment, feature, query) {
   const features = report ? ranked(report) : [];
   const open = (/** @type {string} */ name) => void (location.hash = distributionUrl(deployment, report, name, segment));
   /** @type {[string, string][]} */
-  const options = features.map((score) => [score.feature, `${score.feature}${score.drifted ? ', drifted' : ''}`]);
+  const options = features.map((score) => [score.feature, `${inputName(score.feature)}${score.drifted ? ', drifted' : ''}`]);
   const tools = h(
     'div.tools',
     options.length > 0 && choice('Feature', options, feature, open),
@@ -39,7 +40,7 @@ export async function distribution(deployment, feature, query) {
   );
   if (!report)
     return [
-      head(feature, '', breadcrumbs),
+      head(inputName(feature), '', breadcrumbs),
       tools,
       empty('No result for this window and segment.', `covey drift list ${deployment}`),
     ];
@@ -52,10 +53,11 @@ export async function distribution(deployment, feature, query) {
     version,
     windowStartMicros,
   });
-  const about = `${segment ? `Segment ${segment}` : 'All rows'} in the window from ${minute(windowStartMicros)} UTC, served by `;
+  const rows = segment ? `Segment ${segmentName(segment)}` : 'All rows';
+  const about = `${rows} in the window from ${minute(windowStartMicros)} UTC, served by `;
   const bins = list(found.bins);
   return [
-    head(feature, [about, versionLink('models', model, version), '.'], breadcrumbs),
+    head(inputName(feature), [about, versionLink('models', model, version), '.'], breadcrumbs),
     tools,
     card(
       'Reference and current distribution',
@@ -65,7 +67,7 @@ export async function distribution(deployment, feature, query) {
       found.masked
         ? restricted()
         : bins.length
-          ? plot(`Distributions of ${feature}`, (width, at) => draw(bins, width, at))
+          ? plot(`Distributions of ${inputName(feature)}`, (width, at) => draw(bins, width, at))
           : h('p.quiet', 'No rows.'),
     ),
     !found.masked && evidence(found),

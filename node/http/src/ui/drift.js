@@ -5,6 +5,7 @@ import { spark } from './chart.js';
 import { distribution } from './distribution.js';
 import { h } from './dom.js';
 import { FEATURES_MAX, excess, heat } from './heat.js';
+import { segmentName } from './names.js';
 import { card, empty, head, link, prose, quiet, table, tall, time, versionLink, wrapped } from './parts.js';
 import { runTable } from './pipelines.js';
 import { quality } from './quality.js';
@@ -129,7 +130,7 @@ function history(deployment, { reports, report, segment, hasOlder }, windowMicro
     h('a', { href: here({ until, window: null, version: null }) }, label);
   const notes = [
     'population stability index (PSI) above chance',
-    segment && `in ${segment}`,
+    segment && `in ${segmentName(segment)}`,
     features.size > FEATURES_MAX && `the ${FEATURES_MAX} most drifted of ${features.size} features`,
   ];
   // The next page repeats the oldest window, whose versions may span both pages.
@@ -181,7 +182,7 @@ const alertTable = (deployment, alerts) =>
 export function alertSegments(deployment, alert) {
   const segments = list(alert.segments);
   return [
-    segments.slice(0, SEGMENTS_MAX).map((it) => h('div', `${it.segment}: `, segmentLinks(deployment, alert, it))),
+    segments.slice(0, SEGMENTS_MAX).map((it) => h('div', `${segmentName(it.segment)}: `, segmentLinks(deployment, alert, it))),
     segments.length > SEGMENTS_MAX && h('div', `and ${segments.length - SEGMENTS_MAX} more segments`),
   ];
 }

@@ -2,11 +2,12 @@
 
 import { list } from './api.js';
 import { named, ofKind } from './catalog.js';
-import { definitionOf } from './definition.js';
+import { definitionOf, renamed } from './definition.js';
 import { h } from './dom.js';
 import { histogram } from './histogram.js';
 import { text } from './letters.js';
-import { badge, card, facts, head, link, quiet, row, tiles } from './parts.js';
+import { nameOf, viewName } from './names.js';
+import { badge, card, facts, head, link, quiet, row, tiles, viewLink } from './parts.js';
 import { Profile, binsOf, maximum, minimum, missing, shares } from './profile.js';
 import { usersOfFeature } from './users.js';
 import { count, measure, number, span } from './words.js';
@@ -31,21 +32,23 @@ const KINDS = {
  */
 export async function featurePage(catalog, siblings, name, breadcrumbs, spine) {
   const [feature] = named(siblings, [name]);
-  if (!feature) return head(name, 'The current definition has no such feature.', breadcrumbs);
-  const { kind, view, service = '', declared, inputs } = feature;
+  if (!feature) return head(nameOf(name), 'The current definition has no such feature.', breadcrumbs);
+  const { kind, view, service = '', declared } = feature;
+  const { inputs } = renamed(feature) ?? feature;
   const users = await usersOfFeature(catalog, feature);
   const profile = spine ? new Profile(spine.view, service) : new Profile(view);
   const keys = spine?.keys ?? ofKind(siblings, 'join key').map(({ name }) => name);
   const found = profile.of(feature);
   const origin = (/** @type {Feature} */ input) =>
-    h('a', { href: input.href }, siblings.includes(input) ? input.name : `${input.view}.${input.name}`);
-  const parent = view ? link('features', view) : link('services', service);
+    h('a', { href: input.href }, `${siblings.includes(input) ? '' : `${viewName(input.view ?? '')}.`}${nameOf(input.name)}`);
+  const parent = view ? viewLink(view) : link('services', service);
   return [
-    head(name, [`${KINDS[kind]} of `, parent, '. ', declared.pii && badge('PII')], breadcrumbs),
+    head(nameOf(name), [`${KINDS[kind]} of `, parent, '. ', declared.pii && badge('PII')], breadcrumbs),
     card(
       'Definition',
       feature.formula && h('p.formula', definitionOf(feature)),
       facts({
+        'stored as': nameOf(name) === name ? '' : h('code', name),
         type: profile.typeOf(feature),
         'computed from': inputs.length ? row(inputs.map(origin)) : '',
         step: number(declared.stepMicros) ? span(declared.stepMicros) : '',

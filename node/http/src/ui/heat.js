@@ -3,6 +3,7 @@
 import { list } from './api.js';
 import { clock, scale, timeTicks } from './chart.js';
 import { h, plot, s } from './dom.js';
+import { inputName } from './names.js';
 import { count, measure, minute, number, pValue, shortened } from './words.js';
 
 const [ROW, GAP, AXIS] = [22, 2, 26];
@@ -29,7 +30,8 @@ export function heat(map) {
     (reports) => reports.find((report) => report === map.chosen) ?? reports.findLast(({ drifted }) => drifted) ?? reports.at(-1),
   );
   const features = byDrift(windows).slice(0, FEATURES_MAX);
-  return plot(`Drift of ${features.join(', ')}`, (width, at) => draw({ ...map, reports: windows }, features, width, at));
+  const title = `Drift of ${features.map(inputName).join(', ')}`;
+  return plot(title, (width, at) => draw({ ...map, reports: windows }, features, width, at));
 }
 
 /** All features, by the number of windows in which they drifted and then by size. @param {any[]} windows @returns {string[]} */
@@ -53,7 +55,7 @@ function byDrift(windows) {
  * @param {import('./dom.js').Pointer | null} at
  */
 function draw({ reports, chosen, windowMicros, href }, features, width, at) {
-  const left = Math.min(230, width * 0.36, Math.max(...features.map(({ length }) => length)) * LETTER + 24);
+  const left = Math.min(230, width * 0.36, Math.max(...features.map((it) => inputName(it).length)) * LETTER + 24);
   const height = features.length * ROW;
   const start = (/** @type {any} */ report) => number(report.windowStartMicros) / 1e6;
   const end = (/** @type {any} */ report) => start(report) + (number(report.windowMicros) || windowMicros) / 1e6;
@@ -84,7 +86,7 @@ function draw({ reports, chosen, windowMicros, href }, features, width, at) {
     s(
       'svg',
       { width, height: height + AXIS, viewBox: `0 0 ${width} ${height + AXIS}`, 'aria-hidden': 'true' },
-      features.map((feature, index) =>
+      features.map(inputName).map((feature, index) =>
         s('text.name', { x: 0, y: index * ROW + 15 }, s('title', feature), shortened(feature, (left - 8) / LETTER)),
       ),
       reports.map((report) => shown(report).map((each) => cell(report, each))),
@@ -102,7 +104,7 @@ function draw({ reports, chosen, windowMicros, href }, features, width, at) {
  * @param {any} score
  */
 const details = ({ windowStartMicros, rows, version }, score) => [
-  h('b', score.feature),
+  h('b', inputName(score.feature)),
   `, ${minute(windowStartMicros)}: `,
   score.masked
     ? 'restricted'

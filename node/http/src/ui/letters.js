@@ -2,6 +2,7 @@
 
 import { list, tryCall } from './api.js';
 import { h } from './dom.js';
+import { nameOf, viewName } from './names.js';
 import { card, link, prose, quiet, restricted, table, time, wrapped } from './parts.js';
 import { count, number, plural, timestamp } from './words.js';
 
@@ -25,7 +26,7 @@ export async function deadLetters(view, source) {
   );
   const letters = all.filter(({ origin }) => !source || origin?.source === source).slice(-SHOWN_MAX);
   const totals = [
-    number(reply.stored) > 0 && `view ${view} has ${count(reply.stored)}`,
+    number(reply.stored) > 0 && `view ${viewName(view)} has ${count(reply.stored)}`,
     number(reply.evicted) > 0 && `${count(reply.evicted)} evicted at the limit`,
     number(reply.expired) > 0 && `${count(reply.expired)} expired`,
   ];
@@ -58,7 +59,7 @@ function content({ origin, row }) {
   const shown = origin?.raw
     ? new TextDecoder().decode(Uint8Array.from(atob(origin.raw), (character) => character.charCodeAt(0)))
     : list(row?.columns)
-        .map(({ name, values }) => `${name}=${text(list(values)[0])}`)
+        .map(({ name, values }) => `${nameOf(name)}=${text(list(values)[0])}`)
         .join(' ');
   const isCut = shown.length > CHARACTERS_MAX || origin?.rawTruncated;
   return shown ? h('code', shown.slice(0, CHARACTERS_MAX), isCut && '…') : '–';

@@ -4,6 +4,7 @@ import { call, list, tryCall } from './api.js';
 import { choice } from './controls.js';
 import { h, s } from './dom.js';
 import { components, layout, reach, reduced, reversed } from './layout.js';
+import { nameOf, names, viewName } from './names.js';
 import { card, empty, head } from './parts.js';
 import { at, pageOf, update, withQuery } from './route.js';
 import { count, plural, shortened } from './words.js';
@@ -23,7 +24,9 @@ const RANKS = [
 /** The maximum number of objects drawn, and of letters in a name. */
 const [OBJECTS_MAX, LETTERS_MAX] = [300, 30];
 /** The height of a box, the distance between layers, the margin and the width of a letter. */
-const [BOX, LAYER, MARGIN, LETTER] = [44, 80, 4, 7.6];
+const [BOX, LAYER, MARGIN, LETTER] = [44, 80, 4, 8.4];
+/** A graph up to this width shrinks to fit. A wider one would be unreadable, so it scrolls. */
+const FITTED_WIDTH_MAX = 1400;
 
 /** @type {[string, string][]} */
 const DETAILS = [
@@ -44,19 +47,26 @@ export const lineage = {
     const about = focus
       ? 'Everything upstream and downstream of this object.'
       : 'How data flows from sources to deployed models.';
-    const title = head(focus ? name : 'Lineage', about, focus ? [['#/lineage', 'Lineage']] : []);
+    const title = head(focus ? labelOf(focus) : 'Lineage', about, focus ? [['#/lineage', 'Lineage']] : []);
     if (!all.length) return [title, empty('Nothing is defined yet.', 'covey apply -f examples/quickstart')];
     const isFocus = (/** @type {string} */ id) => id === focus || summarized(id) === focus;
+    const present = new Set(all.flat());
+    const folded = (/** @type {string} */ id) => {
+      const owner = names.owners.get(summarized(id));
+      return owner && present.has(owner) && !isFocus(id) ? owner : id;
+    };
     const shown = (/** @type {string} */ id) =>
-      detail === 'columns' || id === focus ? id : detail === 'versions' ? withoutColumn(id) : summarized(id);
-    const edges = merged(focus ? related(all, isFocus) : all, shown);
-    const objects = [...new Set(all.flat().map(summarized))].sort(
+      detail === 'columns' || id === focus ? id : (detail === 'versions' ? withoutColumn : summarized)(folded(id));
+    // A stream or endpoint includes the objects that are folded under it.
+    const isSelected = (/** @type {string} */ id) => isFocus(id) || names.owners.get(summarized(id)) === focus;
+    const edges = merged(focus ? related(all, isSelected) : all, shown);
+    const objects = [...new Set(all.flat().map(folded).map(summarized))].sort(
       (one, other) => rank(one) - rank(other) || one.localeCompare(other),
     );
     const open = (/** @type {string} */ id) =>
       void (location.hash = withQuery(at('lineage', ...(id ? split(id) : [])), { detail }));
     /** @type {[string, string][]} */
-    const options = objects.map((id) => [id, split(id).join(' ')]);
+    const options = objects.map((id) => [id, titleOf(id)]);
     const monitorPage = (/** @type {string} */ id) => {
       const monitor = list(monitored?.monitors).find(({ name }) => id === `monitor/${name}`);
       return monitor ? at('drift', monitor.deployment) : at('drift');
@@ -87,6 +97,17 @@ export const lineage = {
 
 /** An object's kind and label. @param {string} id */
 const split = (id) => id.split(/\/(.*)/, 2);
+
+/** The user's name of an object. @param {string} id */
+function labelOf(id) {
+  const [kind, name] = split(id);
+  const [, view, column] = name.match(/^(.*)\.([^.]*)$/) ?? [];
+  if (kind === 'column' && column) return `${viewName(view)}.${nameOf(decodeURIComponent(column))}`;
+  return kind === 'view' || kind === 'entity' ? viewName(name) : name;
+}
+
+/** @param {string} id */
+const titleOf = (id) => `${split(id)[0]} ${labelOf(id)}`;
 
 /** @param {string} id */
 const rank = (id) => RANKS.findIndex((kinds) => kinds.includes(split(id)[0]));
@@ -141,7 +162,7 @@ function merged(edges, replace) {
  * @param {(id: string) => string} href
  */
 function draw(edges, isFocus, href) {
-  const label = (/** @type {string} */ id) => shortened(split(id)[1], LETTERS_MAX);
+  const label = (/** @type {string} */ id) => shortened(labelOf(id), LETTERS_MAX);
   const sized = [...new Set(edges.flat())]
     .sort()
     .map((id) => ({ id, rank: rank(id), width: 28 + Math.max(label(id).length, 9) * LETTER }));
@@ -159,18 +180,18 @@ function draw(edges, isFocus, href) {
       `a.vertex.c${rank(id) % 8}`,
       {
         href: href(id),
-        'aria-label': split(id).join(' '),
+        'aria-label': titleOf(id),
         'aria-current': isFocus(id) && 'true',
         transform: `translate(${x - width / 2} ${top({ layer })})`,
       },
-      s('title', split(id).join(' ')),
+      s('title', titleOf(id)),
       s('rect', { width, height: BOX, rx: 9 }),
       s('text.kind', { x: 13, y: 17 }, split(id)[0]),
       s('text.name', { x: 13, y: 34 }, label(id)),
     );
   const size = [width + 2 * MARGIN, (layers - 1) * LAYER + BOX + 2 * MARGIN];
   return h(
-    'div.graph',
+    size[0] <= FITTED_WIDTH_MAX ? 'div.graph.fitted' : 'div.graph',
     s(
       'svg',
       { width: size[0], height: size[1], viewBox: `${-MARGIN} ${-MARGIN} ${size.join(' ')}` },

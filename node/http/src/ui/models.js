@@ -5,6 +5,7 @@ import { featureOfInput } from './catalog.js';
 import { bar, lines } from './chart.js';
 import { h } from './dom.js';
 import { isActive, jobTable } from './jobs.js';
+import { nameOf, names } from './names.js';
 import {
   badge,
   card,
@@ -31,7 +32,7 @@ const QUALITY_METRICS = ['auc', 'auc_binned', 'log_loss', 'rmse', 'accuracy', 'm
 const HOLDOUT = 'holdout_';
 /** The algorithms that Covey trains. */
 const TRAINED =
-  /^(gradient_boosting(_regression)?|(linear|logistic)_regression|decision_tree|random_forest|naive_bayes|k_means)$/;
+  /^(gradient_boosting(_regression)?|(linear|logistic)_regression|decision_tree|random_forest|naive_bayes|k_means|gaussian_mixture)$/;
 /** The color of reference lines. */
 const GRAY = 6;
 /** The maximum number of training curves. */
@@ -225,12 +226,14 @@ const losses = (name, values) => ({ name, points: values.map((loss, step) => [st
  */
 function origin({ model, number: version, spec }, serving) {
   const { dataset, datasetVersion, viewVersions, job } = spec.lineage ?? {};
+  // Generated views are folded under their stream.
+  const views = new Set(Object.keys(viewVersions ?? {}).map((name) => names.owners.get(`view/${name}`)?.split('/')[1] ?? name));
   return lineage(
-    Object.entries(viewVersions ?? {}).map(([name, schema]) => ({
+    [...views].map((name) => ({
       kind: 'view',
       name,
       href: at('features', name),
-      note: `schema ${schema}`,
+      note: viewVersions[name] && `schema ${viewVersions[name]}`,
     })),
     dataset ? [{ kind: 'dataset', name: `${dataset}@${datasetVersion}`, href: at('datasets', dataset, datasetVersion) }] : [],
     job ? [{ kind: 'job', name: spec.algorithm, href: at('jobs', job), note: job.slice(0, 12) }] : [],
@@ -255,7 +258,7 @@ async function one(model, version) {
     [at('models', model), model],
   ]);
   const input = (/** @type {string} */ name) =>
-    spec.service ? h('a', { href: at('services', spec.service, featureOfInput(name)) }, name) : name;
+    spec.service ? h('a', { href: at('services', spec.service, featureOfInput(name)) }, nameOf(name)) : name;
   const settings = { ...report?.trainedOn?.parameters, ...report?.trainedOn?.textParameters };
   const metrics = Object.entries(report?.metrics ?? spec.metrics ?? {});
   return [
@@ -312,7 +315,8 @@ function reportCards(report) {
           'ul.shares',
           importance
             .slice(0, 12)
-            .map(({ feature, meanAmount }) =>
+            .map(({ feature, meanAmount }) => [nameOf(feature), meanAmount])
+            .map(([feature, meanAmount]) =>
               h('li', h('span', { title: feature }, feature), bar(number(meanAmount) / most), h('small', measure(meanAmount))),
             ),
         ),
@@ -346,7 +350,7 @@ function reportCards(report) {
 /** @param {any[]} found */
 const slices = (found) =>
   table(found, {
-    feature: ({ feature }) => feature,
+    feature: ({ feature }) => nameOf(feature),
     value: ({ value }) => value ?? 'missing',
     '#rows': ({ rows }) => count(rows),
     ...Object.fromEntries(

@@ -4,6 +4,7 @@ import { call, list, tryCall } from './api.js';
 import { lines, spark } from './chart.js';
 import { state } from './deployments.js';
 import { CLIENTS, latency, rate, sample, traffic } from './live.js';
+import { loadNames } from './names.js';
 import { card, empty, head, link, pair, table, tiles } from './parts.js';
 import { loadProblems, problemCards } from './problems.js';
 import { count, duration, measure, number, plural } from './words.js';
@@ -13,8 +14,11 @@ export const overview = {
   name: 'Overview',
   key: '1',
   every: 3,
+  skipsNames: true,
   isLive: true,
   async show() {
+    // An outage must not delay this page, so alerts get the user's names with its next refresh.
+    loadNames().catch(() => null);
     const [status, deployed, found] = await Promise.all([
       call('Cluster/GetStatus'),
       tryCall('Serving/ListDeployments'),

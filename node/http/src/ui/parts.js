@@ -1,6 +1,7 @@
 // Shared UI components.
 
 import { h } from './dom.js';
+import { nameOf, viewName } from './names.js';
 import { at } from './route.js';
 import { ago, timestamp } from './words.js';
 
@@ -11,6 +12,7 @@ import { ago, timestamp } from './words.js';
  * @property {string} key Its keyboard shortcut.
  * @property {number} every The refresh interval in seconds.
  * @property {boolean} [isLive] Whether `show` samples the activity counters.
+ * @property {boolean} [skipsNames] Whether `show` starts without the user's names, because it reads them itself or needs none.
  * @property {(path: string[], query: URLSearchParams) => Promise<Child>} show
  */
 
@@ -19,6 +21,9 @@ import { ago, timestamp } from './words.js';
  * @param {(string | number)[]} path
  */
 export const link = (...path) => h('a', { href: at(...path) }, path[path.length - 1]);
+
+/** A link to a view or stream. @param {string} name */
+export const viewLink = (name) => h('a', { href: at('features', name) }, viewName(name));
 
 /**
  * A link to a version of a model or dataset.
@@ -100,10 +105,13 @@ export const empty = (text, command) => h('div.empty', h('p', text), command && 
 export const badge = (text, tone = 'calm') => h(`span.badge.${tone}`, text);
 
 /**
- * Renders backtick spans as code.
+ * Renders backtick spans as code, with the user's names.
  * @param {string} text
  */
-export const prose = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
+export const prose = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', viewName(nameOf(part))) : part));
+
+/** Content that is hidden until its summary is clicked. @type {(summary: string, ...children: Child[]) => Child} */
+export const fold = (summary, ...children) => h('details.fold', h('summary', summary), children);
 
 /** @param {Child} text */
 export const quiet = (text) => h('span.quiet', text);

@@ -3,6 +3,7 @@
 import { ApiError, cachedCall, list, settled, tryCall } from './api.js';
 import { h } from './dom.js';
 import { alertSegments } from './drift.js';
+import { segmentName } from './names.js';
 import { badge, card, prose, time } from './parts.js';
 import { at, pageOf, withQuery } from './route.js';
 import { lag, pending, stateOf } from './sources.js';
@@ -113,7 +114,7 @@ function ofRule({ rule, subject, what, sinceMicros, silentUntilMicros, details =
     notes: [
       prose(what),
       details.features && ['Distributions: ', links(details.features, undefined)],
-      segment && details.segment_features && [`${segment}: `, links(details.segment_features, segment)],
+      segment && details.segment_features && [`${segmentName(segment)}: `, links(details.segment_features, segment)],
       [`Rule ${rule.name}, started `, time(sinceMicros), isSilenced && `, silenced until ${minute(silentUntilMicros)} UTC`, '.'],
     ],
   };

@@ -5,6 +5,7 @@ import { bar, bins } from './chart.js';
 import { definitionOf, featureLink, typeName } from './definition.js';
 import { h } from './dom.js';
 import { text } from './letters.js';
+import { nameOf, names } from './names.js';
 import { badge, card, errorNote, quiet, restricted, table, wrapped } from './parts.js';
 import { count, measure, number, percent, plural, timestamp } from './words.js';
 
@@ -94,7 +95,10 @@ export class Profile {
   preview(keys, features) {
     if (this.obstacle) return card('Preview', this.obstacle);
     const leading = ['event_time', ...keys].map((name) => this.columns.find(({ column }) => column === name));
-    const shown = [...new Set([...leading, ...features.map(this.of)])].filter(Boolean);
+    // A stream's own time column repeats `event_time`, which takes its name.
+    const time = names.times.get(this.view ?? '');
+    const shown = [...new Set([...leading, ...features.map(this.of)])].filter((it) => it && it.column !== time);
+    const label = (/** @type {any} */ { column }) => nameOf(column === 'event_time' ? (time ?? column) : column);
     // Names may be any text, so the table's columns are numbered.
     const columns = shown.map((found, index) => [
       `${found.mean === undefined ? '' : '#'}c${index}`,
@@ -103,7 +107,7 @@ export class Profile {
     return card(
       'Preview',
       `the newest ${this.reply.complete ? '' : 'scanned '}events${this.features.length ? ', with features as of just before each' : ''}`,
-      table(shown[0].newest, Object.fromEntries(columns), (id) => ({ label: h('div.name', shown[Number(id.slice(1))].column) })),
+      table(shown[0].newest, Object.fromEntries(columns), (id) => ({ label: h('div.name', label(shown[Number(id.slice(1))])) })),
     );
   }
 }

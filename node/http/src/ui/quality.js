@@ -5,6 +5,7 @@ import { lines } from './chart.js';
 import { choice } from './controls.js';
 import { h, show } from './dom.js';
 import { estimateCard } from './estimates.js';
+import { segmentName } from './names.js';
 import { badge, card, empty, errorNote, prose, quiet, table, versionLink, wrapped } from './parts.js';
 import { update } from './route.js';
 import { count, measure, minute, number } from './words.js';
@@ -82,7 +83,7 @@ const summaries = ({ quality, breakdowns }) =>
   ]);
 
 /** @param {Iterable<string>} names @returns {[string, string][]} */
-const options = (names) => [...new Set(names)].map((name) => [name, name || 'all rows']);
+const options = (names) => [...new Set(names)].map((name) => [name, segmentName(name) || 'all rows']);
 
 /**
  * @param {any} spec The deployment.
@@ -115,7 +116,7 @@ function qualityCard(spec, reply, query) {
       'Immature windows have hollow points. Their labels are incomplete, and rollouts and alerts ignore them.',
     versions.length > recent.length && `The newest ${VERSIONS_MAX} of ${versions.length} versions are shown.`,
     reply.nextUntilMicros && `Windows before ${minute(reply.nextUntilMicros)} are not loaded.`,
-    hidden.size > 0 && `Segments of ${[...hidden].join(', ')} are restricted.`,
+    hidden.size > 0 && `Segments of ${[...hidden].map(segmentName).join(', ')} are restricted.`,
   ].filter(Boolean);
   return card(
     'Quality',

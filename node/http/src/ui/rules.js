@@ -1,11 +1,13 @@
 // A deployment's rules: its outputs, and the retrieval of its candidates.
 
 import { list, tryCall } from './api.js';
-import { Catalog, identifiers, named } from './catalog.js';
+import { Catalog, named } from './catalog.js';
 import { featureLink, linkedSql } from './definition.js';
 import { h } from './dom.js';
+import { nameOf } from './names.js';
 import { badge, card, facts, link, row, table, wrapped } from './parts.js';
 import { at } from './route.js';
+import { identifiers } from './sql.js';
 import { count } from './words.js';
 
 /** A row for each expression and rule, in the order of evaluation. @param {any} spec @returns {any[]} */
@@ -61,12 +63,12 @@ export async function rules({ spec, signature }) {
  * @param {import('./catalog.js').Feature[]} features
  */
 function retrievalStages({ item, sources, filter, exclude, count: returned }, catalog, features) {
-  const feature = (/** @type {string} */ name) => named(features, [name]).map(featureLink)[0] ?? name;
+  const feature = (/** @type {string} */ name) => named(features, [name]).map(featureLink)[0] ?? nameOf(name);
   const search = (/** @type {any} */ { view, column, query, filter, count: neighbors }) => [
     `the ${count(neighbors || 100)} nearest to `,
     feature(query),
     ' in ',
-    h('a', { href: at('features', view, column) }, `${view}.${column}`),
+    h('a', { href: at('features', view, column) }, `${view}.${nameOf(column)}`),
     filter && [' where ', linkedSql(filter, catalog.ofView(view))],
   ];
   const stages = [
@@ -76,7 +78,7 @@ function retrievalStages({ item, sources, filter, exclude, count: returned }, ca
     exclude && ['exclude', row(exclude.map(feature))],
   ];
   return [
-    facts({ 'item key': item, 'items returned': count(returned || 10) }),
+    facts({ 'item key': nameOf(item), 'items returned': count(returned || 10) }),
     table(stages.filter(Boolean), { stage: ([stage]) => stage, rule: ([, rule]) => wrapped(rule) }),
   ];
 }

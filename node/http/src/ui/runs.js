@@ -31,6 +31,7 @@ export const runs = {
   name: 'Runs',
   key: '7',
   every: 15,
+  skipsNames: true,
   async show([experiment, ids], query) {
     if (ids) return compare(experiment, ids.split(',').slice(0, COMPARED), query);
     if (experiment) return all(experiment, query);

@@ -2,7 +2,9 @@
 
 import { ApiError, cachedCall, list, settled, tryCall } from './api.js';
 import { Catalog, isStream } from './catalog.js';
+import { renamed } from './definition.js';
 import { h } from './dom.js';
+import { nameOf, names, viewName } from './names.js';
 import { badge, card, empty, errorNote, head } from './parts.js';
 import { at, here, route, withQuery } from './route.js';
 import { rulesOf } from './rules.js';
@@ -22,15 +24,16 @@ const entry = (kind, name, href, ...details) => ({ kind, name, href, details: de
 const LISTS = {
   'Serving/ListDeployments': ({ deployments }) =>
     list(deployments).map(({ spec }) => {
-      const rules = rulesOf(spec).map(({ name, code, sql }) => `${code || name}: ${sql}`);
-      return entry('deployment', spec.name, at('deployments', spec.name), `serves ${spec.model}`, rules, spec.retrieval?.filter);
+      const rules = rulesOf(spec).map(({ name, code, sql }) => `${code || name}: ${names.sql(sql)}`);
+      const filter = names.sql(spec.retrieval?.filter ?? '');
+      return entry('deployment', spec.name, at('deployments', spec.name), `serves ${spec.model}`, rules, filter);
     }),
   'Registry/ListModels': ({ models }) =>
     list(models).map((it) => entry('model', it.name, at('models', it.name), it.description, Object.keys(it.aliases ?? {}))),
   'Features/GetCatalog': (reply) => definitions(new Catalog(reply)),
   'Features/ListDatasets': ({ datasets }) =>
     [...new Map(list(datasets).map(({ spec }) => [spec.name, spec])).values()].map(({ name, service, label }) =>
-      entry('dataset', name, at('datasets', name), `from ${service}`, label && `label ${label}`),
+      entry('dataset', name, at('datasets', name), `from ${service}`, label && `label ${nameOf(label)}`),
     ),
   'Sources/ListSources': ({ sources }) =>
     list(sources).map(({ source: it }) => entry('source', it.name, at('sources', it.name), `${it.from} into ${it.view}`)),
@@ -49,15 +52,24 @@ const LISTS = {
 /** @param {Catalog} catalog */
 function definitions({ entities, streams, views, services, features }) {
   const notes = (/** @type {any} */ it) => [it?.description, it?.owner, ...list(it?.tags)];
+  const isFolded = (/** @type {import('./catalog.js').Feature} */ { name, service = '' }) =>
+    names.owners.has(`service/${service}`) || (names.trained.has(service) && names.intermediates.has(name));
   return [
     ...streams.map(({ name, stored }) => entry('stream', name, at('streams', name), notes(stored))),
     ...services.map((it) => entry('service', it.name, at('services', it.name), notes(it))),
-    ...views.filter((it) => !isStream(it)).map((it) => entry('view', it.name, at('features', it.name), notes(it))),
-    ...features.map(({ name, href, view, service, formula, declared }) =>
-      entry('feature', name, href, view ? `in ${view}` : `in service ${service}`, formula, declared.pii && 'PII'),
-    ),
-    ...entities.map((it) => entry('entity', it.name, withQuery(at('features'), { entity: it.name }), notes(it))),
+    ...views.filter((it) => !isStream(it)).map((it) => entry('view', viewName(it.name), at('features', it.name), notes(it))),
+    ...features.filter((it) => !isFolded(it)).map(featureEntry),
+    ...entities
+      .filter(({ name }) => !names.groups.has(name))
+      .map((it) => entry('entity', it.name, withQuery(at('features'), { entity: it.name }), notes(it))),
   ];
+}
+
+/** @param {import('./catalog.js').Feature} feature */
+function featureEntry(feature) {
+  const { name, href, view, service, declared } = feature;
+  const place = view ? `in ${viewName(view)}` : `in service ${service}`;
+  return entry('feature', nameOf(name), href, place, names.sql((renamed(feature) ?? feature).formula ?? ''), declared.pii && 'PII');
 }
 
 /** The newest runs whose name may contain the longest word. There are too many runs to list them all. @param {string[]} words */

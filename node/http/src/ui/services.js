@@ -1,17 +1,19 @@
 // Feature services: the input features of models.
 
-import { call, list, tryCall } from './api.js';
-import { Catalog, isStream, named, ofKind } from './catalog.js';
+import { list, tryCall } from './api.js';
+import { featureOfInput, isStream, named, ofKind, readCatalog } from './catalog.js';
 import { choice } from './controls.js';
 import { annotations } from './definition.js';
 import { h } from './dom.js';
 import { featurePage } from './feature.js';
-import { card, empty, facts, head, lineageLink, link, quiet, row, table, wrapped } from './parts.js';
+import { nameOf, names, viewName } from './names.js';
+import { card, empty, facts, fold, head, lineageLink, link, quiet, row, table, viewLink, wrapped } from './parts.js';
 import { Profile } from './profile.js';
-import { at, update, withQuery } from './route.js';
+import { at, pageOf, update, withQuery } from './route.js';
 import { usersOf } from './users.js';
 import { count, plural } from './words.js';
 
+/** @typedef {import('./catalog.js').Catalog} Catalog */
 /** The view over whose events a service is profiled, the service's join keys, and the control that selects another view. */
 /** @typedef {{view: string | undefined, keys: string[], control: import('./dom.js').Child}} Spine */
 
@@ -20,30 +22,62 @@ export const services = {
   name: 'Services',
   key: 'v',
   every: 15,
+  skipsNames: true,
   async show([name, feature], query) {
-    const catalog = new Catalog(await call('Features/GetCatalog'));
+    const catalog = await readCatalog();
     if (name) return one(catalog, name, feature, query.get('events'));
     const title = head('Services', 'The input features of models.');
     if (!catalog.services.length) return [title, empty('No feature services yet.', 'covey apply -f services.yaml')];
+    const listed = catalog.services.filter((it) => !ownerOf(it));
+    const generated = catalog.services.filter(ownerOf);
+    const own = await Promise.all(listed.map(({ name }) => ownFeatures(catalog, name)));
     return [
       title,
-      card(
-        'Services',
-        table(catalog.services, {
-          service: ({ name, description }) => wrapped(link('services', name), h('small', description)),
-          views: (service) => wrapped(viewLinks(service)),
-          '#features': ({ name }) => count(catalog.ofService(name).length),
-          '#request features': ({ request }) => count(list(request).length),
-        }),
-      ),
+      listed.length > 0 &&
+        card(
+          'Services',
+          table(listed, {
+            service: ({ name, description }) => wrapped(link('services', name), h('small', description)),
+            views: (service) => wrapped(viewLinks(service)),
+            '#features': (_, index) => count(own[index].length),
+            '#request features': ({ request }) => count(list(request).length),
+          }),
+        ),
+      generated.length > 0 &&
+        fold(
+          plural(generated.length, 'generated service'),
+          card('Generated services', table(generated, { service: ({ name }) => link('services', name), 'part of': ownerLink })),
+        ),
     ];
   },
 };
 
+/** The stream, table or endpoint that a service was generated for. @param {any} service */
+const ownerOf = ({ name }) => names.owners.get(`service/${name}`) ?? '';
+/** @param {any} service */
+const ownerLink = (service) => ownerOf(service) && h('a', { href: pageOf(ownerOf(service)) }, ownerOf(service).split('/')[1]);
+
+/**
+ * The features of a service, without those that only serve to compute the expressions of a training set.
+ * @param {Catalog} catalog
+ * @param {string} name
+ */
+async function ownFeatures(catalog, name) {
+  const features = catalog.ofService(name);
+  if (!names.trained.has(name)) return features;
+  const candidates = features.filter((it) => !names.intermediates.has(it.name));
+  // Only a model records which of the request's columns are features themselves.
+  const newest = list((await tryCall('Registry/ListVersions', { model: name }))?.versions).at(-1);
+  const inputs = [...new Set(list(newest?.spec.signature).map((it) => featureOfInput(it.name)))];
+  const used = named(candidates, inputs);
+  const hasAll = ofKind(features, 'transformation').every((it) => used.includes(it));
+  return newest?.spec.service === name && hasAll && used.length === inputs.length ? used : candidates;
+}
+
 /** @param {any} service */
 const viewsOf = ({ views }) => [...new Set(list(views).map(({ view }) => view))];
 /** @param {any} service */
-const viewLinks = (service) => row(viewsOf(service).map((view) => link('features', view)));
+const viewLinks = (service) => row(viewsOf(service).map((view) => viewLink(view)));
 
 /**
  * @param {Catalog} catalog
@@ -59,18 +93,25 @@ async function one(catalog, name, feature, events) {
   const spine = await spineOf(catalog, service, events);
   if (feature)
     return featurePage(catalog, features, feature, [...breadcrumbs, [withQuery(at('services', name), { events }), name]], spine);
-  const users = await usersOf(`service/${name}`);
+  const [users, own] = await Promise.all([usersOf(`service/${name}`), ownFeatures(catalog, name)]);
+  const others = features.filter((it) => !own.includes(it));
   const profile = new Profile(spine.view, name);
   return [
-    head(name, [service.description || `${plural(features.length, 'feature')}.`, ' ', lineageLink('service', name)], breadcrumbs),
+    head(name, [service.description || `${plural(own.length, 'feature')}.`, ' ', lineageLink('service', name)], breadcrumbs),
     card(
       'Definition',
-      facts({ views: viewLinks(service), request: catalog.requestOf(service).join(', '), ...annotations(service) }),
+      facts({
+        'part of': ownerLink(service),
+        views: viewLinks(service),
+        request: catalog.requestOf(service).map(nameOf).join(', '),
+        ...annotations(service),
+      }),
     ),
     spine.control,
-    profile.summary('Features', features),
+    profile.summary('Features', own),
+    others.length > 0 && fold(plural(others.length, 'intermediate value'), profile.summary('Intermediate values', others)),
     users,
-    profile.preview(spine.keys, features),
+    profile.preview(spine.keys, own),
   ];
 }
 
@@ -96,10 +137,10 @@ async function spineOf(catalog, service, chosen) {
     .sort((one, other) => other.inputs - one.inputs || other.affinity - one.affinity);
   const view = chosen ?? ranked[0]?.name;
   /** @type {[string, string][]} */
-  const options = ranked.map(({ name }) => [name, name]);
+  const options = ranked.map(({ name }) => [name, viewName(name)]);
   const note =
     viewsOf(service).includes(view) &&
-    quiet(['An event sees only earlier rows, not itself. See ', link('features', view), ' for the stored values.']);
+    quiet(['An event sees only earlier rows, not itself. See ', viewLink(view), ' for the stored values.']);
   return {
     view,
     keys: request.filter((name) => !named(catalog.ofService(service.name), [name]).length),

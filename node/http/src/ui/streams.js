@@ -1,9 +1,10 @@
 // Streams, and the views that they feed.
 
-import { call, list, tryCall } from './api.js';
-import { Catalog } from './catalog.js';
+import { list, tryCall } from './api.js';
+import { readCatalog } from './catalog.js';
 import { h } from './dom.js';
-import { card, empty, facts, head, link, quiet, row, table, wrapped } from './parts.js';
+import { nameOf } from './names.js';
+import { card, empty, facts, head, link, quiet, row, table, viewLink, wrapped } from './parts.js';
 import { usersOf } from './users.js';
 import { freshness, sourcesOf, viewPage } from './view.js';
 
@@ -12,8 +13,9 @@ export const streams = {
   name: 'Streams',
   key: 'e',
   every: 15,
+  skipsNames: true,
   async show([name, feature]) {
-    const catalog = new Catalog(await call('Features/GetCatalog'));
+    const catalog = await readCatalog();
     if (name) return streamPage(catalog, name, feature);
     const title = head('Streams', 'Events that feed several feature views.');
     if (!catalog.streams.length)
@@ -40,12 +42,12 @@ export const streams = {
 };
 
 /** @param {any} stream */
-const eventKey = ({ stored, views }) => list((stored ?? views[0]).eventKey).join(', ');
+const eventKey = ({ stored, views }) => list((stored ?? views[0]).eventKey).map(nameOf).join(', ');
 /** @param {any} stream */
-const viewLinks = ({ views }) => row(list(views).map(({ name }) => link('features', name)));
+const viewLinks = ({ views }) => row(list(views).map(({ name }) => viewLink(name)));
 
 /**
- * @param {Catalog} catalog
+ * @param {import('./catalog.js').Catalog} catalog
  * @param {string} name
  * @param {string} [feature]
  */

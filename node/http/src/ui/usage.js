@@ -4,7 +4,7 @@ import { call, list, tryCall } from './api.js';
 import { bar } from './chart.js';
 import { h } from './dom.js';
 import { Sum, quantile, sample } from './live.js';
-import { badge, card, head, link, quiet, row, table, tiles } from './parts.js';
+import { badge, card, head, link, quiet, row, table, tiles, viewLink } from './parts.js';
 import { bytes, count, duration, measure, number, plural } from './words.js';
 
 /** The maximum number of listed methods and callers. */
@@ -134,5 +134,5 @@ function unread({ services, views }) {
   const idle = list(views)
     .map(({ definition }) => definition.name)
     .filter((name) => !read.has(name));
-  return idle.length ? row(idle.map((name) => link('features', name))) : quiet('None.');
+  return idle.length ? row(idle.map((name) => viewLink(name))) : quiet('None.');
 }

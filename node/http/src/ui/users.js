@@ -3,6 +3,7 @@
 import { list, tryCall } from './api.js';
 import { featureOfInput, named, ofKind, vectorName } from './catalog.js';
 import { h } from './dom.js';
+import { names, viewName } from './names.js';
 import { card, facts, quiet, restricted, row } from './parts.js';
 import { pageOf } from './route.js';
 import { ruleInputs } from './rules.js';
@@ -102,10 +103,15 @@ function downstream(graph, objects) {
  */
 function usersCard(objects, untraced = []) {
   if (!objects) return card('Used by', restricted());
-  const groups = KINDS.map((kind) => [`${kind}s`, links(objects.filter((id) => id.startsWith(`${kind}/`)))]);
+  // A generated service is part of its stream or endpoint.
+  const listed = objects.filter((id) => !(id.startsWith('service/') && names.owners.has(id)));
+  const groups = KINDS.map((kind) => [`${kind}s`, links(listed.filter((id) => id.startsWith(`${kind}/`)))]);
   const shown = [...groups, ['possibly, in an earlier revision', links(untraced)]].filter(([, lines]) => lines.length);
   return card('Used by', shown.length ? h('div.users', facts(Object.fromEntries(shown))) : quiet('Nothing that you can see.'));
 }
+
+/** @param {string} id */
+const label = (id) => (id.startsWith('view/') ? viewName : String)(id.split('/')[1]);
 
 /** A line for each object, with its newest versions. @param {string[]} objects */
 function links(objects) {
@@ -113,7 +119,7 @@ function links(objects) {
   return [...Map.groupBy(sorted, (id) => id.split('@')[0]).values()].map((versions) =>
     h(
       'div',
-      row(versions.slice(-VERSIONS_MAX).map((id) => h('a', { href: pageOf(id) }, id.split('/')[1]))),
+      row(versions.slice(-VERSIONS_MAX).map((id) => h('a', { href: pageOf(id) }, label(id)))),
       versions.length > VERSIONS_MAX && quiet(` and ${versions.length - VERSIONS_MAX} earlier`),
     ),
   );

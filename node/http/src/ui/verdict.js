@@ -3,6 +3,7 @@
 import { list } from './api.js';
 import { h } from './dom.js';
 import { excess } from './heat.js';
+import { inputName, segmentName } from './names.js';
 import { badge, card, facts, quiet, row, table, tall, versionLink, wrapped } from './parts.js';
 import { at, here, withQuery } from './route.js';
 import { count, measure, minute, number, pValue, percent, plural, signed } from './words.js';
@@ -49,7 +50,7 @@ export const distributionUrl = (deployment, report, feature, segment) =>
  * @param {string} [segment]
  */
 export const featureLinks = (deployment, report, features, segment) => [
-  row(features.slice(0, LINKED_MAX).map((name) => h('a', { href: distributionUrl(deployment, report, name, segment) }, name))),
+  row(features.slice(0, LINKED_MAX).map((it) => h('a', { href: distributionUrl(deployment, report, it, segment) }, inputName(it)))),
   features.length > LINKED_MAX && ` and ${features.length - LINKED_MAX} more`,
 ];
 
@@ -60,7 +61,7 @@ export const featureLinks = (deployment, report, features, segment) => [
  * @param {any} segment
  */
 export const segmentLinks = (deployment, report, { segment, features, masked }) =>
-  masked ? row(list(features)) : featureLinks(deployment, report, list(features), segment);
+  masked ? row(list(features).map(inputName)) : featureLinks(deployment, report, list(features), segment);
 
 /** The status of a report, segment or distribution. @param {any} report */
 export function status({ status, drifted, preliminary }) {
@@ -116,8 +117,8 @@ function explanation(report, monitor) {
     segments.length > 0 && `${plural(segments.length, 'segment')} drifted.`,
     segments.length > 0 && 'Across all rows,',
     drifted.includes(PREDICTION) ? `${segments.length ? 'the' : 'The'} prediction and ${share} drifted.` : `${share} drifted.`,
-    list(report.faults).length > 0 && `Check the data pipeline of ${report.faults.join(', ')}.`,
-    watched.length > 0 && `The monitor watches ${watched.join(', ')}.`,
+    list(report.faults).length > 0 && `Check the data pipeline of ${report.faults.map(inputName).join(', ')}.`,
+    watched.length > 0 && `The monitor watches ${watched.map(inputName).join(', ')}.`,
     drifted.length > 0 && !report.drifted && 'That is not enough to mark the window.',
     report.preliminary && 'The window has not ended, so it raises no alert and will be evaluated again.',
   ]
@@ -175,7 +176,8 @@ export function featureTable(deployment, report) {
       'Features',
       'drifted first, by their estimated effect on the mean prediction; p-values are adjusted for multiple tests',
       table(ranked(report), {
-        feature: ({ feature }) => h('a.accent', { href: distributionUrl(deployment, report, feature, report.segment) }, feature),
+        feature: ({ feature }) =>
+          wrapped(h('a.accent', { href: distributionUrl(deployment, report, feature, report.segment) }, inputName(feature))),
         result: finding,
         '#effect': ({ effect }) => signed(effect ?? NaN),
         '#p-value': (score) => pValue(score.pValue),
@@ -201,7 +203,7 @@ export const segmentTable = (deployment, report) =>
         list(report.segments).toSorted((one, other) => Number(Boolean(other.drifted)) - Number(Boolean(one.drifted))),
         {
           segment: ({ segment, masked }) =>
-            masked ? segment : h('a.accent', { href: here({ ...windowQuery(report), segment }) }, segment),
+            masked ? segmentName(segment) : h('a.accent', { href: here({ ...windowQuery(report), segment }) }, segmentName(segment)),
           status: (segment) => (segment.masked && !segment.drifted ? quiet('restricted') : status(segment)),
           'drifted features': (segment) => wrapped(segmentLinks(deployment, report, segment)),
           '#rows': ({ rows, masked }) => (masked ? '–' : count(rows)),

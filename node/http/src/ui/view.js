@@ -3,8 +3,10 @@
 import { list, tryCall } from './api.js';
 import { isStream, ofKind } from './catalog.js';
 import { annotations } from './definition.js';
+import { h } from './dom.js';
 import { featurePage } from './feature.js';
 import { deadLetters } from './letters.js';
+import { nameOf, viewName } from './names.js';
 import { badge, card, facts, head, lineageLink, link, quiet, row, tiles, time } from './parts.js';
 import { Profile } from './profile.js';
 import { at } from './route.js';
@@ -22,7 +24,7 @@ export async function viewPage(catalog, view, feature) {
   /** @type {[string, string][]} */
   const breadcrumbs = [[at(section), title]];
   const features = catalog.ofView(name);
-  if (feature) return featurePage(catalog, features, feature, [...breadcrumbs, [at(section, name), name]]);
+  if (feature) return featurePage(catalog, features, feature, [...breadcrumbs, [at(section, name), viewName(name)]]);
   const [current, letters, users, sources] = await Promise.all([
     tryCall('Features/ProfileView', { view: name }),
     deadLetters(name),
@@ -35,7 +37,7 @@ export async function viewPage(catalog, view, feature) {
   const limit = (/** @type {any} */ micros) => (number(micros) ? span(micros) : 'unlimited');
   const about = view.description || (isStream(view) ? 'A stored stream.' : `Entity: ${entity}.`);
   return [
-    head(name, [about, ' ', lineageLink('view', name)], breadcrumbs),
+    head(viewName(name), [about, ' ', lineageLink('view', name)], breadcrumbs),
     current &&
       tiles(
         ['Events', profile.events, oldest && `since ${minute(oldest)}`],
@@ -47,9 +49,10 @@ export async function viewPage(catalog, view, feature) {
     card(
       'Definition',
       facts({
-        entity,
+        'stored as': viewName(name) === name ? '' : h('code', name),
+        entity: viewName(entity),
         stream: stream && !isStream(view) ? link('streams', stream) : '',
-        'event key': list(view.eventKey).join(', '),
+        'event key': list(view.eventKey).map(nameOf).join(', '),
         sources,
         TTL: limit(view.ttlMicros),
         retention: limit(view.retentionMicros),

@@ -2,6 +2,7 @@
 
 import { call, list, tryCall } from './api.js';
 import { choice } from './controls.js';
+import { segmentName } from './names.js';
 import { update } from './route.js';
 import { windowQuery } from './verdict.js';
 import { minute, number } from './words.js';
@@ -77,6 +78,9 @@ export function windowChoice({ reports, report }) {
  */
 export const segmentChoice = ({ segment, segments }) =>
   (segments.length > 0 || segment) &&
-  choice('Segment', [['', 'all rows'], ...segments.map((it) => /** @type {[string, string]} */ ([it, it]))], segment, (value) =>
-    update({ segment: value }),
+  choice(
+    'Segment',
+    [['', 'all rows'], ...segments.map((it) => /** @type {[string, string]} */ ([it, segmentName(it)]))],
+    segment,
+    (value) => update({ segment: value }),
   );
