@@ -13,9 +13,14 @@ TREES = {"n_estimators": 5}
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory):
+def cluster(tmp_path_factory):
     with launcher.Cluster(tmp_path_factory.mktemp("subsets")) as cluster:
-        yield cluster.client
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    return cluster.client
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +71,14 @@ def test_a_set_in_parts_has_the_same_rows_and_can_be_verified(client, events):
     assert client.dataset("parts", 2).arrow.equals(client.dataset("parts", 1).arrow)
     assert client.dataset("parts", 2).sha256 != data.sha256
     assert client.verify_dataset("parts", 2)["identical"]
+
+
+@pytest.mark.usefixtures("events")
+def test_the_command_line_filters_a_spine(cluster, client):
+    client.apply(covey.FeatureService("plain", request={"origin": "string"}))
+    spine = ["--spine-view=flights", "--from=2013-01-01", "--until=2014-01-01"]
+    cluster.cli("dataset", "build", "night", "--service=plain", *spine, "--filter=hour(now()) < 4")
+    assert ids(client.dataset("night")) == list(matching("hour(ts) < 4").id)
 
 
 def test_retraining_keeps_the_condition(client, tmp_path):
