@@ -7,6 +7,7 @@ mod array;
 mod batch;
 mod converter;
 mod error;
+mod loading;
 mod locations;
 mod options;
 mod parsing;
@@ -21,6 +22,9 @@ pub use array::{arrow_array, arrow_type, infer_type, inputs, written_type};
 pub use batch::{BadCell, BadRow, Batch, RowLocation};
 pub use converter::{Converter, cells};
 pub use error::FileReadError;
+pub use loading::{
+    FILE_COLUMNS_MAX, LoadError, LoadOptions, LoadProgress, LoadSummary, LoadedColumn, StagedFiles, load,
+};
 pub use locations::{address, bucket, connection};
 pub use options::{
     DateOrder, DecimalSeparator, Escape, FileFormat, FormatOptions, ReadOptions, TimestampUnit, ValueOptions,

@@ -3,6 +3,7 @@
 mod builds;
 mod counts;
 mod derived;
+mod files;
 mod grants;
 mod letters;
 pub(crate) mod pushes;
@@ -50,6 +51,7 @@ const PROGRESS_MAX: usize = 16;
 #[derive(Clone)]
 pub struct FeaturesApi {
     ctx: Context,
+    uploads: files::Limits,
 }
 
 impl FeaturesApi {
@@ -71,7 +73,8 @@ impl FeaturesApi {
 
     /// The gRPC service of a running node.
     pub fn server(ctx: Context) -> FeaturesServer<Self> {
-        FeaturesServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX)
+        let uploads = files::Limits::default();
+        FeaturesServer::new(Self { ctx, uploads }).max_decoding_message_size(REQUEST_BYTES_MAX)
     }
 }
 
@@ -207,6 +210,17 @@ impl Features for FeaturesApi {
             &caller,
             request.into_inner(),
         )?))
+    }
+
+    type ReadFilesStream = ReceiverStream<Result<v1::ReadFilesReply, Status>>;
+
+    async fn read_files(
+        &self,
+        request: Request<Streaming<v1::ReadFilesRequest>>,
+    ) -> Result<Response<Self::ReadFilesStream>, Status> {
+        let caller = Caller::of(&request);
+        let replies = files::read(&self.ctx, &caller, &self.uploads, request.into_inner()).await?;
+        Ok(Response::new(replies))
     }
 
     async fn begin_load(

@@ -17,6 +17,8 @@ pub type ColumnTypes = BTreeMap<String, DataType>;
 pub enum UndeclaredColumns {
     /// Read them, inferring types from their values.
     Keep,
+    /// Like [`Self::Keep`], but reject a file that has more columns than this.
+    KeepUpTo(usize),
     /// Ignore them.
     Ignore,
 }
@@ -83,6 +85,7 @@ impl ColumnSelection {
 
     /// The names that a file's columns have in the batch.
     pub fn names(&self, file_columns: &[String]) -> Result<ColumnMapping, FileReadError> {
+        self.check_width(file_columns.len())?;
         let mut names: ColumnMapping = vec![None; file_columns.len()];
         for (from, to) in &self.renames {
             self.assign(&mut names, file_columns, from, to)?;
@@ -92,7 +95,7 @@ impl ColumnSelection {
                 self.assign(&mut names, file_columns, declared, declared)?;
             }
         }
-        if self.undeclared == UndeclaredColumns::Keep {
+        if self.undeclared != UndeclaredColumns::Ignore {
             for position in 0..file_columns.len() {
                 let name = file_columns[position].trim();
                 if names[position].is_none()
@@ -104,6 +107,14 @@ impl ColumnSelection {
             }
         }
         Ok(names)
+    }
+
+    /// Rejects more columns than it keeps.
+    pub(crate) fn check_width(&self, columns: usize) -> Result<(), FileReadError> {
+        match self.undeclared {
+            UndeclaredColumns::KeepUpTo(max) => check_width(columns, max),
+            UndeclaredColumns::Keep | UndeclaredColumns::Ignore => Ok(()),
+        }
     }
 
     /// Gives the column called `from` the name `to`, if there is one.
@@ -168,6 +179,15 @@ impl ColumnSelection {
             .filter(|name| file_columns.iter().any(|other| matches_loosely(other, name)))
             .count()
     }
+}
+
+/// Rejects more than `max` columns.
+pub(crate) fn check_width(columns: usize, max: usize) -> Result<(), FileReadError> {
+    if columns > max {
+        let message = format!("there are {columns} columns, and the limit is {max}");
+        return Err(FileReadError::new(message, "keep only the columns that you need"));
+    }
+    Ok(())
 }
 
 /// The rest of a dotted path after its first field, if that is `field`. Field names may contain dots.

@@ -180,6 +180,11 @@ impl TableFile {
         self.is_cut
     }
 
+    /// The names in the header. A workbook has none before its first batch.
+    pub(crate) fn file_columns(&self) -> &[String] {
+        self.source.file_columns()
+    }
+
     /// The file's columns and partition columns that are not read. For JSON, those of the latest object.
     pub fn ignored_columns(&self) -> Vec<String> {
         let file_columns = self.source.file_columns();

@@ -139,6 +139,7 @@ impl ObjectMapper {
             ))
         };
         let columns = self.selection.names(&unique)?.into_iter().map(column).collect();
+        self.selection.check_width(batch.names.len())?;
         let paths = self
             .selection
             .renames

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ..marker import LABEL, OBJECT, PII, ROWS, SCHEMA
 from ..project import HOUR_MICROS, LOADED, SERVED, micros
 from ..request import SENT, Request, Target, arrow_table, payment, table
-from ..wire import Fields
+from ..wire import Fields, encoded
 
 _IN_USE = "it has dependents, which the error names"
 _SLOW = "no entity has this key, because an erasure rewrites all groups; the erasure test makes a valid one"
@@ -134,6 +134,7 @@ WRITES = [
     Request("Features/Push", lambda t: {"view": t["events"], "rows": table(**EVENT)}),
     Request("Features/PushStream", lambda t: {"view": t["events"], "rows": table(**EVENT)}),
     Request("Features/ConvertRows"),
+    Request("Features/ReadFiles", {"path": "own.csv", "data": encoded(b"card\nown\n")}),
     Request("Features/BeginLoad", lambda t: {"view": t["loading"]}),
     Request(
         "Features/EndLoad", lambda t: {"view": t["loaded"], "load": t.prepared(_open_load), "abandon": True}

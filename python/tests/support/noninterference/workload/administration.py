@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from support.callers import token_fields
-from support.markers.wire import credentials
+from support.markers.wire import credentials, encoded
 
 from .. import tasks
 from ..actor import Actor, wait_for
@@ -131,6 +131,7 @@ def manage_access(a: Actor) -> None:
     name, project = a.new("guest", ADMINS), a.member.project
     a.call("Access/WhoAmI", ALL)
     a.call("Features/ConvertRows", ALL, rows=table([{"card": "c0"}]))
+    a.call("Features/ReadFiles", ALL, path="own.csv", data=encoded(b"card\nc0\n"))
     a.call("Access/CanI", ALL, action="read", object="view/visits")
     token = a.call("Access/CreateToken", ADMINS, **token_fields(name, "engineer", project, name.encode()))
     binding = {"name": name, "role": "viewer", "subjects": ["group:guests"], "project": project}
