@@ -170,7 +170,7 @@ history-bench: ## Benchmarks: run `covey bench history`, and compare online read
 
 .PHONY: python-bench
 python-bench: ## Benchmarks: benchmark DataFrame throughput against Feast's SDK and Parquet files, backfills, client overhead, and feature suggestions
-	@$(MAKE) --no-print-directory $(call unrecorded,frames frames-parquet frames-feast backfill python-client suggest)
+	@$(MAKE) --no-print-directory $(call unrecorded,frames frames-parquet frames-feast backfill python-client event-files suggest)
 
 .PHONY: suggest-bench
 suggest-bench: ## Benchmarks: compare feature suggestions with featuretools; writes bench-results/suggest.json

@@ -89,6 +89,7 @@ UNRECORDED = {
     "sources-all": Benchmark(
         0, f"{WITH_LAKE} sources {{binary}} --output {{output}}/sources.json", "--rows 2000", ("brokers",)
     ),
+    "event-files": Benchmark(0, f"{WITH_BINARY} event_files", "--events 1000 2000"),
     "frames-feast": Benchmark(
         0,
         "{peers}/feast/bin/python -m frames feast --rows 50000 --vectors 10000",

@@ -83,6 +83,7 @@ _MODULES = {
 }
 # The current module of each released function that has left its own.
 _FUNCTIONS = {
+    "covey.expressions.reading.read_rows": "covey.expressions.legacy",
     "covey.expressions.storing.immediate": "covey.expressions.timing",
     "covey.expressions.storing.store_late": "covey.expressions.legacy",
     "covey.importing.mlflow_models.method": "covey._retired",

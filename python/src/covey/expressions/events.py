@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import copy
 import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
@@ -15,13 +15,25 @@ import pyarrow.compute as pc
 from .. import definitions
 from ..calls import checked
 from ..catalog.declared import EVENT_TIME
-from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError, NotFoundError
+from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError
 from ..frame import Frame
 from ..suggestions import search
 from ..values.arguments import is_scalar, listed
 from ..values.columns import TIMESTAMP
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
-from . import building, cutoffs, merging, reading, storing, timing, versions
+from . import (
+    building,
+    correcting,
+    cutoffs,
+    files,
+    generated_ids,
+    merging,
+    reading,
+    reloading,
+    storing,
+    timing,
+    versions,
+)
 from .columns import Field, JoinedTable
 from .expression import Expression, require
 from .grouping import Group
@@ -32,10 +44,8 @@ from .table import Table
 
 if TYPE_CHECKING:
     from ..client import Client
+    from .pages import Pages
     from .training_data import TrainingData
-
-# The default `future_tolerance` of a view.
-_FUTURE_MICROS_MAX = 3_600_000_000
 
 
 class Events(Source):
@@ -43,8 +53,8 @@ class Events(Source):
 
     Args:
         client: The client.
-        name: The stream's name.
-        rows: A data frame, an Arrow table, a list of rows, or the path of a CSV or Parquet file.
+        name: The stream's name, or `PROJECT.NAME` to open one that another project shares.
+        rows: A data frame, an Arrow table, a list of rows, or the path of a file or a directory.
         id: The column that identifies an event, or a list of columns.
         time: The column with the time of the event. A time without a zone is in UTC.
         arrived: The column with the time at which the event was received, if events can be late. Windows see
@@ -53,7 +63,10 @@ class Events(Source):
             time of its arrival, or the delay. Windows see the value only from then.
         types: The types of columns that should not be inferred, such as `{"zip": "string"}`.
         pii: The columns with personal data.
-        replace: Whether the rows are all events. Stored events that they lack are then deleted.
+        replace: Whether the rows are all events. Stored events that they lack are then deleted, and `types`,
+            `time` and `known` may correct the stored ones.
+        generate_id: Whether to derive `generated_id` from the values of events that have no `id`.
+        file_options: How a file is written, such as `{"timezone": "Europe/Berlin"}`, as in `covey.Source`.
     """
 
     kind = "events"
@@ -71,39 +84,46 @@ class Events(Source):
         types: Mapping[Any, str] | None = None,
         pii: Sequence[object] = (),
         replace: bool = False,
+        generate_id: bool = False,
+        file_options: Mapping[str, str] | None = None,
     ) -> None:
         super().__init__(client, name)
         # What storing the rows has changed; `None` without rows, and below cluster version 5.
         self.report: merging.Report | None = None
         given = id if isinstance(id, list) else [id]
         parts = self._setting("id", None if id is None else [str(it) for it in given])
-        self.time: str = self._setting("time", None if time is None else str(time))
+        self.time: str = self._setting("time", None if time is None or replace else str(time))
         self.arrived: str | None = self._setting("arrived", None if arrived is None else str(arrived))
         if rows is None:
             self._require_stored()
-            if known or types or pii or replace:
-                raise InvalidError(
-                    "`replace`, `known`, `types` and `pii` have no effect without `rows`", "pass the rows"
-                )
+            if known or types or pii or replace or file_options:
+                reason = "`replace`, `known`, `types`, `pii` and `file_options` have no effect without `rows`"
+                raise InvalidError(reason, "pass the rows")
             return
-        table, is_new = self.read(rows, types), not self.settings
-        if not parts or self.time is None:
-            next_step = f"pass one of the columns: {', '.join(table.column_names):.1000}"
-            raise InvalidError(f"`{'time' if parts else 'id'}` is missing", next_step)
-        self._define(table, parts, known or {}, types or {})
-        table = storing.prepare(self, table)
-        storing.check_ids(self, table)
-        storing.check_times(self, table)
-        if is_new and (versions.micros(table[self.time]) > versions.now() + _FUTURE_MICROS_MAX).any():
-            next_step = "drop those rows; for local times, use covey.with_conventions(rows, timezone=...)"
-            raise InvalidError(f"time: `{self.time}` has times more than an hour in the future", next_step)
-        is_replacement = replace and not is_new
-        if is_replacement:
-            merging.check_replacement(table)
-        self._declare(listed("pii", pii), is_stream=True)
-        if is_replacement:
-            merging.require_support(self, "`replace`")
-        self.report = merging.replace(self, table) if is_replacement else storing.store(self, table)
+        self._require_own("changed")
+        if generated_ids.is_used(self):
+            generate_id = True
+        elif generate_id and parts:
+            reason = f"`generate_id` is set, but the events are identified by {parts}"
+            raise InvalidError(reason, "omit it, or store the rows under another name without `id`")
+        stored = copy.copy(self) if self.settings else None
+        self.columns, self.settings = dict(self.columns), dict(self.settings)
+        if replace and time is not None:
+            self.time = str(time)
+        if replace:
+            # These are corrected, or the call is rejected, before anything is declared.
+            self.columns |= {
+                str(name): kind for name, kind in (types or {}).items() if str(name) in self.columns
+            }
+        unique = [generated_ids.ID] if generate_id else parts or []
+        layout = self._layout(unique, known or {}, types or {}, file_options or {})
+        found = files.read(client, rows, layout)
+        if not unique or self.time is None:
+            next_step = f"pass one of the columns: {', '.join(found.pages.column_names):.1000}"
+            next_step += "" if unique else "; if none identifies an event, pass generate_id=True"
+            raise InvalidError(f"`{'time' if unique else 'id'}` is missing", next_step)
+        self._define(found, None if generate_id else parts, known or {}, types or {}, replace=replace)
+        self.report = self._store(self._checked(found.pages), stored, listed("pii", pii), replace=replace)
 
     @property
     def id(self) -> str:
@@ -217,6 +237,7 @@ class Events(Source):
             rows: The events' IDs and the new values.
             time: When the values became known: a column of the rows, or a timestamp. Defaults to now.
         """
+        self._require_own("changed")
         table = self.read(rows)
         known = self.arrival_times(table, time)
         for column in (it for it in table.column_names if it != time):
@@ -233,6 +254,7 @@ class Events(Source):
         Args:
             rows: Rows with the events' IDs, or a list of IDs.
         """
+        self._require_own("changed")
         given = reading.ids_or_rows(self, self.id, rows)
         if not given.num_rows:
             return 0
@@ -251,12 +273,13 @@ class Events(Source):
             address: A location that the nodes allow, such as `s3://bucket/payments`.
             options: Those of `covey.Source`, such as `table`, `cursor` and `every`.
         """
+        self._require_own("changed")
+        if generated_ids.is_used(self):
+            reason = f"`{self.name}` has generated IDs, which a source cannot derive"
+            raise InvalidError(
+                reason, "store the events under another name, with the columns that are their `id`"
+            )
         self.client.apply(definitions.Source(self.name, self.name, address, **options))
-
-    def unfollow(self) -> None:
-        """Removes the source of `follow`. The events remain."""
-        with contextlib.suppress(NotFoundError):
-            self.client.delete("source", self.name)
 
     def arrival_times(self, rows: pa.Table, time: Timestamp | None) -> versions.Times:
         """Resolves a `time` argument to microseconds for each row. No value arrives later than now."""
@@ -280,28 +303,113 @@ class Events(Source):
         order = pa.table({"time": table[self.time], "id": table[self.id]})
         return Frame(table.take(pc.sort_indices(order, [("time", "ascending"), ("id", "ascending")])))
 
+    def _layout(
+        self,
+        unique: list[str],
+        known: Mapping[Any, Duration],
+        types: Mapping[Any, str],
+        file_options: Mapping[str, str],
+    ) -> files.Layout:
+        """What the arguments say about a file. A delay in `known` is the name of none of its columns."""
+        times = [self.time, self.arrived, *(it for it in known.values() if isinstance(it, str))]
+        declared = self._declared(types) | {it: "timestamp" for it in times if it is not None}
+        return files.Layout(declared, unique if len(unique) == 1 else [], unique, self.time, file_options)
+
     def _define(
-        self, rows: pa.Table, parts: list[str], known: Mapping[Any, Duration], types: Mapping[Any, str]
+        self,
+        given: files.Input,
+        parts: list[str] | None,
+        known: Mapping[Any, Duration],
+        types: Mapping[Any, str],
+        *,
+        replace: bool,
     ) -> None:
-        """Derives the settings and columns from the arguments."""
-        find_column("time", self.time, rows.column_names)
-        key = "/".join(find_column("id", it, rows.column_names) for it in parts)
-        late = dict(self.settings.get("known", {}))
-        for column, given in known.items():
-            name = find_column("known", column, [*rows.column_names, *self.columns, *map(str, types)])
-            is_column = str(given) in (*rows.column_names, *self.columns)
-            arrival = str(given) if is_column else duration_micros(f"known[{name!r}]", given)
-            if {name, arrival} & {self.time, *parts} or (isinstance(arrival, int) and arrival < 0):
-                next_step = "map a column other than `id` and `time` to a later time column, or to a delay"
-                raise InvalidError(f"known: `{name}` cannot become known at `{given}`", next_step)
-            if name in self.columns and late.get(name, 0) != arrival:
-                reason = f"known: the stored values of `{name}` became known at other times than `{given}`"
-                raise InvalidError(reason, self._start_over())
-            late[name] = arrival
+        """Derives the settings and columns from the arguments. Without `parts`, IDs are generated."""
+        names = given.pages.column_names
+        find_column("time", self.time, names)
+        key = generated_ids.ID if parts is None else "/".join(find_column("id", it, names) for it in parts)
+        identifying = parts or self.settings.get("hashed", [])
+        late = self._late(names, identifying, known, types, replace=replace)
         times = dict.fromkeys([self.time, *(it for it in late.values() if isinstance(it, str))], "timestamp")
         if self.arrived is not None:
-            others = [it for it in {*rows.column_names, *self.columns} if it not in (*times, *parts, *late)]
+            others = [it for it in {*names, *self.columns} if it not in (*times, *identifying, *late)]
             times[find_column("arrived", self.arrived, sorted(others))] = "timestamp"
-        self._infer(rows, {**types, **times, **({key: "string"} if len(parts) > 1 else {})})
+        self._infer(given, {**types, **times, **({key: "string"} if len(parts or ()) > 1 else {})}, [key])
+        if not identifying:
+            excluded = [*late, *(it for it in times if it != self.time)]
+            self.settings["hashed"] = generated_ids.hashed_columns(self, excluded)
+            self.columns |= generated_ids.TYPES
         self.keys = [self._check_key("id", key)]
-        self.settings |= {"id": parts, "time": self.time, "arrived": self.arrived, "known": late}
+        self.settings |= {"id": parts or [key], "time": self.time, "arrived": self.arrived, "known": late}
+
+    def _late(
+        self,
+        names: list[str],
+        parts: list[str],
+        known: Mapping[Any, Duration],
+        types: Mapping[Any, str],
+        *,
+        replace: bool,
+    ) -> dict[str, str | int]:
+        """For each late column, the column with the time of its arrival, or its delay in microseconds."""
+        late = dict(self.settings.get("known", {}))
+        for column, given in known.items():
+            name = find_column("known", column, [*names, *self.columns, *map(str, types)])
+            is_column = str(given) in (*names, *self.columns)
+            arrival = str(given) if is_column else duration_micros(f"known[{name!r}]", given)
+            if name in self.columns and late.get(name, 0) != arrival and not replace:
+                reason = f"known: the stored values of `{name}` became known at other times than `{given}`"
+                raise InvalidError(reason, f"pass all events with replace=True, or {self._start_over()}")
+            late[name] = arrival
+        for name, arrival in late.items():
+            if {name, arrival} & {self.time, *parts} or (isinstance(arrival, int) and arrival < 0):
+                next_step = "map a column other than `id` and `time` to a later time column, or to a delay"
+                raise InvalidError(
+                    f"known: `{name}` cannot become known at `{known.get(name, arrival)}`", next_step
+                )
+        return late
+
+    def _checked(self, rows: Pages) -> Pages:
+        """Converts the rows, and rejects them unless all can be stored."""
+        pages = rows.map(lambda it: storing.prepare(self, it))
+        if generated_ids.is_used(self):
+            pages = generated_ids.added(self, pages)
+        # A node has checked the IDs of the rows that are not in memory.
+        storing.check_ids(self, pages.sample)
+        tolerance = self._view.future_tolerance_micros if self._view else storing.FUTURE_MICROS
+        for page in pages:
+            storing.check_times(self, page)
+            storing.check_not_future(self, page, tolerance)
+        return pages
+
+    def _store(
+        self, rows: Pages, stored: Events | None, pii: list[object], *, replace: bool
+    ) -> merging.Report | None:
+        """Declares the stream, and stores checked rows. `stored` is its definition so far."""
+        if stored is None:
+            self._declare(pii, is_stream=True)
+            report = reloading.store(self, rows, None)
+            return report and dataclasses.replace(report, left_out=0)
+        if not replace:
+            overlap = reloading.compare(stored, rows, replace=False)
+            self._declare(pii, is_stream=True)
+            return reloading.store(self, rows, overlap)
+        merging.check_replacement(rows)
+        merging.require_support(stored, "`replace`")
+        corrections = correcting.Corrections.between(stored, self)
+        correcting.check(stored, rows, corrections)
+        reloading.compare(stored, rows, replace=True)
+        personal = [find_column("pii", it, [name for name in self.columns if name != self.id]) for it in pii]
+        personal += correcting.drop_retyped(stored, corrections)
+        if corrections.retimed:
+            # The events are deleted before `known` changes, so that repeating an interrupted call is exact.
+            corrected = self.settings["known"]
+            self.settings["known"] = stored.settings["known"]
+            self._declare(personal, is_stream=True)
+            merging.withdraw(self, rows)
+            self.settings["known"] = corrected
+        self._declare(personal, is_stream=True)
+        return merging.replace(self, rows)
+
+    def _to_correct(self) -> str:
+        return f"pass all events with its type in `types` and replace=True, or {self._start_over()}"

@@ -1,15 +1,20 @@
-"""What clusters below version 5 lack: merging and surveying events, and the protections of `retrain`."""
+"""What nodes of release 0.4 lack: reading files, merging and surveying events, and checks of `retrain`."""
 
 from __future__ import annotations
 
+import os
+from collections.abc import Mapping
 from datetime import timedelta
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from pyarrow import csv
 
-from ..errors import StateError, warn
+from ..errors import InvalidError, StateError, warn
 from ..values.columns import TIMESTAMP
 from ..wire import features_pb2 as wire
 from ..wire import registry_pb2, serving_pb2
@@ -22,6 +27,19 @@ if TYPE_CHECKING:
     from ..client import Client
     from .compiler import Target
     from .events import Events
+
+# Digits that a number would not preserve: leading zeros, phone numbers, and integers that a float rounds.
+_LOSSY = {pa.int64(): r"^0[\dxX]", pa.float64(): r"^(0\d|\+\d{8,}$|-?\d{17,}$)"}
+# A number with a decimal comma or with separators of thousands, and any number.
+_GROUPED, _NUMBER = r"^-?\d+(\.\d{3})*(,\d+)+(\.\d+)?$", r"^-?\d[\d.,]*$"
+_DELIMITERS = ",;\t|"
+
+
+def read_rows(rows: Any, declared: Mapping[str, str]) -> pa.Table:
+    """Accepts any rows, or reads a path in the client. A CSV file's declared strings stay text."""
+    if isinstance(rows, (str, os.PathLike)):
+        rows = _read_file(Path(rows).expanduser(), declared)
+    return reading.to_table(rows)
 
 
 def check_no_rollout(deployment: serving_pb2.Deployment) -> None:
@@ -112,3 +130,48 @@ def survey(target: Target, period: tuple[int | None, int | None], inputs: list[s
             entry = found.changed.add(column=stored_name(column), events=len(changed))
             entry.first_event.string_value = str(changed[0])
     return found
+
+
+def _read_file(path: Path, declared: Mapping[str, str]) -> pa.Table:
+    suffixes = {it.lower() for it in path.suffixes}
+    try:
+        path.stat()
+        if suffixes & {".csv", ".tsv"}:
+            return _read_csv(path, "\t" if ".tsv" in suffixes else _delimiter(path), declared)
+        table = pq.read_table(path)
+    except (OSError, pa.ArrowException) as error:
+        next_step = "pass a Parquet file or directory, a `.csv` or `.tsv` file, or a data frame"
+        raise InvalidError(f"rows: `{path}` cannot be read: {error}", next_step) from None
+    return table.drop_columns([it for it in table.column_names if it.startswith("__index_level_")])
+
+
+def _delimiter(path: Path) -> str:
+    """The first of the usual delimiters that the header has."""
+    with pa.input_stream(path) as stream:
+        header = stream.read(1 << 16).partition(b"\n")[0]
+    unquoted = b"".join(header.split(b'"')[::2])
+    return next((it for it in _DELIMITERS if it.encode() in unquoted), ",")
+
+
+def _read_csv(path: Path, delimiter: str, declared: Mapping[str, str]) -> pa.Table:
+    parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)
+    table = csv.read_csv(path, parse_options=parsing)
+    types = dict.fromkeys(table.column_names, pa.string())
+    as_text = csv.ConvertOptions(column_types=types, null_values=[""], strings_can_be_null=True)
+    text = csv.read_csv(path, parse_options=parsing, convert_options=as_text)
+    for index, field in enumerate(table.schema):
+        pattern = _LOSSY.get(field.type)
+        is_lossy = pattern and pc.any(pc.match_substring_regex(text[index], pattern)).as_py()
+        if is_lossy or declared.get(field.name) == "string" or field.type in (pa.string(), pa.time32("s")):
+            table = table.set_column(index, field.name, text[index])
+        if field.name not in declared and field.type == pa.string() and _has_grouped_numbers(text[index]):
+            warn(
+                f"column `{field.name}` has numbers with commas, and is read as strings; to read numbers, "
+                f"pass types={{{field.name!r}: 'float64'}}"
+            )
+    return table
+
+
+def _has_grouped_numbers(cells: pa.ChunkedArray) -> bool:
+    has_commas = pc.any(pc.match_substring_regex(cells, _GROUPED)).as_py()
+    return bool(has_commas and pc.all(pc.match_substring_regex(cells, _NUMBER)).as_py())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,9 +19,11 @@ from ..values import columns
 from ..wire import features_pb2 as features
 from . import versions
 from .declaring import run
+from .names import stored_name
 
 if TYPE_CHECKING:
     from .events import Events
+    from .pages import Pages
 
 
 @dataclass(frozen=True)
@@ -33,6 +36,8 @@ class Report(Card):
     unchanged: int = 0
     # With `replace`, the stored events that the rows lacked.
     deleted: int = 0
+    # The stored events that the rows lacked, and that remain. `None` if they were not counted.
+    left_out: int | None = 0
 
 
 def is_supported(events: Events) -> bool:
@@ -48,29 +53,54 @@ def require_support(events: Events, what: str) -> None:
         raise StateError(f"{what} needs cluster version 5", "upgrade the cluster, and finalize the upgrade")
 
 
-def merge(events: Events, rows: pa.Table, *, restores_deleted: bool = False) -> Report:
+def merge(events: Events, pages: Iterable[pa.Table], *, restores_deleted: bool = False) -> Report:
     """Adds the new events, and corrects the others."""
-    if not rows.num_rows:
-        return Report()
-    result = run(
-        events.client, store.merge(events.name, _as_pushed(events, rows), restores_deleted=restores_deleted)
-    )
-    for code, (count, row) in result.notes.items():
-        warn(f"{count} events, such as `{events.id}` {rows[events.id][row]}, {_note(events, rows, code)}")
-    return Report(result.accepted - result.corrected, result.corrected, result.present)
+    added = changed = unchanged = 0
+    # For each code of a warning, the number of events and the ID of one.
+    notes: dict[str, tuple[int, object]] = {}
+    names: list[str] = []
+    for rows in (it for it in pages if it.num_rows):
+        plan = store.merge(events.name, _as_pushed(events, rows), restores_deleted=restores_deleted)
+        result = run(events.client, plan)
+        added += result.accepted - result.corrected
+        changed += result.corrected
+        unchanged += result.present
+        names = rows.column_names
+        for code, (count, row) in result.notes.items():
+            total, example = notes.get(code, (0, rows[events.id][row]))
+            notes[code] = (total + count, example)
+    for code, (count, example) in notes.items():
+        warn(f"{count} events, such as `{events.id}` {example}, {_note(events, names, code)}")
+    return Report(added, changed, unchanged)
 
 
-def replace(events: Events, rows: pa.Table) -> Report:
+def replace(events: Events, pages: Pages) -> Report:
     """Makes the rows the only events. Nothing is deleted until the others are stored."""
     stored = identities(events)
-    report = merge(events, rows, restores_deleted=True)
-    is_staying = pc.is_in(stored[events.id], rows[events.id].combine_chunks())
-    return dataclasses.replace(report, deleted=delete(events, stored.filter(pc.invert(is_staying))))
+    report = merge(events, pages, restores_deleted=True)
+    others = stored.filter(pc.invert(_is_among(events, stored, pages)))
+    return dataclasses.replace(report, deleted=delete(events, others))
+
+
+def withdraw(events: Events, pages: Pages) -> None:
+    """Deletes the events of these rows, so that `replace` restores them with only what the rows state."""
+    stored = identities(events)
+    delete(events, stored.filter(_is_among(events, stored, pages)))
 
 
 def identities(events: Events) -> pa.Table:
     """The ID and the time of each stored event."""
-    stored = events.history().arrow.select([events.id, events.time])
+    names = {stored_name(events.id): events.id, EVENT_TIME: events.time}
+    schema = pa.schema({events.id: events.types[events.id], events.time: columns.TIMESTAMP})
+    parts = [schema.empty_table()]
+
+    def add(reply: features.ReadRowsReply) -> None:
+        rows = columns.decode(reply.rows)
+        parts.append(pa.table({name: rows[stored] for stored, name in names.items()}).cast(schema))
+
+    request = features.ReadRowsRequest(view=events.name, history=True, arrow=True, columns=[EVENT_TIME])
+    run(events.client, effects.watch(api.READ_ROWS, request, add))
+    stored = pa.concat_tables(parts)
     if stored[events.id].null_count:
         reason = f"`{events.id}` is masked for you, so the stored events cannot be identified"
         raise PermissionDeniedError(reason, "get permission to read the PII columns of the ID")
@@ -85,17 +115,22 @@ def delete(events: Events, rows: pa.Table) -> int:
     return run(events.client, store.merge(events.name, deletions, restores_deleted=False)).accepted
 
 
-def check_replacement(rows: pa.Table) -> None:
+def check_replacement(rows: Pages) -> None:
     """Rejects a replacement that would delete every event."""
     if not rows.num_rows:
         raise InvalidError("`replace` is set, but there are no rows", "pass at least one, or call `delete()`")
+
+
+def _is_among(events: Events, stored: pa.Table, pages: Pages) -> pa.ChunkedArray:
+    ids = pa.chunked_array([it for page in pages for it in page[events.id].chunks], stored[events.id].type)
+    return pc.is_in(stored[events.id], ids.combine_chunks())
 
 
 def _as_pushed(events: Events, rows: pa.Table) -> pa.Table:
     return versions.as_stored(rows).append_column(EVENT_TIME, rows[events.time])
 
 
-def _note(events: Events, rows: pa.Table, code: str) -> str:
+def _note(events: Events, names: list[str], code: str) -> str:
     """What happened to the events with a warning of this code, and what to do."""
     if code == "other_event_time":
         return (
@@ -104,5 +139,5 @@ def _note(events: Events, rows: pa.Table, code: str) -> str:
         )
     if code == "stays_deleted":
         return "were deleted and stay so; to restore them, pass all events with replace=True"
-    late = "` or `".join(it for it in events.known if it in rows.column_names)
+    late = "` or `".join(it for it in events.known if it in names)
     return f"keep their stored `{late}`; to change it, call `Events.update`"

@@ -1,19 +1,17 @@
-"""Reads rows from frames and files, and converts them to the types of their columns."""
+"""Reads rows from frames, and converts them to the types of their columns."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
-from pyarrow import csv
 
-from ..errors import InvalidError, warn
-from ..values import conventions, conversion
+from .. import _moved
+from ..errors import InvalidError
+from ..values import conventions, conversion, spans
 from ..values.arguments import is_scalar, listed
 from ..values.tables import Types, array, to_original_table
 from .declaring import run
@@ -22,25 +20,17 @@ if TYPE_CHECKING:
     from ..client import Client
     from .source import Source
 
-# Digits that a number would not preserve: leading zeros, phone numbers, and integers that a float rounds.
-_LOSSY = {pa.int64(): r"^0[\dxX]", pa.float64(): r"^(0\d|\+\d{8,}$|-?\d{17,}$)"}
-# A number with a decimal comma or with separators of thousands, and any number.
-_GROUPED, _NUMBER = r"^-?\d+(\.\d{3})*(,\d+)+(\.\d+)?$", r"^-?\d[\d.,]*$"
-_DELIMITERS = ",;\t|"
 
-
-def read_rows(rows: Any, declared: Mapping[str, str]) -> pa.Table:
-    """Accepts any rows, a pandas row, a lazy frame or a path. A CSV file's declared strings stay text."""
-    if isinstance(rows, (str, os.PathLike)):
-        rows = _read_file(Path(rows).expanduser(), declared)
-    elif type(rows).__name__ == "LazyFrame":
+def to_table(rows: Any) -> pa.Table:
+    """Accepts any rows, a pandas row or a lazy frame. Durations become seconds, and bins their labels."""
+    if type(rows).__name__ == "LazyFrame":
         rows = rows.collect()
     elif type(rows).__name__ == "Series" and hasattr(rows, "to_dict"):
         rows = [rows.to_dict()]
     elif hasattr(rows, "reset_index") and rows.index.name not in (None, *rows.columns):
         # Arrow drops an index of consecutive integers, even if it has a name.
         rows = rows.reset_index()
-    return to_original_table(rows)
+    return spans.with_seconds(to_original_table(spans.without_pandas_types(rows)))
 
 
 def ids_or_rows(source: Source, key: str, given: Any) -> pa.Table:
@@ -99,51 +89,6 @@ def _is_stored(column: pa.ChunkedArray, kind: pa.DataType) -> bool:
     return column.type == kind or (column.type, kind) == (pa.large_string(), pa.string())
 
 
-def _read_file(path: Path, declared: Mapping[str, str]) -> pa.Table:
-    suffixes = {it.lower() for it in path.suffixes}
-    try:
-        path.stat()
-        if suffixes & {".csv", ".tsv"}:
-            return _read_csv(path, "\t" if ".tsv" in suffixes else _delimiter(path), declared)
-        table = pq.read_table(path)
-    except (OSError, pa.ArrowException) as error:
-        next_step = "pass a Parquet file or directory, a `.csv` or `.tsv` file, or a data frame"
-        raise InvalidError(f"rows: `{path}` cannot be read: {error}", next_step) from None
-    return table.drop_columns([it for it in table.column_names if it.startswith("__index_level_")])
-
-
-def _delimiter(path: Path) -> str:
-    """The first of the usual delimiters that the header has."""
-    with pa.input_stream(path) as stream:
-        header = stream.read(1 << 16).partition(b"\n")[0]
-    unquoted = b"".join(header.split(b'"')[::2])
-    return next((it for it in _DELIMITERS if it.encode() in unquoted), ",")
-
-
-def _read_csv(path: Path, delimiter: str, declared: Mapping[str, str]) -> pa.Table:
-    parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)
-    table = csv.read_csv(path, parse_options=parsing)
-    types = dict.fromkeys(table.column_names, pa.string())
-    as_text = csv.ConvertOptions(column_types=types, null_values=[""], strings_can_be_null=True)
-    text = csv.read_csv(path, parse_options=parsing, convert_options=as_text)
-    for index, field in enumerate(table.schema):
-        pattern = _LOSSY.get(field.type)
-        is_lossy = pattern and pc.any(pc.match_substring_regex(text[index], pattern)).as_py()
-        if is_lossy or declared.get(field.name) == "string" or field.type in (pa.string(), pa.time32("s")):
-            table = table.set_column(index, field.name, text[index])
-        if field.name not in declared and field.type == pa.string() and _has_grouped_numbers(text[index]):
-            warn(
-                f"column `{field.name}` has numbers with commas, and is read as strings; to read numbers, "
-                f"pass types={{{field.name!r}: 'float64'}}"
-            )
-    return table
-
-
-def _has_grouped_numbers(cells: pa.ChunkedArray) -> bool:
-    has_commas = pc.any(pc.match_substring_regex(cells, _GROUPED)).as_py()
-    return bool(has_commas and pc.all(pc.match_substring_regex(cells, _NUMBER)).as_py())
-
-
 def _is_ids(given: Any) -> bool:
     """Whether this is a list or column of IDs, rather than rows or a path."""
     if isinstance(given, (str, os.PathLike, Mapping)) or hasattr(given, "columns"):
@@ -152,3 +97,7 @@ def _is_ids(given: Any) -> bool:
     if hasattr(given, "iloc") and not isinstance(given.name, str):
         return not all(isinstance(it, str) for it in given.index)
     return all(map(is_scalar, listed("rows", given)))
+
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.function_lookup(__name__)

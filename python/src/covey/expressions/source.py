@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from ..catalog.declared import arrow_type
 from ..catalog.view_inference import inferred_type
 from ..definitions import Column, FeatureService, FeatureView, Selection
 from ..errors import InvalidError, NotFoundError, warn
+from ..transport import effects
 from ..values import mixed
 from ..wire import features_pb2 as features
-from . import deletion, export, reading, yaml_text
-from .declaring import Catalog, annotated, annotation, declare, name_in_use
+from . import deletion, export, files, generated_ids, yaml_text
+from .declaring import Catalog, annotated, annotation, declare, name_in_use, run
 from .guidance import Guided
 from .names import checked_name, find_column, stored_name, user_name
 
@@ -23,6 +26,8 @@ if TYPE_CHECKING:
     from ..client import Client
 
 KEY_TYPES = ("string", "int64")
+# The columns that a view can have, apart from its keys.
+_COLUMNS_MAX = 1_000
 
 
 class Source(Guided):
@@ -31,13 +36,21 @@ class Source(Guided):
     kind: ClassVar[str]
 
     def __init__(self, client: Client, name: str) -> None:
-        self.client, self.name = client, checked_name(name)
+        project, _, own = name.rpartition(".") if isinstance(name, str) else ("", "", name)
+        checked_name(own if project else name)
+        # Whether it belongs to another project.
+        self._is_shared = project not in ("", run(client, effects.access()).project or "default")
+        self.client, self.name = client, name if self._is_shared else own
         # The type of each column, including the keys.
         self.columns: dict[str, str] = {}
         self.keys: list[str] = []
         # The arguments that it was created with. Empty until then.
         self.settings: dict[str, Any] = {}
+        self._view: features.FeatureView | None = None
         self.refresh()
+        if self._is_shared and not self.settings:
+            next_step = f"check the name, and that project `{project}` shares this view with yours"
+            raise NotFoundError(f"{self.kind} `{name}` not found", next_step)
 
     def refresh(self) -> None:
         """Reads the columns again, to include those that another process has added."""
@@ -46,6 +59,7 @@ class Source(Guided):
         if (view or entity) and annotated(entity).get("kind") != self.kind:
             raise name_in_use("view" if view else "entity", self.name)
         if view and entity:
+            self._view = view
             self.settings = annotated(entity)
             fields: list[Any] = [*entity.join_keys, *view.columns]
             long_names = {stored_name(it): it for it in self.settings.get("long_names", ())}
@@ -53,6 +67,7 @@ class Source(Guided):
                 long_names.get(it.name, user_name(it.name)): yaml_text.type_name(it) for it in fields
             }
             self.keys = list(self.columns)[: len(entity.join_keys)]
+            self.settings = generated_ids.from_declared(self.settings, self.keys)
 
     @property
     def types(self) -> dict[str, pa.DataType]:
@@ -61,8 +76,12 @@ class Source(Guided):
 
     def read(self, rows: object, types: Mapping[Any, str] | None = None) -> pa.Table:
         """Reads rows or a file into an Arrow table, without storing them."""
-        declared = self.columns | {str(name): kind for name, kind in (types or {}).items()}
-        return reading.read_rows(rows, declared)
+        return files.read(self.client, rows, files.Layout(self._declared(types or {}))).pages.table()
+
+    def unfollow(self) -> None:
+        """Removes the source of `follow`. The rows remain."""
+        with contextlib.suppress(NotFoundError):
+            self.client.delete("source", self.name)
 
     def to_yaml(self) -> str:
         """Its definitions and those of its derived views, for review and `covey apply`."""
@@ -75,7 +94,17 @@ class Source(Guided):
 
         Raises `StateError` and deletes nothing while an endpoint or any other object uses them.
         """
+        self._require_own("deleted")
         deletion.delete_source(self.client, self.name)
+
+    def _declared(self, types: Mapping[Any, str]) -> dict[str, str]:
+        return self.columns | {str(name): kind for name, kind in types.items()}
+
+    def _require_own(self, action: str) -> None:
+        if self._is_shared:
+            project, _, own = self.name.rpartition(".")
+            next_step = f"connect with project={project!r}, and use the name {own!r}"
+            raise InvalidError(f"`{self.name}` cannot be {action} from another project", next_step)
 
     def _setting(self, argument: str, given: Any) -> Any:
         """An argument that cannot change once rows are stored."""
@@ -90,51 +119,59 @@ class Source(Guided):
 
     def _retype(self, column: str, kind: str) -> str:
         next_step = f"store the rows with types={{{column!r}: {kind!r}}}"
-        return f"{next_step}; {self._start_over()}" if self.settings else next_step
+        return f"{next_step}; {self._to_correct()}" if self.settings else next_step
+
+    def _to_correct(self) -> str:
+        """How to change the type of a stored column."""
+        return f"rename the column, or {self._start_over()}"
 
     def _require_stored(self) -> None:
         if not self.settings:
             raise NotFoundError(f"{self.kind} `{self.name}` not found", "check the name, or pass `rows`")
 
-    def _infer(self, rows: pa.Table, types: Mapping[Any, str]) -> None:
+    def _infer(self, given: files.Input, types: Mapping[Any, str], keys: Collection[str]) -> None:
         """Adds the new columns of the rows, and those in `types`."""
+        rows = given.pages
         stated = {str(name): kind for name, kind in types.items()}
+        empty = rows.empty_columns()
+        stored = {*self.columns, *stated, *(it for it in rows.column_names if it not in empty)}
+        if (count := len(stored - set(keys))) > _COLUMNS_MAX:
+            reason = f"rows: there are {count} columns apart from the key, and the limit is {_COLUMNS_MAX}"
+            raise InvalidError(reason, "keep only the columns that you need, or combine numbers in a vector")
         for name, kind in stated.items():
             if self.columns.get(name, kind) != kind:
                 reason = f"types: column `{name}` is stored as {self.columns[name]}, not {kind}"
-                raise InvalidError(reason, f"rename the column, or {self._start_over()}")
+                raise InvalidError(reason, self._to_correct())
         for name in (it for it in rows.column_names if it in self.columns and it not in stated):
-            self._warn_of_changed_type(name, rows[name])
+            if rows.num_rows and name not in empty:
+                self._warn_of_changed_type(name, given.own_type(name))
         for name in (it for it in dict.fromkeys([*rows.column_names, *stated]) if it not in self.columns):
             next_step = f"pass types={{{name!r}: TYPE}}, or drop the column"
             if name in stated:
                 self.columns[name] = stated[name]
-            elif rows.num_rows and rows[name].null_count == rows.num_rows:
+            elif name in empty:
                 warn(f"column `{name}` has no values to infer its type from, and is not stored; {next_step}")
-            elif pa.types.is_date(rows[name].type):
-                # A request feature cannot be a date.
-                self.columns[name] = "timestamp"
             else:
                 try:
-                    self.columns[name] = inferred_type(name, mixed.with_typed(rows, [name])[name].type)
+                    self.columns[name] = _inferred(rows.sample, name, is_key=name in keys)
                 except InvalidError as error:
                     raise InvalidError(error.reason, next_step) from None
 
-    def _warn_of_changed_type(self, name: str, values: pa.ChunkedArray) -> None:
+    def _warn_of_changed_type(self, name: str, given: pa.DataType) -> None:
         """Warns if numbers are stored as strings or the reverse. A model treats the two differently."""
-        kind = values.type.value_type if pa.types.is_dictionary(values.type) else values.type
-        stored = self.types[name]
+        kind = given.value_type if pa.types.is_dictionary(given) else given
+        stored = arrow_type(Column(name, self.columns[name]).wire())
         if pa.types.is_string(stored):
             is_changed = pa.types.is_integer(kind) or pa.types.is_floating(kind)
         else:
             is_text = pa.types.is_string(kind) or pa.types.is_large_string(kind)
-            is_category = is_text or pa.types.is_dictionary(values.type)
+            is_category = is_text or pa.types.is_dictionary(given)
             is_changed = is_category and (pa.types.is_integer(stored) or pa.types.is_floating(stored))
-        if is_changed and values.null_count < len(values):
+        if is_changed:
             warn(
-                f"column `{name}` is now {values.type}, but stays {self.columns[name]} in `{self.name}`; to "
-                f"confirm that, pass types={{{name!r}: {self.columns[name]!r}}}; to change it, rename the "
-                f"column, or {self._start_over()}"
+                f"column `{name}` is now {given}, but stays {self.columns[name]} in `{self.name}`; to "
+                f"confirm that, pass types={{{name!r}: {self.columns[name]!r}}}; to change it, "
+                f"{self._to_correct()}"
             )
 
     def _check_key(self, argument: str, column: object) -> str:
@@ -152,7 +189,7 @@ class Source(Guided):
         if long_names := [it for it in self.columns if user_name(stored_name(it)) != it]:
             self.settings["long_names"] = long_names
         entity = self.entity(self.name, self.keys)
-        entity.description = annotation(**self.settings | {"kind": self.kind})
+        entity.description = annotation(**generated_ids.to_declared(self.settings) | {"kind": self.kind})
         columns = [
             Column(stored_name(it), self.columns[it], nullable=True, pii=it in personal) for it in others
         ]
@@ -174,3 +211,17 @@ class Source(Guided):
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r}, columns={self.columns})"
+
+
+def _inferred(rows: pa.Table, name: str, *, is_key: bool) -> str:
+    """The type of a new column."""
+    values = mixed.with_typed(rows.select([name]), [name])[name]
+    if pa.types.is_date(values.type):
+        # A request feature cannot be a date.
+        return "timestamp"
+    if is_key and pa.types.is_floating(values.type):
+        # pandas makes floats of integers once their column has had a null.
+        numbers = values.cast(pa.float64())
+        if pc.all(pc.or_(pc.equal(pc.floor(numbers), numbers), pc.is_nan(numbers))).as_py():
+            return "int64"
+    return inferred_type(name, values.type)

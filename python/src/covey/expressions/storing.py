@@ -18,6 +18,9 @@ from .versions import Times, micros
 if TYPE_CHECKING:
     from .events import Events
 
+# The default `future_tolerance` of a view.
+FUTURE_MICROS = 3_600_000_000
+
 
 def prepare(events: Events, rows: pa.Table) -> pa.Table:
     """Converts the events' columns, and derives an ID that consists of several of them."""
@@ -55,12 +58,23 @@ def check_times(events: Events, rows: pa.Table) -> None:
                 raise InvalidError(f"known: {missing} rows have `{column}` but no `{known}`", next_step)
 
 
+def check_not_future(events: Events, rows: pa.Table, tolerance_micros: int) -> None:
+    """Rejects the events that the nodes would, after storing the others."""
+    if (micros(rows[events.time]) - versions.now() > tolerance_micros).any():
+        limit = "an hour" if tolerance_micros == FUTURE_MICROS else f"{tolerance_micros // 1_000_000} seconds"
+        next_step = (
+            "drop those rows; for local times, use covey.with_conventions(rows, timezone=...), or for a file "
+            "file_options={'timezone': ...}"
+        )
+        raise InvalidError(f"time: `{events.time}` has times more than {limit} in the future", next_step)
+
+
 def store(events: Events, rows: pa.Table, times: pa.ChunkedArray | None = None) -> merging.Report | None:
     """Adds the new events, and corrects the others. Only clusters of version 5 report what changed."""
     # Release 0.4 takes the stored times.
     del times
     if merging.is_supported(events):
-        return merging.merge(events, rows)
+        return merging.merge(events, [rows])
     legacy.store(events, rows)
     return None
 

@@ -60,7 +60,7 @@ class Stored:
         return [it for it in names if pc.any(pc.equal(self._statuses[self._feature(it)], "masked")).as_py()]
 
     def _feature(self, column: str) -> str:
-        return f"{self._source.name}__{stored_name(column)}"
+        return f"{self._source.name.rpartition('.')[2]}__{stored_name(column)}"
 
 
 def write(source: Source, rows: pa.Table, occurred: Times, known: Times) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain, islice
 from typing import Any, TypeVar
@@ -16,7 +16,19 @@ from .. import errors
 from ..wire import definitions_pb2
 from . import api, retry, stale_reads
 from .access import Access
-from .effects import Block, Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
+from .effects import (
+    Block,
+    Call,
+    CallEach,
+    Exchange,
+    GetAccess,
+    GetCache,
+    GetTimeout,
+    Plan,
+    Send,
+    Sleep,
+    Watch,
+)
 
 T = TypeVar("T")
 Intercept = Callable[[Call[Any]], Any]
@@ -86,10 +98,8 @@ class Connection:
                 return self._call(effect, intercept)
             case CallEach():
                 return self._call_each(effect, intercept)
-            case Watch():
-                return self._watch(effect)
-            case Send():
-                return self._send(effect)
+            case Watch() | Send() | Exchange():
+                return self._stream(effect)
             case Sleep():
                 return time.sleep(effect.seconds)
             case Block():
@@ -146,6 +156,15 @@ class Connection:
                 for future in pending:
                     future.cancel()
 
+    def _stream(self, effect: Watch[T] | Send[T] | Exchange[T]) -> T | None:
+        if isinstance(effect, Send):
+            return self._send(effect)
+        if isinstance(effect, Watch):
+            self._watch(effect)
+        else:
+            self._exchange(effect)
+        return None
+
     def _watch(self, watch: Watch[T]) -> None:
         call: grpc.UnaryStreamMultiCallable[bytes, bytes] = self._channels[self._node].unary_stream(
             watch.method.path
@@ -164,3 +183,24 @@ class Connection:
             return send.method.decode(
                 call(send.messages, timeout=retry.LONG_TIMEOUT, metadata=retry.metadata(self.access))
             )
+
+    def _exchange(self, exchange: Exchange[T]) -> None:
+        failures: list[Exception] = []
+
+        def messages() -> Iterator[bytes]:
+            try:
+                yield from exchange.messages
+            except Exception as error:
+                # gRPC cancels the call, and only logs the cause.
+                failures.append(error)
+                raise
+
+        call: grpc.StreamStreamMultiCallable[bytes, bytes] = self.channel.stream_stream(exchange.method.path)
+        replies = call(messages(), timeout=retry.LONG_TIMEOUT, metadata=retry.metadata(self.access))
+        try:
+            for message in replies:
+                exchange.on_message(exchange.method.decode(message))
+        except grpc.RpcError as error:
+            raise (failures[0] if failures else retry.convert_error(error)) from None
+        finally:
+            replies.cancel()

@@ -85,6 +85,15 @@ class Send(Generic[R]):
 
 
 @dataclass(frozen=True)
+class Exchange(Generic[R]):
+    """Sends a stream of messages, and passes each response to `on_message`. Only for the blocking client."""
+
+    method: Method[R]
+    messages: Iterator[bytes]
+    on_message: Callable[[R], None]
+
+
+@dataclass(frozen=True)
 class Sleep:
     """Waits for some seconds."""
 
@@ -139,6 +148,11 @@ def send(method: Method[R], messages: Iterator[Message]) -> Plan[R]:
     """Sends a stream of messages and returns the response."""
     response: R = yield Send(method, (serialize(message) for message in messages))
     return response
+
+
+def exchange(method: Method[R], messages: Iterator[Message], on_message: Callable[[R], None]) -> Plan[None]:
+    """Sends a stream of messages and passes each message of the response stream to `on_message`."""
+    yield Exchange(method, (serialize(message) for message in messages), on_message)
 
 
 def sleep(seconds: float) -> Plan[None]:
