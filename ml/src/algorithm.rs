@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 
 use crate::boosting::settings::{Ensemble, Settings, check_range};
+use crate::feature::FeatureSpec;
+use crate::mixture::settings::{MixtureSettings, check_inputs};
 use crate::sampling::Sampling;
 use crate::training::fold::Fold;
 use crate::training::holdout::{HoldoutBoundary, TestSplit, ValidationGap};
@@ -38,6 +40,18 @@ pub enum Output {
     Cluster,
     /// The zero-based index of the most probable class.
     Class,
+    /// A negative log-likelihood, which is higher for unusual rows.
+    Anomaly,
+}
+
+impl Output {
+    /// Whether a model with this output is trained on labels.
+    pub const fn is_supervised(self) -> bool {
+        match self {
+            Output::Probability | Output::Number | Output::Class => true,
+            Output::Cluster | Output::Anomaly => false,
+        }
+    }
 }
 
 /// An algorithm with its hyper-parameters.
@@ -149,6 +163,8 @@ pub enum Algorithm {
         /// The held-out rows, and the unused ones before them.
         gap: ValidationGap,
     },
+    /// A Gaussian mixture (linfa-clustering) on a sample, for anomaly scores. Requires cluster version 5.
+    Mixture(MixtureSettings),
 }
 
 impl Algorithm {
@@ -184,6 +200,7 @@ impl Algorithm {
             Algorithm::RandomForest { .. } => &catalog::RANDOM_FOREST,
             Algorithm::NaiveBayes { .. } | Algorithm::Bayes { .. } => &catalog::NAIVE_BAYES,
             Algorithm::KMeans { .. } | Algorithm::Clusters { .. } => &catalog::K_MEANS,
+            Algorithm::Mixture(_) => &catalog::GAUSSIAN_MIXTURE,
             Algorithm::GrownTrees { settings, .. } => match settings.ensemble {
                 Ensemble::Averaged { replacement: true } => &catalog::RANDOM_FOREST,
                 Ensemble::Averaged { replacement: false } => &catalog::DECISION_TREE,
@@ -220,7 +237,7 @@ impl Algorithm {
             _ if has_classes => None,
             (Algorithm::GrownTrees { settings, .. }, _) => settings.objective.label_error(label),
             (_, Output::Probability) => (label != 0.0 && label != 1.0).then_some("a label must be 0 or 1"),
-            (_, Output::Number | Output::Cluster | Output::Class) => {
+            (_, Output::Number | Output::Cluster | Output::Class | Output::Anomaly) => {
                 (!label.is_finite()).then_some("a label must be finite")
             }
         }
@@ -233,7 +250,8 @@ impl Algorithm {
             | Algorithm::LogisticRegression { .. }
             | Algorithm::GrownTrees { .. }
             | Algorithm::Bayes { .. }
-            | Algorithm::Clusters { .. } => true,
+            | Algorithm::Clusters { .. }
+            | Algorithm::Mixture(_) => true,
             Algorithm::DecisionTree { .. }
             | Algorithm::RandomForest { .. }
             | Algorithm::NaiveBayes { .. }
@@ -272,6 +290,14 @@ impl Algorithm {
                 | Algorithm::LogisticRegression { .. }
                 | Algorithm::GrownTrees { .. }
         )
+    }
+
+    /// Rejects more features than the algorithm supports.
+    pub fn check_inputs(&self, features: &[FeatureSpec]) -> Result<()> {
+        match self.base() {
+            Algorithm::Mixture(_) => check_inputs(features),
+            _ => Ok(()),
+        }
     }
 
     /// Rejects out-of-range hyperparameters.
@@ -327,6 +353,7 @@ impl Algorithm {
                 validation_share,
                 queries: _,
             } => check_grown(settings, *validation_share),
+            Algorithm::Mixture(settings) => settings.check(),
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
@@ -368,7 +395,7 @@ fn check_fraction(name: &'static str, value: f64) -> Result<()> {
     )
 }
 
-fn check_count(name: &'static str, value: u32, limit: u32) -> Result<()> {
+pub(crate) fn check_count(name: &'static str, value: u32, limit: u32) -> Result<()> {
     if value == 0 {
         return Err(Error::Setting {
             name,

@@ -23,6 +23,8 @@ use sampled::SampledSums;
 
 /// Number of score bins for ROC AUC.
 const SCORE_BINS: usize = 4_096;
+/// The reported percentiles of anomaly scores, from which users choose thresholds.
+const PERCENTILES: [(&str, usize); 3] = [("score_p50", 50), ("score_p95", 95), ("score_p99", 99)];
 
 /// Sums for binary classification metrics.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -59,13 +61,15 @@ pub enum EvaluationSums {
     Two(ProbabilitySums, ClassSums),
     /// Any of these for a training set with negative sampling.
     Sampled(SampledSums),
+    /// Anomaly detection: the distribution of scores.
+    Anomaly(NumericSums),
 }
 
 impl EvaluationSums {
-    /// The sums of one partition. A clustering needs no labels.
+    /// The sums of one partition. An unsupervised model needs no labels.
     pub fn of(output: Output, labels: &[f64], outputs: &ModelOutputs) -> Result<EvaluationSums> {
         let predictions = &outputs.predictions;
-        if output != Output::Cluster && labels.len() != predictions.len() {
+        if output.is_supervised() && labels.len() != predictions.len() {
             let expected = predictions.len();
             let actual = labels.len();
             return Err(Error::Shape {
@@ -107,6 +111,7 @@ impl EvaluationSums {
                 EvaluationSums::Cluster(rows)
             }
             Output::Class => EvaluationSums::Class(ClassSums::of(labels, &outputs.probabilities)),
+            Output::Anomaly => EvaluationSums::Anomaly(NumericSums::of(predictions)),
         })
     }
 
@@ -133,6 +138,7 @@ impl EvaluationSums {
                 }
             }
             (EvaluationSums::Class(own), EvaluationSums::Class(other)) => own.merge(other),
+            (EvaluationSums::Anomaly(own), EvaluationSums::Anomaly(other)) => own.merge(other),
             (EvaluationSums::Two(own, own_classes), EvaluationSums::Two(other, other_classes)) => {
                 own.merge(other);
                 own_classes.merge(other_classes);
@@ -147,6 +153,7 @@ impl EvaluationSums {
                 | EvaluationSums::Number(_)
                 | EvaluationSums::Cluster(_)
                 | EvaluationSums::Class(_)
+                | EvaluationSums::Anomaly(_)
                 | EvaluationSums::Two(..),
                 _,
             ) => {
@@ -165,6 +172,7 @@ impl EvaluationSums {
             EvaluationSums::Probability(sums) | EvaluationSums::Two(sums, _) => sums.rows == 0,
             EvaluationSums::Number(sums) => sums.labels.count == 0,
             EvaluationSums::Cluster(rows) => rows.is_empty(),
+            EvaluationSums::Anomaly(scores) => scores.count == 0,
             EvaluationSums::Class(sums) => sums.is_empty(),
             EvaluationSums::Sampled(sums) => sums.rows == 0,
         }
@@ -197,6 +205,15 @@ impl EvaluationSums {
                 entries.push(("clusters_used", rows.len() as f64));
             }
             EvaluationSums::Class(sums) => sums.push_metrics(&mut entries),
+            EvaluationSums::Anomaly(scores) => {
+                entries.push(("rows", scores.count as f64));
+                if scores.count > 0 {
+                    entries.push(("score_mean", scores.mean));
+                    entries.extend(
+                        PERCENTILES.map(|(name, percent)| (name, scores.sketch.quantile(percent, 100))),
+                    );
+                }
+            }
             EvaluationSums::Sampled(sums) => {
                 let mut metrics = sums.weighted.metrics();
                 metrics.insert("rows".to_owned(), sums.rows as f64);
@@ -212,9 +229,10 @@ impl EvaluationSums {
         match self {
             EvaluationSums::Class(sums) | EvaluationSums::Two(_, sums) => sums.by_name(names),
             EvaluationSums::Sampled(sums) => sums.weighted.class_metrics(names),
-            EvaluationSums::Probability(_) | EvaluationSums::Number(_) | EvaluationSums::Cluster(_) => {
-                BTreeMap::new()
-            }
+            EvaluationSums::Probability(_)
+            | EvaluationSums::Number(_)
+            | EvaluationSums::Cluster(_)
+            | EvaluationSums::Anomaly(_) => BTreeMap::new(),
         }
     }
 
@@ -223,7 +241,7 @@ impl EvaluationSums {
         match self {
             EvaluationSums::Class(sums) | EvaluationSums::Two(_, sums) => sums.classes().to_vec(),
             EvaluationSums::Probability(sums) => sums.classes().to_vec(),
-            EvaluationSums::Number(_) | EvaluationSums::Cluster(_) => Vec::new(),
+            EvaluationSums::Number(_) | EvaluationSums::Cluster(_) | EvaluationSums::Anomaly(_) => Vec::new(),
             EvaluationSums::Sampled(sums) => {
                 let estimate = |class: ClassRows| ClassRows {
                     rows: original_rows(class.rows),

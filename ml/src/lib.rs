@@ -8,7 +8,8 @@
 //!
 //! This crate is pure: no clock, environment, files, network or threads of its own, and no unseeded randomness; data come in as
 //! `Frame`s and go out as plain values. The same input gives the same bytes on every node and, because transcendental functions
-//! come from `libm` and sums are computed in a fixed order, on every machine. The exceptions (linfa's trees) are documented.
+//! come from `libm` and sums are computed in a fixed order, on every machine. The exceptions (linfa's trees and Gaussian mixture) are
+//! documented in `local`.
 //!
 //! Reading order: `frame`, `feature`, `preprocess`, `linear`, `logistic`, `algorithm`, `training`, `model`;
 //! then `metrics`, `profile`, `drift`, `search`.
@@ -32,6 +33,7 @@ pub mod linear;
 pub mod local;
 pub mod logistic;
 pub mod metrics;
+pub mod mixture;
 pub mod model;
 pub mod preprocess;
 pub mod profile;

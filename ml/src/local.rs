@@ -9,12 +9,15 @@
 //! - A tree scans all rows for every column at every node, and considers a threshold only if the preceding row is in the node. It
 //!   works best with around 10⁴ rows and continuous columns.
 //!
-//! Naive Bayes and k-means produce the same bytes for the same rows in the same order.
+//! Naive Bayes and k-means produce the same bytes for the same rows in the same order. So does the Gaussian mixture, but only with the
+//! same binary, C library and CPU features: linfa uses the platform's `exp` and `ln`, and a matrix kernel that is chosen at run time.
+//! Its k-means initialization uses rayon's threads, whose number does not affect the result.
 //!
 //! Invariants: fitting proceeds one tree or round at a time to report progress, with the same result as a single library call. No
 //! linfa type leaves this module, and prediction does not use linfa.
 
 mod clusters;
+mod mixture;
 mod naive_bayes;
 mod trees;
 
@@ -46,11 +49,11 @@ pub struct LocalFit {
 /// The input of a library fit, as plain data, so that it can run in another process with the same result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LocalFitInput {
-    /// The algorithm, which is not distributed.
+    /// The algorithm, which a single node fits.
     pub algorithm: Algorithm,
     /// The encoded rows.
     pub design: Design,
-    /// 0 or 1 per row, or empty for clustering.
+    /// 0 or 1 per row, or empty for an unsupervised algorithm.
     pub labels: Vec<f64>,
 }
 
@@ -119,6 +122,7 @@ fn fit(
             iterations_max,
             seed,
         } => clusters::fit(design, *clusters as usize, *seed, *iterations_max, on_progress)?,
+        Algorithm::Mixture(settings) => mixture::fit(dense(design), settings)?,
         Algorithm::LinearRegression { .. }
         | Algorithm::LogisticRegression { .. }
         | Algorithm::GrownTrees { .. }

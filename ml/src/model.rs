@@ -146,6 +146,9 @@ impl Artifact {
         if let Parameters::Grown(forest) = &self.parameters {
             forest.check(&self.features)?;
         }
+        if let Parameters::Mixture(mixture) = &self.parameters {
+            mixture.check(&self.preprocessor)?;
+        }
         self.parameters.check(self.preprocessor.columns())
     }
 }
@@ -251,7 +254,7 @@ impl Model {
         &self.classes
     }
 
-    /// Predicts every row of a frame: a probability, a number, a cluster or a class, depending on `output`.
+    /// Predicts every row of a frame: a probability, a number, a cluster, a class or an anomaly score, depending on `output`.
     ///
     /// Columns are found by name; columns the signature does not name are ignored.
     pub fn predict(&self, frame: &Frame) -> Result<Vec<f64>> {
@@ -266,6 +269,12 @@ impl Model {
         if let Some(compiled) = &self.forest {
             let outputs = compiled.predict(&self.artifact.features, frame)?;
             return Ok(ModelOutputs::new(outputs, self.classes.len()));
+        }
+        if let Parameters::Mixture(mixture) = &self.artifact.parameters {
+            return Ok(ModelOutputs::new(
+                mixture.predict(&self.artifact.preprocessor, frame)?,
+                0,
+            ));
         }
         let design = self.encoder.encode(frame)?;
         if let Some(trees) = &self.trees {

@@ -122,7 +122,9 @@ impl<'a> Sample<'a> {
                     expected: "the metric needs class indexes",
                 })
             }
-            Output::Probability | Output::Class | Output::Number | Output::Cluster => Ok(()),
+            Output::Probability | Output::Class | Output::Number | Output::Cluster | Output::Anomaly => {
+                Ok(())
+            }
         }
     }
 }

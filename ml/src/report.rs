@@ -28,7 +28,15 @@ pub const SLICES_MAX: usize = 50;
 pub const CALIBRATED_MAX: usize = 20;
 
 /// Metrics that describe the fit, and apply whichever rows are evaluated.
-const FIT_METRICS: [&str; 4] = ["converged", "iterations", "trees", "validation_loss"];
+const FIT_METRICS: [&str; 7] = [
+    "components",
+    "converged",
+    "iterations",
+    "sample_rows",
+    "trees",
+    "trimmed_rows",
+    "validation_loss",
+];
 
 /// An evaluation report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

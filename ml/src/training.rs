@@ -2,7 +2,7 @@
 //! advances the coordinator's state by one step, which can be logged, copied and resumed on any node.
 //!
 //! Invariant: the trained bytes depend only on the spec, the partitions and their order; not on which worker processed which
-//! partition, nor on how often the coordinator moved. Library trees and forests are an exception (see `local`).
+//! partition, nor on how often the coordinator moved. Library trees, forests and mixtures are an exception (see `local`).
 
 pub mod curve;
 pub mod execute;
@@ -14,6 +14,7 @@ pub mod growing;
 pub mod holdout;
 mod reduce;
 mod reference;
+mod sampled_fit;
 pub mod task;
 pub mod trainer;
 
@@ -21,7 +22,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::algorithm::{Algorithm, Output};
+use crate::algorithm::Algorithm;
 use crate::classes::{self, ClassCounts};
 use crate::error::{Error, Result};
 use crate::feature::{FeatureSpec, check_features};
@@ -41,7 +42,7 @@ pub struct TrainingSpec {
     pub algorithm: Algorithm,
     /// The inputs, in signature order.
     pub features: Vec<FeatureSpec>,
-    /// The column to predict, holding numbers or class names. `None` if and only if clustering.
+    /// The column to predict, holding numbers or class names. `None` if and only if the algorithm is unsupervised.
     pub label: Option<String>,
     /// A float column of row weights of 0 or more, for linear and logistic regression.
     pub weight: Option<String>,
@@ -53,9 +54,9 @@ impl TrainingSpec {
         self.algorithm.check()?;
         check_features(&self.features)?;
         self.algorithm.check_constraints(&self.features)?;
-        let clustering = self.algorithm.output() == Output::Cluster;
-        if self.label.is_none() != clustering {
-            let expected = "must name a column, except for clustering, which takes no label";
+        self.algorithm.check_inputs(&self.features)?;
+        if self.label.is_some() != self.algorithm.output().is_supervised() {
+            let expected = "must name a column, except for k_means and gaussian_mixture, which take no label";
             return Err(Error::Setting {
                 name: "label",
                 value: format!("{:?}", self.label),
@@ -114,7 +115,7 @@ impl TrainingSpec {
         })
     }
 
-    /// The labelled rows that match the predicate, or all rows for clustering.
+    /// The labelled rows that match the predicate, or all rows without a label column.
     pub(crate) fn rows_where<'a>(
         &self,
         partition: &'a Frame,
@@ -207,7 +208,7 @@ fn check_weights(name: &str, values: &[f64]) -> Result<Vec<f64>> {
 pub(crate) struct TrainingRows<'a> {
     /// The rows with all their columns.
     pub(crate) frame: Cow<'a, Frame>,
-    /// One label per row; empty for a clustering.
+    /// One label per row; empty without a label column.
     pub(crate) labels: Vec<f64>,
     /// One weight per row.
     pub(crate) weights: Vec<f64>,

@@ -115,7 +115,8 @@ fn help() -> String {
         }
         text += "\n";
     }
-    text + "The same dataset version, settings and seed give the same model on any number of nodes."
+    text + "The same dataset version, settings and seed give the same model on any number of nodes.\n\
+        For gaussian_mixture, this requires the same release, C library and CPU features."
 }
 
 impl Train {

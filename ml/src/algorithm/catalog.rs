@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use super::{Algorithm, Output};
 use crate::error::{Error, Result};
+use crate::mixture::settings::MixtureSettings;
 
 pub(super) use boosted::{GRADIENT_BOOSTING, GRADIENT_BOOSTING_REGRESSION};
 pub(super) use forest::{DECISION_TREE, RANDOM_FOREST};
@@ -49,7 +50,7 @@ pub struct StringParameter {
 }
 
 /// All algorithms.
-pub static ALGORITHMS: [&AlgorithmInfo; 8] = [
+pub static ALGORITHMS: [&AlgorithmInfo; 9] = [
     &LOGISTIC_REGRESSION,
     &LINEAR_REGRESSION,
     &GRADIENT_BOOSTING,
@@ -58,6 +59,7 @@ pub static ALGORITHMS: [&AlgorithmInfo; 8] = [
     &RANDOM_FOREST,
     &NAIVE_BAYES,
     &K_MEANS,
+    &GAUSSIAN_MIXTURE,
 ];
 
 pub(super) static LOGISTIC_REGRESSION: AlgorithmInfo = AlgorithmInfo {
@@ -128,6 +130,36 @@ pub(super) static K_MEANS: AlgorithmInfo = AlgorithmInfo {
             seed: given.seed,
         })
     }),
+};
+
+pub(super) static GAUSSIAN_MIXTURE: AlgorithmInfo = AlgorithmInfo {
+    name: "gaussian_mixture",
+    parameters: &[
+        ("components", 1.0),
+        ("iterations_max", 100.0),
+        ("tolerance", 1e-3),
+        ("reg_covar", 1e-6),
+        ("sample_rows", 20_000.0),
+    ],
+    string_parameters: &[],
+    aliases: &[
+        ("n_components", "components"),
+        ("max_iter", "iterations_max"),
+        ("tol", "tolerance"),
+    ],
+    output: Output::Anomaly,
+    progress: "fitting",
+    make: |given| {
+        Ok(Algorithm::Mixture(MixtureSettings {
+            components: given.count("components")?,
+            iterations_max: given.count("iterations_max")?,
+            tolerance: given.number("tolerance"),
+            reg_covar: given.number("reg_covar"),
+            sample_rows: given.count("sample_rows")?,
+            seed: given.seed,
+        }))
+    },
+    make_legacy: None,
 };
 
 type Constructor = fn(&Hyperparameters) -> Result<Algorithm>;

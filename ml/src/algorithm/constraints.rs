@@ -218,7 +218,7 @@ impl Algorithm {
     pub(crate) fn numbered_classes(&self, counts: [u64; 2]) -> Vec<Class> {
         let rows = |class: u32| match self.output() {
             Output::Probability => counts.get(class as usize).copied(),
-            Output::Number | Output::Cluster | Output::Class => None,
+            Output::Number | Output::Cluster | Output::Class | Output::Anomaly => None,
         };
         let classes = match self.base() {
             Algorithm::GrownTrees { settings, .. } => settings.objective.classes(),

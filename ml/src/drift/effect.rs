@@ -71,7 +71,9 @@ pub fn reliance(
         }
         let mean = before.iter().sum::<f64>() / ROWS as f64;
         let spread: f64 = match output {
-            Output::Probability | Output::Number => before.iter().map(|it| (it - mean) * (it - mean)).sum(),
+            Output::Probability | Output::Number | Output::Anomaly => {
+                before.iter().map(|it| (it - mean) * (it - mean)).sum()
+            }
             Output::Class | Output::Cluster => ROWS as f64,
         };
         (changes.iter().map(|it| it * it).sum::<f64>() / spread).sqrt()
@@ -111,7 +113,7 @@ fn perturb(
         }
         let after = predict(&Frame::new(columns).ok()?)?;
         let changes = before.iter().zip(&after).map(|(before, after)| match output {
-            Output::Probability | Output::Number => after - before,
+            Output::Probability | Output::Number | Output::Anomaly => after - before,
             Output::Class | Output::Cluster => f64::from(u8::from(after != before)),
         });
         Some(summarize(before, &changes.collect::<Vec<f64>>())).filter(|effect| effect.is_finite())

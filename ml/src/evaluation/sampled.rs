@@ -31,7 +31,7 @@ impl EvaluationSums {
         sampling: Option<Sampling>,
     ) -> Result<EvaluationSums> {
         let sampling = match sampling {
-            Some(sampling) if output != Output::Cluster => sampling,
+            Some(sampling) if output.is_supervised() => sampling,
             _ => return EvaluationSums::of(output, labels, outputs),
         };
         check_size("label vector", outputs.predictions.len(), labels.len())?;
@@ -74,7 +74,7 @@ impl EvaluationSums {
                 sums.labels.squared_deviations *= times as f64;
                 sums.labels.count *= times;
             }
-            EvaluationSums::Cluster(_) | EvaluationSums::Sampled(_) => {}
+            EvaluationSums::Cluster(_) | EvaluationSums::Anomaly(_) | EvaluationSums::Sampled(_) => {}
         }
         self
     }

@@ -34,6 +34,7 @@ impl CompiledForest {
             | Parameters::NaiveBayes { .. }
             | Parameters::KMeans { .. }
             | Parameters::Softmax(_)
+            | Parameters::Mixture(_)
             | Parameters::Bayes(_) => None,
         }
     }

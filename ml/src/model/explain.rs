@@ -13,7 +13,8 @@ use super::parameters::Parameters;
 
 impl Model {
     /// For each row and margin, returns one value per feature in signature order, followed by the expected margin. These sum to
-    /// the margin: the prediction of a linear regression, or the log-odds of a logistic or boosted classifier.
+    /// the margin: the prediction of a linear regression, or the log-odds of a logistic or boosted classifier. An anomaly
+    /// score is its own margin, and has a base value per row.
     ///
     /// # Errors
     /// [`Error::Unexplained`] if the model has no exact SHAP values or the profile does not match, otherwise as [`Model::predict`].
@@ -28,6 +29,7 @@ impl Model {
                 std::slice::from_ref(coefficients)
             }
             Parameters::Softmax(classes) => classes,
+            Parameters::Mixture(mixture) => return mixture.explain(&self.artifact.preprocessor, frame),
             Parameters::Tree(_)
             | Parameters::Forest(_)
             | Parameters::NaiveBayes { .. }

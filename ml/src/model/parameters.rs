@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::linear::Coefficients;
 use crate::logistic::classes::softmax;
 use crate::logistic::probability;
+use crate::mixture::Mixture;
 use crate::preprocess::encode::DesignRow;
 
 use super::tree::Tree;
@@ -83,6 +84,8 @@ pub enum Parameters {
     Softmax(Vec<Coefficients>),
     /// Predicts the posterior probabilities of more than two classes.
     Bayes(Vec<GaussianClass>),
+    /// Predicts an anomaly score from the raw features, not design columns.
+    Mixture(Mixture),
 }
 
 impl Parameters {
@@ -97,13 +100,14 @@ impl Parameters {
             Parameters::KMeans { .. } => Output::Cluster,
             Parameters::Grown(forest) => forest.output(),
             Parameters::Softmax(_) | Parameters::Bayes(_) => Output::Class,
+            Parameters::Mixture(_) => Output::Anomaly,
         }
     }
 
-    /// The number of classes, or 0 for regression and clustering.
+    /// The number of classes, or 0 unless it is a classifier.
     pub(crate) fn classes(&self) -> usize {
         match self {
-            Parameters::Linear(_) | Parameters::KMeans { .. } => 0,
+            Parameters::Linear(_) | Parameters::KMeans { .. } | Parameters::Mixture(_) => 0,
             Parameters::Logistic(_)
             | Parameters::Tree(_)
             | Parameters::Forest(_)
@@ -120,6 +124,7 @@ impl Parameters {
             Parameters::Linear(_)
             | Parameters::Logistic(_)
             | Parameters::Grown(_)
+            | Parameters::Mixture(_)
             | Parameters::Softmax(_) => Vec::new(),
             Parameters::Tree(_)
             | Parameters::Forest(_)
@@ -144,6 +149,7 @@ impl Parameters {
             | Parameters::Forest(_)
             | Parameters::NaiveBayes { .. }
             | Parameters::KMeans { .. }
+            | Parameters::Mixture(_)
             | Parameters::Grown(_) => return false,
         }
         softmax(&mut shares[first..], 0);
@@ -153,7 +159,7 @@ impl Parameters {
     /// Scores one row; `scratch` must come from `scratch()`.
     ///
     /// # Panics
-    /// If the parameters are multiclass, or are [`Parameters::Grown`], which needs the raw features.
+    /// If the parameters are multiclass, or are [`Parameters::Grown`] or [`Parameters::Mixture`], which need the raw features.
     pub fn predict(&self, row: DesignRow<'_>, scratch: &mut [f64]) -> f64 {
         match self {
             Parameters::Linear(coefficients) => coefficients.score(row),
@@ -176,6 +182,7 @@ impl Parameters {
                 nearest(centres, scratch).0 as f64
             }
             Parameters::Grown(_) => unreachable!("natively trained forests use the compiled kernel"),
+            Parameters::Mixture(_) => unreachable!("mixtures score the raw features"),
             Parameters::Softmax(_) | Parameters::Bayes(_) => {
                 unreachable!("multiclass models return probabilities")
             }
@@ -216,8 +223,8 @@ impl Parameters {
                     .iter()
                     .try_for_each(|centre| check_vector("centre", centre, columns))
             }
-            // It reads no design columns; the artifact checks it against the features.
-            Parameters::Grown(_) => Ok(()),
+            // They read no design columns; the artifact checks them against the features.
+            Parameters::Grown(_) | Parameters::Mixture(_) => Ok(()),
         }
     }
 }
@@ -234,7 +241,7 @@ pub(crate) fn nearest(centres: &[Vec<f64>], dense: &[f64]) -> (usize, f64) {
     best
 }
 
-fn check_vector(what: &'static str, values: &[f64], expected: usize) -> Result<()> {
+pub(crate) fn check_vector(what: &'static str, values: &[f64], expected: usize) -> Result<()> {
     if values.len() != expected {
         return Err(Error::Shape {
             what,

@@ -29,6 +29,7 @@ impl CompiledTrees {
             | Parameters::NaiveBayes { .. }
             | Parameters::KMeans { .. }
             | Parameters::Softmax(_)
+            | Parameters::Mixture(_)
             | Parameters::Bayes(_)
             | Parameters::Grown(_) => return None,
         };

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::frame::Frame;
 use crate::frame::strings::StringValues;
 
@@ -77,6 +77,23 @@ impl Design {
             design.starts.push(design.set.len());
         }
         design
+    }
+
+    /// Adds the rows of another batch with the same columns.
+    pub(crate) fn append(&mut self, next: &Design) -> Result<()> {
+        if next.columns != self.columns || next.numeric_columns != self.numeric_columns {
+            return Err(Error::Shape {
+                what: "design row",
+                expected: self.columns,
+                actual: next.columns,
+            });
+        }
+        let offset = self.set.len();
+        self.starts
+            .extend(next.starts.iter().skip(1).map(|start| start + offset));
+        self.numeric.extend_from_slice(&next.numeric);
+        self.set.extend_from_slice(&next.set);
+        Ok(())
     }
 
     pub fn rows(&self) -> usize {

@@ -100,6 +100,7 @@ impl Metric {
             Output::Class => vec![Self::Accuracy, Self::MacroF1],
             Output::Number => vec![Self::Mae, Self::Rmse, Self::R2, Self::Bias],
             Output::Cluster => Vec::new(),
+            Output::Anomaly => vec![Self::Auc, Self::AveragePrecision],
         }
     }
 
@@ -151,7 +152,10 @@ impl Metric {
     /// Whether the metric applies to this kind of prediction. Metrics that only use the order of scores also apply to numbers.
     pub const fn fits(&self, output: Output) -> bool {
         match self {
-            Self::Auc | Self::AveragePrecision | Self::RecallAtTop(_) | Self::Bias | Self::Ndcg(_) => {
+            Self::Auc | Self::AveragePrecision | Self::RecallAtTop(_) => {
+                matches!(output, Output::Probability | Output::Number | Output::Anomaly)
+            }
+            Self::Bias | Self::Ndcg(_) => {
                 matches!(output, Output::Probability | Output::Number)
             }
             Self::Brier | Self::CalibrationError | Self::Precision(_) | Self::Recall(_) => {
@@ -192,6 +196,7 @@ impl Metric {
                 Output::Class => "it does not apply to a multiclass classifier",
                 Output::Number => "it does not apply to a regression or ranking model",
                 Output::Cluster => "it does not apply to a clustering model",
+                Output::Anomaly => "it does not apply to an anomaly score; use auc or average_precision",
             }));
         }
         if let Self::ClassPrecision(name) | Self::ClassRecall(name) = self {

@@ -115,7 +115,7 @@ impl ReportSums {
         let sampling = spec.algorithm.sampling();
         let (amounts, explained) = sum_contributions(model, profile, frame, partitions, labels, sampling)?;
         let (bins, slices) = match output {
-            Output::Cluster => (Vec::new(), Vec::new()),
+            Output::Cluster | Output::Anomaly => (Vec::new(), Vec::new()),
             Output::Probability | Output::Number | Output::Class => (
                 bins(output, profile, labels, sampling, outputs),
                 slices(output, profile, frame, labels, sampling, outputs)?,
@@ -204,7 +204,7 @@ fn sum_contributions(
     let rows = sample.rows();
     let margins = values.len() / (rows * (features + 1)).max(1);
     let mut amounts = vec![0.0; margins * features];
-    // A clustering has no labels.
+    // An unsupervised model has no labels.
     let count = |index: usize| {
         labels
             .get(index * step)
@@ -289,7 +289,7 @@ fn slices(
         let label = labels[row];
         let prediction = outputs.predictions[row];
         let (loss, hits, means) = match output {
-            Output::Number | Output::Cluster => {
+            Output::Number | Output::Cluster | Output::Anomaly => {
                 let error = prediction - label;
                 (error * error, error.abs(), (prediction, label))
             }

@@ -136,6 +136,14 @@ impl PreparedTask {
                 let sampled = partition.filter(&draw.mask(partition.rows()))?;
                 encode(spec, preprocessor, &sampled).map(Partial::Sample)
             }
+            Task::Draw {
+                spec,
+                preprocessor,
+                settings,
+            } => {
+                let sampled = partition.filter(&settings.sample_mask(span))?;
+                encode(spec, preprocessor, &sampled).map(Partial::Sample)
+            }
             Task::Cluster {
                 spec,
                 preprocessor,

@@ -23,10 +23,12 @@ use crate::logistic::{LogisticSums, NewtonSolver, StopReason, classes};
 use crate::model::parameters::Parameters;
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Encoder;
+use crate::preprocess::sums::PreprocessSums;
 
 use super::TrainingSpec;
 use super::growing::TreeTraining;
 use super::reduce::{merge_in_order, unexpected};
+use super::sampled_fit::SampledFit;
 use super::task::{Partial, Task};
 
 /// The state of the fit.
@@ -56,6 +58,8 @@ pub(super) enum Fit {
     Clusters(Clustering),
     /// One round to pool the categories of high-cardinality columns.
     Pools(Plan, Vec<PooledColumn>),
+    /// One round to draw a sample, which one node then fits.
+    Mixture(SampledFit),
 }
 
 /// The progress of an iterative fit.
@@ -133,6 +137,7 @@ impl Fit {
                 iterations_max,
                 seed,
             } => Fit::Clusters(Clustering::new(*clusters, *iterations_max, *seed, rows)?),
+            Algorithm::Mixture(settings) => Fit::Mixture(SampledFit::new(*settings, rows)?),
             Algorithm::GrownTrees { settings, .. } => Fit::Bins(Plan {
                 features: features.to_vec(),
                 columns: Vec::new(),
@@ -147,6 +152,14 @@ impl Fit {
             (Fit::Bins(plan), Some((columns, summary))) => after_binning(Plan { columns, ..plan }, &summary),
             (fit, _) => fit,
         }
+    }
+
+    /// Supplies the frequencies of strings and nulls, if they are needed.
+    pub(super) fn with_counts(mut self, preprocessor: &Preprocessor, sums: &PreprocessSums) -> Fit {
+        if let Fit::Mixture(mixture) = &mut self {
+            mixture.count_values(preprocessor, sums);
+        }
+        self
     }
 
     pub(super) fn task(&self, spec: TrainingSpec, preprocessor: Preprocessor) -> Task {
@@ -169,6 +182,7 @@ impl Fit {
                 plan: growing.plan.clone(),
             },
             Fit::Moments { .. } => Task::Moments { spec, preprocessor },
+            Fit::Mixture(mixture) => mixture.task(spec, preprocessor),
             Fit::Clusters(clustering) => match clustering.initial_sample() {
                 Some(draw) => Task::Sample {
                     spec,
@@ -194,6 +208,7 @@ impl Fit {
             Fit::Pools(..) => "pool",
             Fit::Trees(_) => "grow",
             Fit::Moments { .. } => "moments",
+            Fit::Mixture(_) => "sample",
             Fit::Clusters(clustering) if clustering.centres().is_empty() => "sample",
             Fit::Clusters(_) => "cluster",
         }
@@ -217,6 +232,7 @@ impl Fit {
             | Fit::Bins(_)
             | Fit::Pools(..)
             | Fit::Trees(_)
+            | Fit::Mixture(_)
             | Fit::Moments { .. } => IterationStats::default(),
         }
     }
@@ -236,6 +252,7 @@ impl Fit {
             }
             Fit::Clusters(clustering) => step_clusters(clustering, partials),
             Fit::Local => step_local(partials).map(Some),
+            Fit::Mixture(mixture) => mixture.finish(partials).map(Some),
             Fit::Bins(plan) => {
                 *self = step_bins(plan, partials)?;
                 Ok(None)

@@ -21,6 +21,7 @@ use crate::frame::Frame;
 use crate::linear::GramSums;
 use crate::local::{LocalFit, LocalFitInput};
 use crate::logistic::LogisticSums;
+use crate::mixture::settings::MixtureSettings;
 use crate::model::{Artifact, Model, sha256_hex};
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Design;
@@ -117,6 +118,14 @@ pub enum Task {
         /// The columns.
         crowded: Vec<PooledColumn>,
     },
+    /// Draws the rows that a mixture is fitted to.
+    Draw {
+        spec: TrainingSpec,
+        /// Maps the numeric features to design columns.
+        preprocessor: Preprocessor,
+        /// Selects the sampled rows.
+        settings: MixtureSettings,
+    },
 }
 
 /// One partition's result. New variants must be appended, as for `Task`.
@@ -154,7 +163,7 @@ pub enum Partial {
     Classes(ClassCounts),
     /// Result of `Task::Moments`.
     Moments(ClassMoments),
-    /// Result of `Task::Sample`.
+    /// Result of `Task::Sample` and `Task::Draw`.
     Sample(Design),
     /// Result of `Task::Cluster`.
     Cluster(ClusterSums),
@@ -184,7 +193,7 @@ impl Task {
             Task::Evaluate { .. } => "evaluate",
             Task::Profile { .. } => "profile",
             Task::Moments { .. } => "moments",
-            Task::Sample { .. } => "sample",
+            Task::Sample { .. } | Task::Draw { .. } => "sample",
             Task::Cluster { .. } => "cluster",
             Task::Report { .. } => "report",
             Task::Pool { .. } => "pool",
@@ -203,6 +212,7 @@ impl Task {
             | Task::Profile { spec, .. }
             | Task::Moments { spec, .. }
             | Task::Sample { spec, .. }
+            | Task::Draw { spec, .. }
             | Task::Cluster { spec, .. }
             | Task::Report { spec, .. }
             | Task::Pool { spec, .. } => spec,

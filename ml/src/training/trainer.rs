@@ -1,8 +1,8 @@
 //! The coordinator's state machine. Each `advance` is one log entry. The resulting state is small (no rows, sums or sketches),
 //! and resuming from it on any node produces the same bytes.
 //!
-//! Stages: preprocess → (gram | gradient … gradient | local | pool → grow | moments | sample → cluster … cluster) → evaluate → profile
-//! → trained. An extra preprocess round comes first if the label column holds class names.
+//! Stages: preprocess → (gram | gradient … gradient | local | pool → grow | moments | sample | sample → cluster … cluster) → evaluate
+//! → profile → trained. An extra preprocess round comes first if the label column holds class names.
 //!
 //! Invariant: partials are merged in the order given, which must be partition order. Partials with the wrong task or count are
 //! rejected and leave the state unchanged.
@@ -15,6 +15,7 @@ use crate::algorithm::{Algorithm, Output};
 use crate::boosting::coordinator::{Coordinator, Round};
 use crate::classes::ClassCounts;
 use crate::error::{Error, Result};
+use crate::local::LocalFitInput;
 use crate::logistic::classes::columns_max;
 use crate::model::{Artifact, FORMAT_VERSION};
 use crate::preprocess::Preprocessor;
@@ -26,6 +27,7 @@ use super::first_pass::DatasetStats;
 use super::fit::{Fit, FitResult, IterationStats};
 use super::growing::TreeTraining;
 use super::reduce::{merge_in_order, unexpected};
+use super::sampled_fit::SampledFit;
 use super::task::{Partial, Task};
 use super::{TrainedModel, TrainingSpec};
 
@@ -155,9 +157,32 @@ impl Trainer {
         }
     }
 
+    /// The library fit that [`Trainer::advance`] would run for these partials, if any. It may be slow, so a caller that needs
+    /// cancellation runs it in a separate process, and advances with one [`Partial::Local`] instead.
+    pub fn sample_fit_input(&self, partials: &[Partial]) -> Result<Option<LocalFitInput>> {
+        self.sampled_fit()
+            .map(|fit| fit.input(partials.to_vec()))
+            .transpose()
+    }
+
+    fn sampled_fit(&self) -> Option<&SampledFit> {
+        match &self.stage {
+            Stage::Fit {
+                fit: Fit::Mixture(fit),
+                ..
+            } => Some(fit),
+            Stage::Preprocess
+            | Stage::Fit { .. }
+            | Stage::Evaluate { .. }
+            | Stage::Profile { .. }
+            | Stage::Trained(_) => None,
+        }
+    }
+
     /// Takes one partial per partition, in partition order, and advances by one step.
     pub fn advance(&mut self, partials: Vec<Partial>) -> Result<Progress> {
-        if partials.len() != self.partitions {
+        let is_fitted = self.sampled_fit().is_some() && matches!(partials.as_slice(), [Partial::Local(_)]);
+        if partials.len() != self.partitions && !is_fitted {
             let expected = self.partitions;
             let actual = partials.len();
             return Err(Error::Shape {
@@ -361,7 +386,9 @@ impl Trainer {
         let algorithm = self.spec.algorithm.clone();
         let algorithm = algorithm.resolve_constraints(&self.spec.features, &classes)?;
         let size = (sums.rows, preprocessor.columns());
-        let fit = Fit::new(&algorithm, &self.spec.features, size)?.with_bins(bins);
+        let fit = Fit::new(&algorithm, &self.spec.features, size)?
+            .with_bins(bins)
+            .with_counts(&preprocessor, &sums);
         let stage = Stage::Fit {
             preprocessor,
             shapes,

@@ -6,7 +6,7 @@ use covey_ml::{Algorithm, FeatureSpec, Output, TrainingSpec, sha256_hex, train};
 
 use super::{Golden, features, split};
 
-/// The SHA-256 prefix of each algorithm's model with default settings.
+/// The SHA-256 prefix of each algorithm's model with default settings. The bytes of `gaussian_mixture` depend on the platform.
 const EXPECTED: [(&str, &str); 8] = [
     ("logistic_regression", "4718f24331142234"),
     ("linear_regression", "56e804d3e3bb179f"),
@@ -24,7 +24,7 @@ fn model_bytes_are_stable() {
     let digest = |(name, _): (&'static str, &str)| {
         let algorithm = Algorithm::from_name(name, &BTreeMap::new(), 7).unwrap();
         let label = match algorithm.output() {
-            Output::Cluster => None,
+            Output::Cluster | Output::Anomaly => None,
             Output::Number => Some("target".to_owned()),
             Output::Probability | Output::Class => Some("label".to_owned()),
         };

@@ -11,11 +11,10 @@ fn fit_predict(info: &AlgorithmInfo, x: Column, labels: &[f64]) -> Result<Vec<f6
         covey_ml::ValueKind::Float => FeatureSpec::numeric("x"),
         covey_ml::ValueKind::Text => FeatureSpec::categorical("x"),
     };
-    let is_clustering = info.output == Output::Cluster;
     let spec = TrainingSpec {
         algorithm: Algorithm::from_name(info.name, &BTreeMap::new(), 1).unwrap(),
         features: vec![feature],
-        label: (!is_clustering).then(|| "label".to_owned()),
+        label: info.output.is_supervised().then(|| "label".to_owned()),
         weight: None,
     };
     let rows = Frame::new(vec![x, Column::float("label", labels.to_vec())]).unwrap();
@@ -41,7 +40,7 @@ fn quarters(rows: usize) -> Vec<f64> {
 /// Each algorithm, with whether it is supervised and whether it is a classifier.
 fn kinds() -> impl Iterator<Item = (&'static AlgorithmInfo, bool, bool)> {
     ALGORITHMS.into_iter().map(|info| {
-        let has_labels = info.output != Output::Cluster;
+        let has_labels = info.output.is_supervised();
         (info, has_labels, info.output == Output::Probability)
     })
 }
@@ -50,7 +49,12 @@ fn kinds() -> impl Iterator<Item = (&'static AlgorithmInfo, bool, bool)> {
 fn a_constant_column_gives_the_mean_of_the_labels() {
     for (info, has_labels, _) in kinds() {
         let result = fit_predict(info, float(vec![7.0; 400]), &quarters(400)).unwrap();
-        let expected = if has_labels { 0.25 } else { 0.0 };
+        let expected = match info.output {
+            // The negative log density at the mean, with the default `reg_covar` as the variance.
+            Output::Anomaly => -5.99,
+            _ if has_labels => 0.25,
+            _ => 0.0,
+        };
         let is_mean = |prediction: &f64| (prediction - expected).abs() < 0.03;
         assert!(result.iter().all(is_mean), "{}: {}", info.name, result[0]);
     }
@@ -96,6 +100,12 @@ fn one_row_is_enough_only_for_regression() {
         match (has_labels, is_classifier) {
             (true, false) => assert_eq!(result, Ok(vec![1.0]), "{}", info.name),
             (true, true) => assert!(result.unwrap_err().contains("one class only"), "{}", info.name),
+            (false, _) if info.output == Output::Anomaly => {
+                assert_eq!(
+                    result.unwrap_err(),
+                    "training rows for gaussian_mixture: 1 found, at least 2 needed"
+                );
+            }
             (false, _) => assert_eq!(result.unwrap_err(), "rows to cluster: 1 found, at least 8 needed"),
         }
     }

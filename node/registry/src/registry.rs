@@ -12,7 +12,7 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
-pub use check::{check_cluster, check_vectors};
+pub use check::{check_algorithm, check_cluster, check_vectors};
 pub(crate) use check::{check_format, check_typed};
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;

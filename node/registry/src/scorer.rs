@@ -106,7 +106,9 @@ impl Scorer {
             (_, choices @ [first, ..]) if covey_state::registry::embedding::dimension(choices).is_none() => {
                 (ScoreMeaning::FirstOutput, first.as_str(), choices)
             }
-            (Output::Number, []) if self.states_objective() => (ScoreMeaning::Value, "", &[][..]),
+            (Output::Number | Output::Anomaly, []) if self.states_objective() => {
+                (ScoreMeaning::Value, "", &[][..])
+            }
             _ => (ScoreMeaning::Unspecified, "", &[][..]),
         };
         Score {

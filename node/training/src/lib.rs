@@ -76,6 +76,9 @@ pub fn submit<'a>(
         algorithm
             .check_constraints(&features)
             .map_err(|error| Failure::invalid("parameters.monotone_constraints", error.to_string()))?;
+        algorithm
+            .check_inputs(&features)
+            .map_err(|error| Failure::invalid("exclude", format!("{error}; exclude some features")))?;
         settings::check_memory(context, &algorithm, features.len(), &dataset)?;
         if let Some(alias) = &spec.alias {
             let mut signature = registry::signature(&features);
@@ -216,6 +219,16 @@ mod tests {
             let before = settings::algorithm(&job, ClusterVersion::V2);
             assert_eq!(before.is_ok(), is_released, "{algorithm}: {name}={value}");
         }
+    }
+
+    #[test]
+    fn a_gaussian_mixture_needs_cluster_version_5() {
+        let job = spec(1, "gaussian_mixture");
+        settings::algorithm(&job, ClusterVersion::V5).unwrap();
+        let error = settings::algorithm(&job, ClusterVersion::V4)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("too old for gaussian_mixture"), "{error}");
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
         Output::Probability | Output::Class => {
             classes(&mut graph, forest, model.algorithm.classes(), &reserved);
         }
-        Output::Number | Output::Cluster => {
+        Output::Number | Output::Cluster | Output::Anomaly => {
             let operator = match forest.objective {
                 Objective::Poisson | Objective::Tweedie { .. } => "Exp",
                 _ => "Identity",

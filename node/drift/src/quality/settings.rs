@@ -148,6 +148,7 @@ impl Plan {
             Output::Number if self.is_ranking(task) => "ranking",
             Output::Number => "regression",
             Output::Cluster => "clustering",
+            Output::Anomaly => "anomaly",
         }
     }
 

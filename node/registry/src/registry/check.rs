@@ -4,12 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use covey_formats::Format;
+use covey_ml::Algorithm;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::registry::{SignatureField, VersionSpec, component};
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterFeature, DataType, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, DataType, Rejection};
 
 use super::external;
 use crate::scorer::Scorer;
@@ -32,8 +33,11 @@ pub(super) async fn files(
     }
     let name = format!("model file {}", model.digest);
     let scorer = super::load::read_unmasked(context, &name, model_name, spec).await?;
-    if !matches!(scorer, Scorer::Native(_)) {
-        check_cluster(context)?;
+    match &scorer {
+        Scorer::Native(model) => {
+            check_algorithm(&model.artifact().algorithm, context.control.current().version())?
+        }
+        Scorer::Imported(..) | Scorer::External(..) => check_cluster(context)?,
     }
     external::check_node(context, &scorer)?;
     scorer.check_signature(&spec.signature)?;
@@ -135,12 +139,24 @@ pub fn check_cluster(context: &Context) -> Result<(), Failure> {
     if version.supports(ClusterFeature::ExtendedTraining) {
         return Ok(());
     }
-    Err(Failure::Rejected(Rejection::WrongState {
+    Err(too_old(version, "imported models"))
+}
+
+/// Nodes before release 0.5 can neither train nor read a Gaussian mixture.
+pub fn check_algorithm(algorithm: &Algorithm, version: ClusterVersion) -> Result<(), Failure> {
+    if matches!(algorithm.base(), Algorithm::Mixture(_)) && version < ClusterVersion::V5 {
+        return Err(too_old(version, algorithm.info().name));
+    }
+    Ok(())
+}
+
+fn too_old(version: ClusterVersion, what: &str) -> Failure {
+    Failure::Rejected(Rejection::WrongState {
         kind: "cluster version".to_owned(),
         name: version.to_string(),
-        state: "too old for imported models".to_owned(),
+        state: format!("too old for {what}"),
         hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
-    }))
+    })
 }
 
 /// Rejects a model that reads only the first components of a vector of the service.

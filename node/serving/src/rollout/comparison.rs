@@ -249,7 +249,7 @@ async fn score_shadow(
 fn has_continuous_output(model: &Scorer) -> bool {
     let is_multiclass = model.has_class_outputs() && model.outputs().len() > 2;
     match model.output() {
-        Output::Probability | Output::Number => !is_multiclass,
+        Output::Probability | Output::Number | Output::Anomaly => !is_multiclass,
         Output::Cluster | Output::Class => false,
     }
 }

@@ -3,6 +3,7 @@
 
 use covey_ml::search::Search;
 use covey_ml::training::TrainingSpec;
+use covey_ml::training::task::Partial;
 use covey_ml::training::trainer::Trainer;
 use covey_registry::registry::reference;
 use covey_runtime::caller::Caller;
@@ -20,7 +21,7 @@ use crate::jobs::{checkpoint, finish, progress, reporting, settings, tuning};
 use crate::quality::evaluate;
 use crate::training_data::{columns, time_split};
 use crate::workers::order::WorkerTask;
-use crate::workers::{fan_out, growth, worker};
+use crate::workers::{fan_out, fitting, growth, worker};
 
 use futures::future::{BoxFuture, try_join};
 
@@ -140,8 +141,11 @@ impl ClaimedJob {
         let partitions = if algorithm.is_distributed() { dataset.partitions.len() } else { 1 };
         let features = columns::features(&context.control.current(), dataset, &job.spec)
             .map_err(|failure| context.control.adjust_not_found(failure))?;
-        let is_clustering = matches!(algorithm.output(), covey_ml::algorithm::Output::Cluster);
-        let label = if is_clustering { None } else { dataset.spec.label.clone() };
+        let label = if algorithm.output().is_supervised() {
+            dataset.spec.label.clone()
+        } else {
+            None
+        };
         let spec = TrainingSpec {
             algorithm: algorithm.with_sampling(settings::sampling(dataset)),
             features,
@@ -225,8 +229,12 @@ impl ClaimedJob {
         let Claim { context, job, .. } = &self.claim;
         let progress = progress::for_task(&order.task, self.dataset.rows);
         let _progress = progress.map(|progress| context.jobs.begin(&job.id, progress));
+        let work = async {
+            let partials = fan_out::gather(context, &job.id, job.epoch, &order).await?;
+            self.fit_sample(partials).await
+        };
         let partials = tokio::select! {
-            partials = fan_out::gather(context, &job.id, job.epoch, &order) => partials?,
+            partials = work => partials?,
             () = self.claim.revoked() => {
                 tracing::info!(job = job.id, "training stopped on this node");
                 return Ok(false);
@@ -250,6 +258,26 @@ impl ClaimedJob {
             .await?;
         self.trainer = trainer;
         Ok(true)
+    }
+
+    /// Replaces a sample for a library by the library's fit, which runs in a separate process. Other partials are unchanged.
+    async fn fit_sample(&self, partials: Vec<Partial>) -> Result<Vec<Partial>, Failure> {
+        let Some(input) = self
+            .trainer
+            .sample_fit_input(&partials)
+            .map_err(worker::training_error)?
+        else {
+            return Ok(partials);
+        };
+        drop(partials);
+        let Claim { context, job, .. } = &self.claim;
+        let guard = context
+            .jobs
+            .wait_for_slot(&job.id, input.design.rows() as u64)
+            .await;
+        guard.set_stage(input.algorithm.info().progress, 0, 0);
+        let fit = fitting::run(&context.compute, input, |_| {}).await?;
+        Ok(vec![Partial::Local(fit)])
     }
 
     /// Grows the trees of the job. Returns false if this node should stop working on it.

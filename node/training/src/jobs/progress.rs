@@ -69,7 +69,7 @@ pub(crate) fn for_task(task: &Task, rows: u64) -> Option<v1::JobProgress> {
             Algorithm::LogisticRegression { iterations_max, .. } => ("iterations", *round, *iterations_max),
             _ => ("iterations", *round, 0),
         },
-        Task::Bins { .. } | Task::Pool { .. } | Task::Sample { .. } => ("reading", 0, 0),
+        Task::Bins { .. } | Task::Pool { .. } | Task::Sample { .. } | Task::Draw { .. } => ("reading", 0, 0),
         Task::Moments { .. } => ("fitting", 0, 0),
         Task::Cluster {
             rounds: (done, total),

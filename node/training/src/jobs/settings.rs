@@ -4,6 +4,7 @@ use covey_ml::boosting::plan::RowBytes;
 use covey_ml::sampling::Sampling;
 use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Algorithm, Error};
+use covey_registry::registry;
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -125,8 +126,10 @@ pub(crate) fn check_memory(
     })
 }
 
-/// Release 0.1 nodes support neither distributed tree training nor named classes, and cannot read such models.
+/// Rejects an algorithm that a node may lack. Release 0.1 nodes support neither distributed tree training nor named classes, and
+/// cannot read such models.
 pub(crate) fn check_cluster(algorithm: &Algorithm, version: ClusterVersion) -> Result<(), Failure> {
+    registry::check_algorithm(algorithm, version)?;
     let what = match algorithm {
         _ if version.supports(ClusterFeature::ExtendedTraining) => return Ok(()),
         Algorithm::GrownTrees { .. } | Algorithm::Wishing { .. } => "gradient boosting",

@@ -10,7 +10,7 @@ use covey_ml::search::{Attempt, Outcome, Search};
 use covey_ml::training::TrainingSpec;
 use covey_ml::training::fold::{self, Split};
 use covey_ml::training::trainer::Trainer;
-use covey_ml::{Algorithm, Error, Output};
+use covey_ml::{Algorithm, Error};
 use covey_proto::v1;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -89,9 +89,7 @@ pub(crate) fn check(
     search_spec: &SearchSpec,
     dataset: &DatasetManifest,
 ) -> Result<(), Failure> {
-    let is_clustering =
-        algorithm(spec, &BTreeMap::new()).is_ok_and(|known| known.output() == Output::Cluster);
-    if is_clustering {
+    if algorithm(spec, &BTreeMap::new()).is_ok_and(|known| !known.output().is_supervised()) {
         let reason = format!("`{}` uses no label, so trials cannot be scored", spec.algorithm);
         return Err(Failure::invalid("search", reason));
     }

@@ -3,6 +3,7 @@
 //! Invariant: errors quote neither labels nor class names, which may be PII.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 
 use covey_ml::evaluation::EvaluationSums;
@@ -17,7 +18,7 @@ use covey_state::registry::SignatureField;
 
 use crate::jobs::settings::{query_column, sampling};
 use crate::quality::scored_rows::ScoredRows;
-use crate::training_data::row_origins::RowOrigins;
+use crate::training_data::row_origins::{RowOrigins, retain_rows};
 
 /// Recall metrics, each with the fraction of rows that is flagged.
 const RECALLS: [(&str, f64); 3] = [
@@ -31,7 +32,7 @@ pub(crate) struct Measurements {
     scorer: Arc<Scorer>,
     output: Output,
     inputs: Vec<String>,
-    /// `None` for a clustering.
+    /// `None` for a clustering. An anomaly model needs none either.
     label: Option<String>,
     labels: Vec<f64>,
     sampling: Option<Sampling>,
@@ -45,7 +46,7 @@ pub(crate) struct Measurements {
 }
 
 impl Measurements {
-    /// Starts an evaluation. The dataset needs a label, unless the model is a clustering.
+    /// Starts an evaluation. The dataset needs a label, unless the model is unsupervised.
     pub(crate) fn new(
         scorer: Arc<Scorer>,
         signature: &[SignatureField],
@@ -58,13 +59,15 @@ impl Measurements {
         };
         let label = match &dataset.spec.label {
             _ if output == Output::Cluster => None,
-            None => return Err(Failure::invalid("dataset.label", "the dataset has none")),
+            None if output.is_supervised() => {
+                return Err(Failure::invalid("dataset.label", "the dataset has none"));
+            }
             label => label.clone(),
         };
         let is_ranker = native(&scorer).is_some_and(|model| query_column(&model.algorithm).is_some());
-        if dataset.spec.sampling.is_some() && (is_ranker || output == Output::Cluster) {
+        if dataset.spec.sampling.is_some() && (is_ranker || !output.is_supervised()) {
             let reason = format!(
-                "`{}` has negative sampling, which ranking and clustering metrics cannot correct for; build it without sampling",
+                "`{}` has negative sampling, which ranking, clustering and anomaly metrics cannot correct for; build it without sampling",
                 dataset.spec.name
             );
             return Err(Failure::invalid("dataset", reason));
@@ -90,9 +93,16 @@ impl Measurements {
         8 * copies * (self.scorer.outputs().len() as u64 + 5) + self.origins.row_bytes()
     }
 
-    /// Adds the rows in `mask` that have a label. Returns their inputs, whose scores must be added next.
+    /// Adds the rows in `mask` that have a label, or all of them for an anomaly model. Returns their inputs, whose scores must be
+    /// added next.
     pub(crate) fn add_rows(&mut self, frame: &Frame, mut mask: Vec<bool>) -> Result<Frame, Failure> {
-        if let Some(label) = &self.label {
+        if self.output == Output::Anomaly {
+            // Class names do not say which rows are anomalies.
+            let numbers = self.label.as_ref().and_then(|label| frame.floats(label).ok());
+            let rows = (0..mask.len()).filter(|row| mask[*row]);
+            self.labels
+                .extend(rows.map(|row| numbers.map_or(f64::NAN, |numbers| numbers[row])));
+        } else if let Some(label) = &self.label {
             for (is_selected, label) in mask.iter_mut().zip(labels(frame, label, &self.scorer)?) {
                 *is_selected &= !label.is_nan();
                 if *is_selected {
@@ -126,8 +136,9 @@ impl Measurements {
     }
 
     /// The labels and predictions themselves.
-    pub(crate) fn into_rows(self) -> Result<ScoredRows, Failure> {
+    pub(crate) fn into_rows(mut self) -> Result<ScoredRows, Failure> {
         self.check()?;
+        self.drop_unlabeled();
         let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
         let mut queries = Vec::new();
         if let Some(column) = column
@@ -167,22 +178,28 @@ impl Measurements {
     }
 
     /// The metrics by name. Undefined ones are omitted.
-    pub(crate) fn into_metrics(self) -> Result<BTreeMap<String, f64>, Failure> {
+    pub(crate) fn into_metrics(mut self) -> Result<BTreeMap<String, f64>, Failure> {
         self.check()?;
         let scores = ModelOutputs {
-            predictions: self.scores.predictions,
-            probabilities: if self.scorer.has_class_outputs() { self.scores.outputs } else { Vec::new() },
+            predictions: take(&mut self.scores.predictions),
+            probabilities: if self.scorer.has_class_outputs() {
+                take(&mut self.scores.outputs)
+            } else {
+                Vec::new()
+            },
         };
-        let labels = &self.labels;
-        let predictions = &scores.predictions;
         let mut measured = EvaluationSums::of_sample(
             self.output,
-            (labels.as_slice(), self.stored_labels.as_slice()),
+            (self.labels.as_slice(), self.stored_labels.as_slice()),
             &scores,
             self.sampling,
         )
         .map_err(invalid)?
         .metrics();
+        self.scores.predictions = scores.predictions;
+        self.drop_unlabeled();
+        let labels = &self.labels;
+        let predictions = &self.scores.predictions;
         measured.extend(self.inertia.map(|inertia| ("inertia".to_owned(), inertia)));
         let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
         if let Some(column) = column
@@ -219,6 +236,16 @@ impl Measurements {
         Ok(measured)
     }
 
+    /// Removes the rows without a label, which only the scores of an anomaly model include.
+    fn drop_unlabeled(&mut self) {
+        if self.output == Output::Anomaly {
+            let is_labeled: Vec<bool> = self.labels.iter().map(|label| !label.is_nan()).collect();
+            retain_rows(&mut self.labels, &is_labeled);
+            retain_rows(&mut self.scores.predictions, &is_labeled);
+            self.origins.retain(&is_labeled);
+        }
+    }
+
     /// Rejects missing predictions, and labels that the model cannot be compared with.
     fn check(&self) -> Result<(), Failure> {
         let predictions = &self.scores.predictions;
@@ -235,7 +262,7 @@ impl Measurements {
         let is_known = |label: &f64| *label < classes.max(2) as f64;
         let labels = || self.labels.iter();
         let matches = match self.output {
-            Output::Number | Output::Cluster => true,
+            Output::Number | Output::Cluster | Output::Anomaly => true,
             Output::Probability if classes == 0 => labels().all(|label| (0.0..=1.0).contains(label)),
             // An unseen class counts as a wrong prediction.
             Output::Probability | Output::Class => labels().all(is_index) && labels().any(is_known),

@@ -44,6 +44,12 @@ impl RowOrigins {
         }
     }
 
+    /// Keeps the rows that `mask` selects.
+    pub(crate) fn retain(&mut self, mask: &[bool]) {
+        retain_rows(&mut self.entities, mask);
+        retain_rows(&mut self.times, mask);
+    }
+
     pub(crate) fn add(&mut self, frame: &Frame) {
         let times = self.time_column.as_ref().and_then(|name| frame.floats(name).ok());
         self.times
@@ -62,6 +68,15 @@ impl RowOrigins {
                 }));
         }
     }
+}
+
+/// Keeps the rows that `mask` selects, in row-major values of any width.
+pub(crate) fn retain_rows<T>(values: &mut Vec<T>, mask: &[bool]) {
+    let width = values.len() / mask.len().max(1);
+    let mut selected = mask
+        .iter()
+        .flat_map(|is_kept| std::iter::repeat_n(*is_kept, width));
+    values.retain(|_| selected.next().unwrap_or(false));
 }
 
 /// Makes a set with the spine and service of `like` keep the service's join keys. A view spine only brings its own, which may be an

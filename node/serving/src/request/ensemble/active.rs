@@ -331,6 +331,7 @@ impl OutputSchema {
             (true, _) => "class probabilities",
             (false, Output::Probability) => "a probability",
             (false, Output::Number) => "a number",
+            (false, Output::Anomaly) => "an anomaly score",
             (false, Output::Cluster | Output::Class) => "a cluster or class index",
         };
         match self.outputs.as_slice() {
