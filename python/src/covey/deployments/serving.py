@@ -80,6 +80,23 @@ class Predictions(Frame):
         # is the margin when no input is known.
         self.explanations = Frame(explanations)
 
+    def top_contributions(self, count: int = 3) -> list[dict[str, float]]:
+        """For each row, the `count` inputs with the highest contributions, highest first. Needs `explain`."""
+        if isinstance(count, bool) or not isinstance(count, int) or count < 1:
+            raise InvalidError(f"`count` is {count!r}", "pass a positive integer")
+        if not len(self):
+            return []
+        if not self.explanations.columns:
+            raise InvalidError("the predictions have no explanations", "pass explain=True")
+        if _EXPECTED not in self.explanations.columns:
+            raise InvalidError("the model has several margins", "read `explanations`, which has all of them")
+        top = []
+        for row in self.explanations.to_pylist():
+            # A rejected row has NaN.
+            known = [(name, it) for name, it in row.items() if name != _EXPECTED and not math.isnan(it)]
+            top.append(dict(sorted(known, key=lambda it: -it[1])[:count]))
+        return top
+
     def _summary(self) -> str:
         if "answered_by" in self.columns or not self.model:
             return f"[{len(self)} rows]"

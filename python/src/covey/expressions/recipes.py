@@ -30,6 +30,8 @@ def parameters_of(client: Client, version: registry_pb2.ModelVersion) -> dict[st
 
 def metric_for(algorithm: str, parameters: Parameters) -> str:
     """The gate metric that fits an algorithm's objective."""
+    if algorithm == "gaussian_mixture":
+        return "auc"
     default = "regression" if algorithm in ("linear_regression", "gradient_boosting_regression") else "binary"
     objective = parameters.get("objective", default)
     if objective in ("binary", "multiclass"):

@@ -126,8 +126,12 @@ class TrainingData(TrainingSet):
 
     @property
     def default_algorithm(self) -> str:
-        """Boosted trees: a classifier for booleans, strings, and 0 and 1, and otherwise a regressor."""
-        label = self._label()
+        """Boosted trees: a classifier for booleans, strings, and 0 and 1, and otherwise a regressor.
+
+        Without a label, it is a Gaussian mixture, whose prediction is an anomaly score.
+        """
+        if (label := self.label) is None:
+            return "gaussian_mixture"
         if self.target.grid:
             has_classes = False
         elif self._is_binary is not None:

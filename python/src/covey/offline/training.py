@@ -80,7 +80,7 @@ def train(
         weight_column: A numeric feature of the training set that holds sample weights and is not an input.
         search: A hyperparameter search to run first, as a `covey.Search`.
         dataset_version: The training set version; 0 means the newest.
-        seed: The random seed for tree and clustering algorithms.
+        seed: The random seed for trees, k-means and Gaussian mixtures.
         exclude: Features to exclude.
         job: A job ID. Resubmitting the same job with this ID waits for the existing job.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
