@@ -35,6 +35,7 @@ GUIDES = [
 # These start from an empty node, with these flags.
 STANDALONE = {
     "docs/guides/expressions.md#from-events-to-an-endpoint": "",
+    "docs/guides/expressions.md#a-first-model-without-labels": "",
     "docs/guides/forecasting.md": "",
     "docs/guides/import-models.md#python-runtime": "--python-runtime $(command -v python)",
     "docs/guides/recommendations.md": "",
