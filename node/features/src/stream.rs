@@ -12,7 +12,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::{GroupId, Position, Timestamp, ViewId};
 use covey_streams::backfill::{self, Backfill};
-pub use covey_streams::erased::found::{Events, Found, OwnCopy};
+pub use covey_streams::erased::found::{Departures, Events, Found, OwnCopy};
 use covey_streams::expiry::{self, Expiry};
 use covey_streams::outbox::{self, OutboxId, Written};
 use covey_streams::{Error, Groups as _, erased};
@@ -56,11 +56,11 @@ pub async fn return_copies(ctx: &Context, stream: ViewId, ids: &BTreeSet<EntityK
 pub async fn erase_tombstoned(
     ctx: &Context,
     catalog: &ControlState,
-    stream: &InstalledView,
+    view: &InstalledView,
     group: GroupId,
     since: Timestamp,
 ) -> Result<(), Failure> {
-    Ok(erased::erase_tombstoned(&NodeGroups::internal(ctx), catalog, stream, group, since).await?)
+    Ok(erased::erase_tombstoned(&NodeGroups::internal(ctx), catalog, view, group, since).await?)
 }
 
 /// See [`Written::derive`]. Only the deadline is the caller's, because derived rows are neither audited nor charged to it.

@@ -102,7 +102,7 @@ async fn repair(ctx: &Context, group: GroupId, as_of: Timestamp) -> Result<(), F
         .filter(|it| ![GroupId::CONTROL, group].contains(it));
     let since = as_of.plus_micros(-ERASURE_MICROS_MAX);
     suppression::repeat_since(ctx, &erasing.clone().skipping(others.collect()), group, since).await?;
-    for view in views.iter().filter(|it| it.definition.stores_stream()) {
+    for view in &views {
         stream::erase_tombstoned(ctx, &catalog, view, group, as_of).await?;
     }
     load::cleanup::clear_unknown_ids(ctx, group).await?;

@@ -72,6 +72,7 @@ impl ViewSweep {
             return Ok(None);
         };
         let search = ErasedSearch {
+            stream: stream.clone(),
             view: view.id,
             entity_keys: catalog.entity_keys(stream),
             selection: self.selection,
@@ -129,15 +130,23 @@ pub async fn erase_lost_versions(
     Ok(positions)
 }
 
-/// Erases from a recovered group the stream's events that were erased after `since`, the time of its data. It may have only their versions
-/// from before they had the erased key. The group must have the current suppression list.
+/// Erases from a recovered group the events of a stream or of a derived view that were erased after `since`, the time of its data. It may
+/// have them without the erased key, and their IDs may be in use again. The group must have the current suppression list.
 pub async fn erase_tombstoned(
     groups: &dyn Groups,
     catalog: &dyn Catalog,
-    stream: &InstalledView,
+    view: &InstalledView,
     group: GroupId,
     since: Timestamp,
 ) -> Result<(), Error> {
+    let stream = view
+        .definition
+        .stream
+        .as_ref()
+        .and_then(|name| catalog.views().get(name));
+    let Some(stream) = stream.filter(|it| it.definition.stores_stream()) else {
+        return Ok(());
+    };
     if catalog.version().lacks(ClusterFeature::StreamRecovery) {
         return Ok(());
     }
@@ -145,7 +154,8 @@ pub async fn erase_tombstoned(
     while let Some(from) = next.clone() {
         let groups = &*groups.renewed();
         let search = ErasedSearch {
-            view: stream.id,
+            view: view.id,
+            stream: stream.clone(),
             entity_keys: catalog.entity_keys(stream),
             selection: Selection::Tombstoned { since },
             from,
@@ -153,7 +163,7 @@ pub async fn erase_tombstoned(
         let page = groups.find_erased(group, search).await?;
         let events: BTreeSet<_> = page.found.into_iter().map(|it| (it.entity, it.event)).collect();
         if !events.is_empty() {
-            let view = stream.id;
+            let view = view.id;
             if erase(groups, group, Erasure::Events { view, events })
                 .await?
                 .is_none()

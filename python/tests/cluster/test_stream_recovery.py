@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from sklearn.linear_model import LinearRegression
-from support.launcher import connect_in, endpoint_in, start_cluster_in, wait_until
+from support.launcher import connect_in, endpoint_in, start_cluster_in, start_in, wait_until
 from support.manual import Shell
 
 import covey
@@ -153,13 +153,13 @@ def declare(client: covey.Client) -> None:
             client.apply(view, FeatureService(name=name, views=[selection]))
 
 
-def place_groups(shell: Shell) -> bool:
-    """Moves g1 to n2, and the others to n1. Returns whether they were there already."""
-    shell.run("covey node wait n2")
+def place_groups(shell: Shell, lone: int = 1, host: str = "n2") -> bool:
+    """Moves one group to its own host, and the others to n1. Returns whether they were there already."""
+    shell.run(f"covey node wait {host}")
     is_placed = True
     for replica in shell.json("covey group list --all-nodes"):
         group, node = replica["group"], replica["node"]
-        target = "n2" if group == 1 else "n1"
+        target = host if group == lone else "n1"
         if replica["role"] != "learner" and node != target:
             # A move is rejected while the planner changes the group.
             shell.run(f"covey group move g{group} --from {node} --to {target} || true")
@@ -350,6 +350,68 @@ def test_an_erasure_removes_only_its_entitys_versions_of_the_events_that_a_strea
         stored = client.features(stream, {"payment": [row["payment"] for row in rows]})
         amounts = set(stored[f"{stream}__amount"].to_pylist()) - {None}
         assert amounts == {row["amount"] for row in wanted}, stream
+
+
+def test_erasing_a_former_card_keeps_a_payment_whose_new_card_is_lost(scenario: Scenario) -> None:
+    shell, client = scenario.shell, scenario.client
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}
+    payment, new = [key for key in groups if 1 in groups[key]][:2]
+    former, shop = [key for key in groups if 1 not in groups[key]][:2]
+    first = {"payment": payment, "card": former, "shop": shop, "amount": 666, "event_time": "2026-01-01"}
+    client.push("full", [{**first, "created_time": "2026-01-02"}])
+    shell.run("covey backup create later")
+    client.push("full", [{**first, "card": new, "amount": 1, "created_time": "2026-01-04"}])
+    shell.kill(1)
+    shell.run("covey recover groups --from-backup later --lost-nodes n2 --accept-loss")
+    client.erase({"card": [former]})
+    for time, total in [("2026-01-03", 0), ("2026-01-05", 1)]:
+        read = client.features("full_shop", {"shop": [shop]}, time=time, consistency="linearizable")
+        assert read["full_shop__total"].to_pylist() == [total], time
+    assert 666 not in client.history("full")["amount"].to_pylist()
+
+
+def test_an_erased_version_of_a_kept_payment_does_not_return_with_its_views_group(scenario: Scenario) -> None:
+    shell, client = scenario.shell, scenario.client
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}
+    lost = (key for key in groups if 1 in groups[key])
+    safe = (key for key in groups if 1 not in groups[key])
+    first = {"amount": 666, "event_time": "2026-01-01", "created_time": "2026-01-02"}
+    rows = [{**first, "payment": next(lost), "card": next(safe), "shop": next(safe)} for _ in range(2)]
+    client.push("full", rows)
+    shell.run("covey backup create later")
+    client.erase({"card": [rows[0]["card"]]})
+    client.erase({"payment.payment": [rows[1]["payment"]]})
+    again = {"card": next(lost), "amount": 5, "created_time": "2026-01-04"}
+    client.push("full", [{**row, **again} for row in rows])
+    shell.kill(1)
+    shell.run("covey recover groups --from-backup later --lost-nodes n2 --accept-loss")
+    start_in(shell, 3, "--memory 1GiB --join 127.0.0.1:7400")
+    wait_until(lambda: place_groups(shell, 2, "n3"))
+    # The stream's group now has a write after the first recovery, and the payments only as kept events.
+    scenario.erase()
+    shell.kill(2)
+    shell.run("covey recover groups --from-backup later --lost-nodes n3 --accept-loss")
+    shops = {"shop": [row["shop"] for row in rows]}
+    for time, total in [("2026-01-03", 0), ("2026-01-05", 5)]:
+        read = client.features("full_shop", shops, time=time, consistency="linearizable")
+        assert read["full_shop__total"].to_pylist() == [total, total], time
+
+
+def test_a_payment_that_has_moved_twice_never_counts_for_two_cards(scenario: Scenario) -> None:
+    shell, client = scenario.shell, scenario.client
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}
+    payment, first, shop = [key for key in groups if 1 in groups[key]][:3]
+    second = next(key for key in groups if 1 not in groups[key])
+    event = {"payment": payment, "shop": shop, "event_time": "2026-01-01"}
+    client.push("full", [{**event, "card": first, "amount": 1, "created_time": "2026-01-02"}])
+    shell.run("covey backup create later")
+    client.push("full", [{**event, "card": second, "amount": 2, "created_time": "2026-01-04"}])
+    client.push("full", [{**event, "card": first, "amount": 4, "created_time": "2026-01-06"}])
+    shell.kill(1)
+    shell.run("covey recover groups --from-backup later --lost-nodes n2 --accept-loss")
+    for time, totals in [("2026-01-03", [1, 0]), ("2026-01-05", [0, 2]), ("2026-01-07", [0, 0])]:
+        read = client.features("full_card", {"card": [first, second]}, time=time, consistency="linearizable")
+        assert read["full_card__total"].to_pylist() == totals, time
 
 
 def test_reads_say_that_a_view_is_incomplete_until_it_is_reconciled(scenario: Scenario) -> None:

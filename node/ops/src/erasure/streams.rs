@@ -79,14 +79,15 @@ pub(super) async fn erase(
         let views: Vec<&InstalledView> =
             derived(run.catalog.views.values(), &stream.definition.name).collect();
         drain(run, stream).await?;
-        let matches = search::find(run, stream, lost.reachable(run, stream)).await?;
+        let departures = lost.departures(stream);
+        let matches = search::find(run, stream, lost.reachable(run, stream), departures.clone()).await?;
         erase_letters(run, stream, fields, &views, &matches.found, report).await?;
         report_found(run, stream, &views, &matches.found, report).await?;
         if !run.options.dry_run {
             erase_found(run, stream, &matches, report).await?;
             if rebuilds(run, stream) && !matches.found.ids().is_empty() {
                 // The reconciliation may have rebuilt a found version under another key meanwhile. It does so only once.
-                let rebuilt = search::find(run, stream, BTreeSet::new()).await?;
+                let rebuilt = search::find(run, stream, BTreeSet::new(), departures).await?;
                 erase_found(run, stream, &rebuilt, report).await?;
             }
         }

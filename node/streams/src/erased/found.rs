@@ -17,6 +17,9 @@ use crate::{Error, Projection, StreamEvent};
 /// Events of a view, each by its entity and its event key.
 pub type Events = BTreeSet<(EntityKey, EntityKey)>;
 
+/// The events that have left an entity, each with the log index of the stream's last write that the entity's own view has seen.
+pub type Departures = BTreeMap<EntityKey, u64>;
+
 /// The events of a stream that refer to the entities.
 #[derive(Debug, Clone, Default)]
 pub struct Found {
@@ -28,6 +31,8 @@ pub struct Found {
     pub survivors: BTreeSet<EntityKey>,
     /// The events that an entity's own view has in a later state than the stream.
     named: BTreeSet<EntityKey>,
+    /// See [`Self::new`].
+    departures: Departures,
     /// All rows of these events, each with its ID.
     rows: Vec<(EntityKey, Vec<Value>)>,
 }
@@ -64,11 +69,12 @@ impl OwnCopy {
 }
 
 impl Found {
-    /// Begins with the events that only the entities' own views link to them.
-    pub fn new(named: BTreeSet<EntityKey>) -> Self {
+    /// Begins with what the entities' own views know: the events that only they link to the entities, and those that have left them.
+    pub fn new(named: BTreeSet<EntityKey>, departures: Departures) -> Self {
         Self {
             whole: named.clone(),
             named,
+            departures,
             ..Self::default()
         }
     }
@@ -97,8 +103,12 @@ impl Found {
         let stored = event.versions.iter().rfind(|(_, values)| values.is_some());
         let mut last = event.kept_row().or(stored.map(|(version, _)| version.row));
         if self.whole.contains(id) {
-            // A lost version that lacks the key may still be the entity's.
-            last = None;
+            // A lost version that lacks the key may still be the entity's, unless its own view has seen the event leave.
+            let has_left = self
+                .departures
+                .get(id)
+                .is_some_and(|it| *it >= event.last_write());
+            last = event.kept_row().filter(|_| has_left);
         }
         if last_lost_row_with(event, fields)
             .or(last)

@@ -10,6 +10,7 @@ use covey_state::rows::event::Event;
 use covey_state::rows::history;
 use covey_state::rows::suppression::events::StreamWrite;
 use covey_state::rows::suppression::{SuppressionLevel, SuppressionList, suppressed_rows};
+use covey_state::rows::tie_rank::entry_index;
 use covey_state::topology::split::ShardState;
 use covey_state::value::Value;
 use covey_state::{ClusterVersion, Fault, Key, Record, StateReader, Timestamp, ViewId};
@@ -24,9 +25,13 @@ const EXAMINED_MAX: usize = 2_048;
 const PAGE_BYTES: usize = 4 << 20;
 
 /// A page of a search in the events of one view.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ErasedSearch {
+    /// The stream, or one of its views.
     pub view: ViewId,
+    /// The group of a view in another namespace lacks it.
+    #[serde(with = "numbered")]
+    pub stream: InstalledView,
     /// See [`covey_state::rows::marks::RowMarks::entity_keys`].
     pub entity_keys: Vec<Vec<String>>,
     pub selection: Selection,
@@ -40,7 +45,8 @@ pub enum Selection {
     Replaced,
     /// Also the current ones.
     All,
-    /// In a stream, the events whose tombstones are later than this time, their last write and their event time.
+    /// In a stream, the events whose tombstones are later than this time, their last write and their event time. In a derived view, the
+    /// events that have such a version.
     Tombstoned { since: Timestamp },
 }
 
@@ -79,6 +85,7 @@ impl ErasedSearch {
             return Ok(page);
         }
         let mut bytes = 0;
+        let is_stream = view.id == self.stream.id;
         for (entity, event, record) in self.candidates(group, &mut page.next)? {
             if bytes >= PAGE_BYTES {
                 page.next = Some((entity, self.view, event));
@@ -86,7 +93,13 @@ impl ErasedSearch {
             }
             let mut rows = Vec::new();
             let is_found = if let Selection::Tombstoned { since } = self.selection {
-                self.is_tombstoned(group, &view, &entity, &record, since)?
+                let since = since.max(written_at(&record, is_stream));
+                let id = if is_stream {
+                    Some(entity.clone())
+                } else {
+                    self.stream.event_id(&view, &entity, &event)
+                };
+                id.map_or(Ok(false), |id| self.is_tombstoned(group, &id, since))?
             } else {
                 rows = self.erased_rows(group, &view, &entity, &record)?;
                 !rows.is_empty()
@@ -176,17 +189,13 @@ impl ErasedSearch {
         Ok(erased.map(|(_, row)| row).collect())
     }
 
+    /// Whether an event has a tombstone from `since` on.
     fn is_tombstoned(
         &self,
         group: &dyn StateReader,
-        stream: &InstalledView,
         id: &EntityKey,
-        event: &Event,
         since: Timestamp,
     ) -> Result<bool, Fault> {
-        // A recovered log continues at the time in microseconds, so no write is earlier than its index.
-        let indexes = event.versions().iter().map(|it| it.row.log_index);
-        let last_index = i64::try_from(indexes.max().unwrap_or_default()).unwrap_or(i64::MAX);
         // A tombstone applies to every row that lacks the erased key.
         let row = IncomingRow {
             key: id.0.iter().map(Value::from).collect(),
@@ -195,16 +204,42 @@ impl ErasedSearch {
             values: Vec::new(),
         };
         let write = StreamWrite {
-            stream,
+            stream: &self.stream,
             rows: vec![(0, &row)],
             level: SuppressionLevel::Sources,
-            is_partial: false,
+            // This includes the tombstones of erasures by ID.
+            is_partial: true,
             entity_keys: &self.entity_keys,
         };
-        // An event that occurred after its tombstone is another one, which has reused the ID.
-        let rows = event.versions().iter().filter(|it| !it.deleted);
-        let occurred = rows.map(|it| it.row.event_time).max().unwrap_or(Timestamp::MIN);
-        let since = since.max(Timestamp::from_micros(last_index)).max(occurred);
         Ok(!write.tombstoned(group, &|it| it.at >= since)?.is_empty())
+    }
+}
+
+/// A time before which no erasure covers an event. In a stream, its last version decides. A derived view is filled again afterwards, so
+/// its first version does.
+fn written_at(event: &Event, is_stream: bool) -> Timestamp {
+    let times = event.versions().iter().map(|version| {
+        // A recovered log continues at the time in microseconds, so no write is earlier than its index.
+        let written = Timestamp::from_micros(i64::try_from(entry_index(version.row)).unwrap_or(i64::MAX));
+        // An event that occurred after its tombstone is another one, which has reused the ID.
+        if version.deleted { written } else { written.max(version.row.event_time) }
+    });
+    let time = if is_stream { times.max() } else { times.min() };
+    time.unwrap_or_default()
+}
+
+/// Sends a view in its stored encoding, because its Serde form omits the newer fields.
+mod numbered {
+    use covey_state::catalog::InstalledView;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de, ser};
+
+    pub(super) fn serialize<S: Serializer>(view: &InstalledView, serializer: S) -> Result<S::Ok, S::Error> {
+        let bytes = minicbor::to_vec(view).map_err(ser::Error::custom)?;
+        bytes.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<InstalledView, D::Error> {
+        let bytes = Vec::<u8>::deserialize(deserializer)?;
+        minicbor::decode(&bytes).map_err(de::Error::custom)
     }
 }

@@ -131,8 +131,30 @@ impl LostEvent {
         let mut lost = latest_first.filter(|(state, _)| Some(**state) > written);
         let earlier = lost.find_map(|(state, versions)| overlay(&survived, versions, *state, columns));
         let mut versions = earlier.unwrap_or(survived);
+        self.add_intermediate(&mut versions, columns);
         self.apply_updates(&mut versions);
         versions
+    }
+
+    /// Adds to the versions of an earlier state the later ones that have the columns. Otherwise an entity that the event has left would
+    /// still have it, at a time at which the next entity does too. They keep the earlier state.
+    fn add_intermediate(&self, versions: &mut Vec<StoredVersion>, columns: &ColumnSet) {
+        let Some(last) = versions.last().map(|(version, _)| version.row) else {
+            return;
+        };
+        for version in &self.versions {
+            let is_usable = version.values.as_ref().is_none_or(|it| it.covers(columns));
+            let is_update = self.updates.iter().any(|(row, _)| *row == version.row);
+            if is_usable && !is_update && version.row.created_time > last.created_time {
+                let row = RowVersion {
+                    log_index: last.log_index,
+                    ..version.row
+                };
+                let deleted = version.values.is_none();
+                let values = version.values.as_ref().map(|it| it.values.clone());
+                versions.push((EventVersion { row, deleted }, values));
+            }
+        }
     }
 
     /// Adds the partial writes to the versions of an earlier state. They keep that state, so that they cannot undo a later one.

@@ -11,8 +11,9 @@ use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::StreamCommand;
+use covey_state::rows::event::Event;
 use covey_state::{Command, GroupId, Key, Record, Rejection, Timestamp, Value, ViewId};
-use covey_streams::erased::found::{Events, Found, OwnCopy};
+use covey_streams::erased::found::{Departures, Events, Found, OwnCopy};
 use covey_streams::outbox::{self, OutboxId};
 use covey_streams::{Catalog as _, Error, Groups as _, StreamEvent, backfill, erased, read_some};
 
@@ -79,16 +80,18 @@ impl<'a> Run<'a> {
     }
 
     async fn erase(&self) -> Result<(), Error> {
+        let departures = self.departures().await?;
         let lost = self.suppress_lost().await?;
         for view in self.card_views() {
             self.erase_rows(view).await?;
         }
         self.drain().await?;
-        let found = self.search(&lost).await?;
+        let found = self.search(&lost, &departures).await?;
         let is_empty = found.ids().is_empty();
         self.erase_found(found).await?;
         if self.control.awaits_reconciliation() && !is_empty {
-            self.erase_found(self.search(&BTreeSet::new()).await?).await?;
+            self.erase_found(self.search(&BTreeSet::new(), &departures).await?)
+                .await?;
         }
         if self.only.is_none() {
             erased::erase_lost_versions(self.access, &*self.control, self.control.stream()).await?;
@@ -163,10 +166,10 @@ impl<'a> Run<'a> {
         }
         for view in self.card_views() {
             let mut states = BTreeMap::new();
-            for (id, copy) in self.own_copies(group, view).await? {
+            for (id, event) in self.own_copies(group, view).await? {
                 let source = control.group_of(&id);
                 let is_skipped = !self.includes(source);
-                match copy {
+                match OwnCopy::new(&event, Timestamp::MAX) {
                     OwnCopy::Current(state) if !is_skipped => drop(states.insert(id, state)),
                     OwnCopy::Current(_) if !self.has_lost_writes(group) => drop(lost.insert((id, None))),
                     OwnCopy::Earlier(times) if is_skipped || self.has_lost_writes(source) => {
@@ -189,8 +192,25 @@ impl<'a> Run<'a> {
         Ok(lost)
     }
 
-    /// What a view of cards links to the card, by event.
-    async fn own_copies(&self, group: GroupId, view: ViewId) -> Result<BTreeMap<EntityKey, OwnCopy>, Error> {
+    /// The events that have left the card. A node reads them only if the stream may lack versions.
+    async fn departures(&self) -> Result<Departures, Error> {
+        let group = self.control.group_of(&self.entity());
+        let mut departures = Departures::new();
+        if !self.includes(group) {
+            return Ok(departures);
+        }
+        for view in self.card_views() {
+            for (id, event) in self.own_copies(group, view).await? {
+                if let OwnCopy::Earlier(_) = OwnCopy::new(&event, Timestamp::MAX) {
+                    departures.insert(id, event.derived_from.unwrap_or_default().index);
+                }
+            }
+        }
+        Ok(departures)
+    }
+
+    /// The card's events in a view of cards.
+    async fn own_copies(&self, group: GroupId, view: ViewId) -> Result<BTreeMap<EntityKey, Event>, Error> {
         let card = self.entity();
         let from = Key::Event(card.clone(), view, EntityKey(Vec::new()));
         let is_own = |key: &Key| matches!(key, Key::Event(entity, id, _) if *entity == card && *id == view);
@@ -199,7 +219,7 @@ impl<'a> Run<'a> {
         let mut copies = BTreeMap::new();
         for entry in records.await? {
             if let (Key::Event(_, _, id), Record::Event(event)) = entry {
-                copies.insert(id, OwnCopy::new(&event, Timestamp::MAX));
+                copies.insert(id, event);
             }
         }
         Ok(copies)
@@ -239,7 +259,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn search(&self, lost: &BTreeSet<Tombstone>) -> Result<Found, Error> {
+    async fn search(&self, lost: &BTreeSet<Tombstone>, departures: &Departures) -> Result<Found, Error> {
         let mut rows = self.matching_rows().await?;
         if self.control.awaits_reconciliation() {
             if self.only.is_none() {
@@ -258,7 +278,7 @@ impl<'a> Run<'a> {
             }
         }
         let named = lost.iter().filter(|(_, version)| version.is_none());
-        let mut found = Found::new(named.map(|(id, _)| id.clone()).collect());
+        let mut found = Found::new(named.map(|(id, _)| id.clone()).collect(), departures.clone());
         for (id, row, is_current) in rows {
             found.add_match(id, row, is_current);
         }

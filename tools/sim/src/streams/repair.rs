@@ -47,7 +47,9 @@ async fn repair(access: &Access, group: GroupId, as_of: Timestamp) -> Result<(),
             .await?;
     }
     erasure::repeat(access, Some(group), as_of.plus_micros(-HOUR)).await?;
-    erased::erase_tombstoned(access, &*control, control.stream(), group, as_of).await?;
+    for view in control.views.values() {
+        erased::erase_tombstoned(access, &*control, view, group, as_of).await?;
+    }
     if repairs.len() == 1 {
         erasure::repeat(access, None, Timestamp::MAX).await?;
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_features::group::key_text;
-use covey_features::stream::{OwnCopy, read_some, stored};
+use covey_features::stream::{Departures, OwnCopy, read_some, stored};
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
@@ -25,8 +25,16 @@ use crate::erasure::suppression::tombstones::{self, Tombstone, Tombstones};
 /// The number of an entity's events that are read at once.
 const PAGE_EVENTS: usize = 4_096;
 
-/// By stream name, the events and versions that only the entities' own views name.
-pub(in crate::erasure) struct LostEvents(BTreeMap<String, Tombstones>);
+/// By stream name, what only the entities' own views know.
+pub(in crate::erasure) struct LostEvents(BTreeMap<String, Evidence>);
+
+/// What the entities' own views know of one stream's events.
+#[derive(Default)]
+struct Evidence {
+    /// The events and versions that only they link to the entities.
+    tombstones: Tombstones,
+    departures: Departures,
+}
 
 impl LostEvents {
     /// Searches the views of the streams that may lack events, and gives those events tombstones.
@@ -39,32 +47,45 @@ impl LostEvents {
             }
             let groups = run.catalog.slots.groups(stream.span);
             let awaits = run.catalog.awaits_reconciliation(stream);
+            let name = &stream.definition.name;
             if !awaits && !groups.iter().any(|it| run.caller.skips(*it)) {
+                if has_kept_events(run, stream) {
+                    // The stream has all that its views have returned, but may not know the entity of a kept event.
+                    let mut evidence = search(run, stream).await?;
+                    evidence.tombstones.clear();
+                    by_stream.insert(name.clone(), evidence);
+                }
                 continue;
             }
-            let name = &stream.definition.name;
             if awaits && run.catalog.version().supports(ClusterFeature::StreamRecovery) {
                 let what =
                     "events that only the views of a recovered stream have; its reconciliation removes them";
                 report.unsearched.add_general(what.to_owned());
             }
-            let events = search(run, stream).await?;
+            let evidence = search(run, stream).await?;
+            let events = &evidence.tombstones;
             if !events.is_empty() && run.catalog.version().lacks(ClusterFeature::StreamRecovery) {
                 let what = "other views' copies of events that a recovered stream lacks; `covey upgrade finalize` removes them";
                 report.unsearched.add_general(what.to_owned());
             }
             if !events.is_empty() && !run.options.dry_run {
-                tombstones::write(run, stream, &events).await?;
+                tombstones::write(run, stream, events).await?;
             }
-            by_stream.insert(name.clone(), events);
+            by_stream.insert(name.clone(), evidence);
         }
         Ok(Self(by_stream))
     }
 
+    /// The events of a stream that have left the entities.
+    pub(super) fn departures(&self, stream: &InstalledView) -> Departures {
+        let evidence = self.0.get(&stream.definition.name);
+        evidence.map(|it| it.departures.clone()).unwrap_or_default()
+    }
+
     /// Those of a stream's events whose groups are available. The stream may have an outdated version, or a copy without the entity.
     pub(super) fn reachable(&self, run: &Run<'_>, stream: &InstalledView) -> BTreeSet<Tombstone> {
-        let tombstones = self.0.get(&stream.definition.name).into_iter();
-        let all = tombstones.flat_map(BTreeMap::values).flatten();
+        let evidence = self.0.get(&stream.definition.name).into_iter();
+        let all = evidence.flat_map(|it| it.tombstones.values()).flatten();
         let group_of = |id| run.catalog.slots.group_of_entity(stream.span, id);
         all.filter(|it| !run.caller.skips(group_of(it.id())))
             .cloned()
@@ -81,8 +102,8 @@ fn has_kept_events(run: &Run<'_>, stream: &InstalledView) -> bool {
         .is_some_and(|it| it.kept > 0)
 }
 
-async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<Tombstones, Failure> {
-    let mut events = Tombstones::new();
+async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<Evidence, Failure> {
+    let mut evidence = Evidence::default();
     let is_derived =
         |view: &InstalledView| view.is_derived() && view.definition.is_fed_by(&stream.definition.name);
     for (view, entities) in run.target.views.iter().filter(|(view, _)| is_derived(view)) {
@@ -90,15 +111,15 @@ async fn search(run: &Run<'_>, stream: &InstalledView) -> Result<Tombstones, Fai
             continue;
         };
         for entity in entities {
-            let ids = search_entity(run, stream, view, entity).await?;
+            let ids = search_entity(run, stream, view, entity, &mut evidence.departures).await?;
             if !ids.is_empty() {
                 let parts: Vec<Value> = entity.0.iter().map(Value::from).collect();
                 let key = fields.iter().filter_map(|it| key_text(it.value(&parts, &[])));
-                events.entry(key.collect()).or_default().extend(ids);
+                evidence.tombstones.entry(key.collect()).or_default().extend(ids);
             }
         }
     }
-    Ok(events)
+    Ok(evidence)
 }
 
 /// An entity's current events in a view, if the stream is not known to have a state that is as late, and its earlier versions of others.
@@ -107,6 +128,7 @@ async fn search_entity(
     stream: &InstalledView,
     view: &InstalledView,
     entity: &EntityKey,
+    departures: &mut Departures,
 ) -> Result<Vec<Tombstone>, Failure> {
     let slots = &run.catalog.slots;
     let group = slots.group_of_entity(view.span, entity);
@@ -129,10 +151,11 @@ async fn search_entity(
         match OwnCopy::new(&event, until) {
             OwnCopy::Current(state) if !is_skipped => drop(states.insert(id, state)),
             OwnCopy::Current(_) if is_current => ids.push(Tombstone::Event(id)),
-            OwnCopy::Earlier(times)
-                if has_versions && (is_skipped || run.catalog.lost_since(stream, source).is_some()) =>
-            {
-                ids.extend(times.into_iter().map(|it| Tombstone::Version(id.clone(), it)));
+            OwnCopy::Earlier(times) if has_versions => {
+                if is_skipped || run.catalog.lost_since(stream, source).is_some() {
+                    ids.extend(times.into_iter().map(|it| Tombstone::Version(id.clone(), it)));
+                }
+                departures.insert(id, event.derived_from.unwrap_or_default().index);
             }
             OwnCopy::Current(_) | OwnCopy::Earlier(_) => {}
         }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_features::group::{EventScan, Search, TraceMatches, key_text};
-use covey_features::stream::{self, Found, read_some};
+use covey_features::stream::{self, Departures, Found, read_some};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::access::project::project_of;
@@ -42,6 +42,7 @@ pub(super) async fn find(
     run: &Run<'_>,
     stream: &InstalledView,
     lost: BTreeSet<Tombstone>,
+    departures: Departures,
 ) -> Result<Matches, Failure> {
     let mut rows = matching_rows(run, stream).await?;
     if rebuilds(run, stream) && !run.options.dry_run {
@@ -56,7 +57,7 @@ pub(super) async fn find(
         }
     }
     let named = lost.iter().filter(|it| matches!(it, Tombstone::Event(_)));
-    let mut found = Found::new(named.map(|it| it.id().clone()).collect());
+    let mut found = Found::new(named.map(|it| it.id().clone()).collect(), departures);
     let mut tombstones = Tombstones::new();
     for it in rows {
         let event = Tombstone::Event(it.id.clone());
