@@ -12,6 +12,7 @@ from support import awkward_names
 from support.awkward_names import GENERATED, LONG, Deployed
 
 import covey
+from covey.expressions.deploying import monitors
 
 
 @pytest.fixture(scope="module")
@@ -148,3 +149,9 @@ def test_names_that_only_look_generated_are_kept(client: covey.Client, deployed:
     own = [it for it in deployed.payments.to_yaml().splitlines() if "0123456789" in it]
     assert len(own) == 4
     assert not any("#" in it for it in own)
+
+
+def test_a_monitor_watches_a_feature_by_the_users_name(client: covey.Client, deployed: Deployed) -> None:
+    endpoint = deployed.model.deploy("watching", monitor={"watch": ["net__fee"]})
+    assert [list(it.watch) for it in monitors(client, "watching")] == [["~net%5F%5Ffee"]]
+    endpoint.delete()

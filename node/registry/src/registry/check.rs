@@ -144,7 +144,7 @@ pub fn check_cluster(context: &Context) -> Result<(), Failure> {
 
 /// Nodes before release 0.5 can neither train nor read a Gaussian mixture.
 pub fn check_algorithm(algorithm: &Algorithm, version: ClusterVersion) -> Result<(), Failure> {
-    if matches!(algorithm.base(), Algorithm::Mixture(_)) && version < ClusterVersion::V5 {
+    if matches!(algorithm.base(), Algorithm::Mixture(_)) && version.lacks(ClusterFeature::AnomalyModels) {
         return Err(too_old(version, algorithm.info().name));
     }
     Ok(())

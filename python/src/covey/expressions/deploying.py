@@ -81,6 +81,7 @@ def deploy(
         replaced += ["outputs", "retrieval", "rules_service", "rules_revision"] if decisions.is_given else []
         spec = _updated(stored.spec, spec, replaced)
     _set_quantiles(spec, model)
+    monitor = _with_stored_names(monitor, model.data.compiled.inputs)
     definitions = [wire.Definition(deployment=spec), *_monitor(client, spec, monitor, retrain)]
     if retraining := loop.parse(retrain):
         definitions.append(wire.Definition(pipeline=loop.declare(model, spec, retraining)))
@@ -190,6 +191,20 @@ def _set_quantiles(spec: serving.DeploymentSpec, model: FittedModel) -> None:
         )
         spec.CopyFrom(_updated(spec, added.wire(), ["version", "ensemble"]))
         spec.outputs.extend(added.wire().outputs)
+
+
+def _with_stored_names(
+    settings: Duration | Mapping[str, Any] | None, inputs: Mapping[str, str]
+) -> Duration | Mapping[str, Any] | None:
+    """A monitor's settings, with the stored names of the features that they list by the user's."""
+    if not isinstance(settings, Mapping):
+        return settings
+    stored = {name: it for it, name in inputs.items()}
+    result = dict(settings)
+    for field in {"watch", "segments"} & settings.keys():
+        names = [settings[field]] if isinstance(settings[field], str) else settings[field]
+        result[field] = [it if it in inputs else stored.get(it, it) for it in names]
+    return result
 
 
 def _monitor(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from ..errors import NotFoundError
+from ..errors import NotFoundError, StateError
 from ..registry.versions import find_version
 from ..transport import api, effects
 from ..wire import definitions_pb2 as wire
@@ -45,6 +45,9 @@ def dataset_definitions(
     catalog: Catalog, service: features.FeatureService, dataset: features.DatasetSpec
 ) -> list[wire.Definition]:
     """A dataset with its service and views."""
+    if dataset.spine.HasField("file"):
+        reason = f"the examples of `{dataset.name}` are the rows of `at`, which YAML cannot hold"
+        raise StateError(reason, "export the views with `Events.to_yaml`, and keep the code that builds `at`")
     views = [annotated(service)["source"], dataset.spine.grid.view]
     return [*catalog_definitions(catalog, views, [service]), wire.Definition(dataset=dataset)]
 

@@ -209,5 +209,7 @@ features! {
         EventRules,
         /// Filters on the view spine of a training set.
         ExampleFilters,
+        /// Gaussian mixtures, which predict an anomaly score.
+        AnomalyModels,
     }
 }

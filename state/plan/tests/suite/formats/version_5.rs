@@ -1,8 +1,10 @@
 //! Samples of the formats that cluster version 5 adds.
 
 use covey_state::catalog::event_roles::{EventDefinition, KnownAt};
+use covey_state::catalog::transformation::Expression;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
+use covey_state::jobs::dataset::ExampleFilter;
 use covey_state::jobs::pipeline::{Cause, Pipeline};
 use covey_state::monitoring::monitor::{Alert, AlertAction, DriftReport};
 use covey_state::registry::typed::TypedSignature;
@@ -101,6 +103,15 @@ fn repair_order() -> Command {
     Command::Stream(StreamCommand::RepairOrder(samples::VIEW, [event].into()))
 }
 
+fn filtered_dataset() -> Command {
+    let mut manifest = samples::dataset();
+    manifest.spec.filter = Some(Box::new(ExampleFilter {
+        text: "present".to_owned(),
+        expression: Expression::Feature("present".to_owned()),
+    }));
+    Command::PutDataset(manifest)
+}
+
 fn declared_events() -> Command {
     let known = [
         ("fraud".to_owned(), KnownAt::Delay(7)),
@@ -141,6 +152,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::CreateVersion { model, spec },
         ),
         ("FinishGate.holdout", finish),
+        ("PutDataset.filter", filtered_dataset()),
         ("PutEntity.events", declared_events()),
         ("PutPipeline.champion_features", Command::PutPipeline(inheriting)),
         ("PutPipeline.deployment", Command::PutPipeline(following)),
