@@ -3,6 +3,7 @@
 mod builds;
 mod counts;
 mod derived;
+mod events;
 mod files;
 mod grants;
 mod letters;
@@ -198,6 +199,20 @@ impl Features for FeaturesApi {
         let batches = batches.map_ok(|push| with_masked(push, &extensions));
         let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
         Ok(Response::new(push_reply(&self.ctx, outcome, &extensions)))
+    }
+
+    async fn update_events(
+        &self,
+        request: Request<v1::UpdateEventsRequest>,
+    ) -> Result<Response<v1::PushReply>, Status> {
+        Ok(Response::new(events::update(&self.ctx, request).await?))
+    }
+
+    async fn compare_events(
+        &self,
+        request: Request<Streaming<v1::CompareEventsRequest>>,
+    ) -> Result<Response<v1::CompareEventsReply>, Status> {
+        Ok(Response::new(events::compare(&self.ctx, request).await?))
     }
 
     async fn convert_rows(

@@ -10,6 +10,7 @@ pub mod backfill;
 pub mod catalog;
 pub mod completeness;
 pub mod consistency;
+pub mod events;
 pub mod examples;
 pub mod export;
 pub mod future;

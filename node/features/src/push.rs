@@ -36,7 +36,7 @@ mod suppression;
 mod trace;
 mod validation;
 mod view_write;
-mod warnings;
+pub(crate) mod warnings;
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;

@@ -86,6 +86,7 @@ _FUNCTIONS = {
     "covey.expressions.reading.read_rows": "covey.expressions.legacy",
     "covey.expressions.storing.immediate": "covey.expressions.timing",
     "covey.expressions.storing.store_late": "covey.expressions.legacy",
+    "covey.expressions.storing.update": "covey.expressions.updating",
     "covey.importing.mlflow_models.method": "covey._retired",
     "covey.importing.outputs.describe_vector": "covey._retired",
     "covey.importing.predictor.to_array": "covey._retired",

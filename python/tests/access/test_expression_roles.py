@@ -11,6 +11,11 @@ import covey
 ROLES = {
     "scorer": [grant("predict", "deployment", "*")],
     "recorder": [grant("predict", "deployment", "*"), grant("write", "view", "payments")],
+    "labeler": [
+        grant("predict", "deployment", "*"),
+        grant("write", "deployment", "*"),
+        grant("write", "view", "*"),
+    ],
 }
 
 
@@ -58,7 +63,7 @@ def test_each_role_does_its_part(clients):
     assert clients["scorer"].endpoint("fraud").score(payment).to_pylist() == expected
     recording = clients["recorder"].endpoint("fraud")
     assert recording.score(payment, record=True).to_pylist() == expected
-    stored.update({"id": 900, "bad": True})
+    clients["labeler"].endpoint("fraud").label([900])
     assert recording.score(payment, record=True).to_pylist() == expected
     assert stored.history().to_pylist()[200:] == [{**payment, "ts": pd.Timestamp(payment["ts"]), "bad": True}]
     for name in ROLES:
@@ -114,9 +119,13 @@ def test_a_masked_writer_cannot_clear_values_and_can_undo_a_change(clients):
         engineer.events("orders").update(frame[["attempt", "email"]])
     assert events.history()["tries"].to_pylist() == [2, 18, 2, 18]
     assert events.history()["email"].to_pylist() == list(rows.email)
+    with pytest.warns(UserWarning, match="`email` is masked for you"):
+        engineer.events("orders").update({"attempt": [0, 1], "email": [None, "new"], "device": "d2"})
+    assert events.history()["email"].to_pylist() == [rows.email[0], "new", *rows.email[2:]]
+    assert events.history()["device"].to_pylist() == ["d2", "d2", "d1", "d1"]
     for emails in (["wrong"] * 4, list(rows.email)):
         engineer.events("orders", rows.assign(email=emails))
-        assert events.history()["email"].to_pylist() == emails
+        assert events.history()["email"].to_pylist() == [emails[0], "new", *emails[2:]]
 
     admin.table("users", rows[["attempt", "email", "tries"]], key="attempt", pii=["email"])
     with pytest.warns(UserWarning, match="masked for you|change from now"):

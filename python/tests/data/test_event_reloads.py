@@ -80,6 +80,46 @@ def test_keys_that_a_null_made_floats_are_integers(client, payments):
         store(client, "halved", payments.assign(id=payments.id / 2))
 
 
+@pytest.mark.parametrize("form", ["frame", "arrived", "csv", "parquet"])
+def test_a_column_that_a_null_made_floats_is_a_key_of_windows_and_joins(client, payments, tmp_path, form):
+    rows = payments.assign(card=payments.card.where(payments.id % 50 != 5), received=payments.ts)
+    given = rows
+    if form in ("csv", "parquet"):
+        given = tmp_path / f"rows.{form}"
+        getattr(rows, f"to_{form}")(given, index=False)
+    options = {"arrived": "received"} if form == "arrived" else {}
+    cards = client.table("limits", {"card": range(7), "limit": range(100, 107)}, key="card")
+    query = """
+        select card, 100 + card,
+               if(card is null, null, (select count(*) from rows b where b.card = a.card and b.ts < a.ts))
+        from rows a order by ts, id
+    """
+    expected = duckdb.from_df(rows).query("rows", query).fetchall()
+    # The first cell has run twice before the key is used, and all cells then run again.
+    store(client, f"nan_{form}", given, **options)
+    for _ in range(2):
+        events = store(client, f"nan_{form}", given, **options)
+        features = [events["card"], events.join(cards)["limit"], events.by("card").count("lifetime")]
+        data = events.training_set(features)
+        assert [tuple(it.values()) for it in data.arrow.select(data.features).to_pylist()] == expected
+        assert data.ids.to_dict("list") == rows.sort_values(["ts", "id"])[["id", "ts"]].to_dict("list")
+    assert client.events(f"nan_{form}").columns["card"] == "int64"
+
+
+def test_floats_become_a_key_only_if_no_value_changes(client, payments):
+    rows = payments.assign(card=payments.card.where(payments.id != 5))
+    for name, card in {"fraction": rows.card / 2, "rounded": rows.card + 2.0**53}.items():
+        with pytest.raises(covey.InvalidError, match="a key is a string or an integer"):
+            store(client, name, rows.assign(card=card)).by("card")
+    whole = store(client, "others", rows)
+    with pytest.raises(covey.InvalidError, match="has other values than these rows"):
+        store(client, "others", rows[:100]).by("card")
+    whole.update({"id": 7, "card": 2.5})
+    with pytest.raises(covey.InvalidError, match="has other values than these rows"):
+        whole.by("card")
+    assert client.events("others").history()["card"].to_pylist()[5:7] == [rows.card[5], 2.5]
+
+
 def test_equal_rows_without_an_id_are_two_events_however_often_they_are_stored(client, payments):
     rows = pd.concat([payments, payments[:10]]).drop(columns="id")
     options = {"time": "ts", "known": {"fraud": "1d"}}
@@ -156,7 +196,7 @@ def test_a_replacement_corrects_a_type_and_keeps_models_and_marks(client, paymen
     events = store(client, "retyped", floated, pii=["card_id"])
     model = events.training_set([events["amount"]], label="fraud").train()
     with pytest.raises(covey.InvalidError, match=r"types=\{'card': 'int64'\}.*replace=True"):
-        events.by("card")
+        client.events("retyped").by("card")
     endpoint = model.deploy()
     rows = floated.assign(amount=payments.amount, card_id=payments.card)
     types = {"card": "int64", "amount": "float64", "card_id": "int64"}

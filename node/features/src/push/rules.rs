@@ -10,7 +10,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::rows::event_rules::EventRules;
 
 use super::commands::ViewRows;
-use super::warnings::PendingWarnings;
+use super::warnings::{PendingWarnings, masked_nulls};
 
 /// Adds the event times and the generated join key, if the rows lack them and the view says how they follow from its other columns.
 pub(super) fn with_derived_columns(
@@ -60,7 +60,9 @@ pub(super) fn of(
 pub(super) fn warn_about_masked(warnings: &mut PendingWarnings, rows: &TableRows, masked: &BTreeSet<String>) {
     for name in masked {
         let values = rows.column(name).unwrap_or_default().iter().enumerate();
-        let message = format!("column `{name}` is masked for you, so its nulls do not replace stored values");
-        warnings.add(message, values.filter(|(_, it)| it.is_null()).map(|(row, _)| row));
+        warnings.add(
+            masked_nulls(name),
+            values.filter(|(_, it)| it.is_null()).map(|(row, _)| row),
+        );
     }
 }

@@ -86,13 +86,33 @@ impl PushSummary {
             .map_or(0, |rows| rows.count)
     }
 
+    /// Adds a warning about these rows, which are in ascending order, if there are any.
+    pub(crate) fn warn(&mut self, message: &str, mut rows: impl Iterator<Item = usize>) {
+        if let Some(first) = rows.next() {
+            let affected = AffectedRows {
+                count: 1 + rows.count() as u64,
+                first: first as u64,
+            };
+            self.warnings.insert(message.to_owned(), affected);
+        }
+    }
+
+    /// For a push of some rows of a request, gives the rejected rows and the warnings their `numbers` in that request.
+    pub(crate) fn renumber(&mut self, numbers: &[usize]) {
+        let rejected = self.rejected.iter_mut().map(|(row, _)| row);
+        let warned = self.warnings.values_mut().map(|rows| &mut rows.first);
+        for row in rejected.chain(warned) {
+            *row = numbers[*row as usize] as u64;
+        }
+    }
+
     /// Whether no group has acknowledged any row.
     pub(super) fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }
 
     /// Adds the result for other rows, whose numbers begin at `start`.
-    pub(super) fn add(&mut self, other: Self, start: u64) {
+    pub(crate) fn add(&mut self, other: Self, start: u64) {
         self.accepted += other.accepted;
         self.present += other.present;
         self.compared |= other.compared;

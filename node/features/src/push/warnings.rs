@@ -32,6 +32,11 @@ const KEPT_VALUE: &str = "the event keeps the stored value of a late column, bec
                           update the event to change it";
 const STAYS_DELETED: &str = "not merged: the event was deleted; restore deleted events to bring it back";
 
+/// The messages for the rows that an update does not apply in full.
+pub(crate) const UNKNOWN_EVENT: &str = "not updated: the stream has no event with this ID";
+pub(crate) const KNOWN_LATER: &str =
+    "the event keeps a value that became known later; to replace it, update it with a later `created_time`";
+
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AffectedRows {
@@ -84,12 +89,19 @@ impl PendingWarnings {
     }
 }
 
+/// The message for nulls that change nothing, because the writer may have read them from a masked column.
+pub(crate) fn masked_nulls(column: &str) -> String {
+    format!("column `{column}` is masked for you, so its nulls do not replace stored values")
+}
+
 /// The stable code of a warning that clients act on; empty for any other.
 pub fn warning_code(message: &str) -> &'static str {
     match message {
         OTHER_EVENT_TIME => "other_event_time",
         KEPT_VALUE => "kept_value",
         STAYS_DELETED => "stays_deleted",
+        UNKNOWN_EVENT => "unknown_event",
+        KNOWN_LATER => "known_later",
         _ => "",
     }
 }

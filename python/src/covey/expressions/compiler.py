@@ -118,7 +118,9 @@ class Compiler:
                 return node.column
             case Field() | Variable():
                 name = self._supplied(node)
-                self._request[name] = _REQUEST_TYPES.get(node.type, node.type)
+                # A column may have become a key of integers since the expression was written.
+                kind = node.events.columns[node.column] if isinstance(node, Field) else node.type
+                self._request[name] = _REQUEST_TYPES.get(kind, kind)
                 return name
             case Lookup():
                 self._stored_view(node.table.name)

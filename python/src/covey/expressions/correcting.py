@@ -82,7 +82,7 @@ def _check_type(stored: Events, rows: Pages, name: str, deployments: list[str]) 
     rename = f"store `{name}` under a new column name"
     if name in (stored.id, *stored.settings["id"], *stored.settings.get("hashed", ())):
         _reject(stored, f"`{name}` identifies its events", "store the rows under another name")
-    if name in (stored.time, stored.arrived, *stored.late_columns) or stored.arrived is not None:
+    if name in (stored.time, stored.arrived, *stored.late_columns) or stored.arrived in rows.column_names:
         _reject(stored, f"the times at which the values of `{name}` arrived would be lost", rename)
     if name not in rows.column_names or name in rows.empty_columns():
         _reject(stored, f"the rows have no values of `{name}`", "pass them")

@@ -26,12 +26,13 @@ from . import (
     correcting,
     cutoffs,
     files,
+    float_keys,
     generated_ids,
     merging,
     reading,
     reloading,
     storing,
-    timing,
+    updating,
     versions,
 )
 from .columns import Field, JoinedTable
@@ -90,6 +91,7 @@ class Events(Source):
         super().__init__(client, name)
         # What storing the rows has changed; `None` without rows, and below cluster version 5.
         self.report: merging.Report | None = None
+        self._float_keys: float_keys.Candidates | None = None
         given = id if isinstance(id, list) else [id]
         parts = self._setting("id", None if id is None else [str(it) for it in given])
         self.time: str = self._setting("time", None if time is None or replace else str(time))
@@ -123,7 +125,9 @@ class Events(Source):
             next_step += "" if unique else "; if none identifies an event, pass generate_id=True"
             raise InvalidError(f"`{'time' if unique else 'id'}` is missing", next_step)
         self._define(found, None if generate_id else parts, known or {}, types or {}, replace=replace)
-        self.report = self._store(self._checked(found.pages), stored, listed("pii", pii), replace=replace)
+        pages = self._checked(found.pages)
+        self.report = self._store(pages, stored, listed("pii", pii), replace=replace)
+        self._float_keys = float_keys.Candidates.of(self, pages)
 
     @property
     def id(self) -> str:
@@ -150,7 +154,7 @@ class Events(Source):
     def by(self, *keys: object) -> Group:
         """For each event, the earlier events that have the same values in these columns."""
         given = [it for key in keys for it in (key if isinstance(key, list) else [key])]
-        names = sorted({self._check_key("by", it) for it in given})
+        names = sorted({self._check_key("by", self._as_key("by", it)) for it in given})
         if not names or self.id in names:
             raise ArgumentValueError(f"`by` has the keys {names}", "pass columns that several events share")
         code = f"{self.name}.by({', '.join(map(repr, names))})"
@@ -182,6 +186,8 @@ class Events(Source):
         keys = {}
         for key, value in given.items():
             found = value if isinstance(value, Expression) else self[find_column("on", value, self.columns)]
+            if isinstance(found, Field) and found.events is self and source.columns[key] == "int64":
+                found = self[self._as_key("on", found.column)]
             if isinstance(found, Field) and found.type != (kind := source.columns[key]):
                 reason = f"on: `{found}` is of type {found.type}, but `{key}` of `{source.name}` is {kind}"
                 raise ArgumentTypeError(reason, self._retype(found.column, kind))
@@ -245,7 +251,7 @@ class Events(Source):
         table = storing.prepare(self, table)
         storing.check_ids(self, table)
         columns = [it for it in table.column_names if it not in (self.time, self.arrived)]
-        storing.update(self, table.select(columns), known)
+        updating.update(self, table.select(columns), known)
 
     @checked
     def remove(self, rows: object) -> int:
@@ -262,9 +268,9 @@ class Events(Source):
         table = storing.prepare(self, given.select(needed))
         storing.check_ids(self, table)
         merging.require_support(self, "`remove`")
-        times = timing.stored_times(self, table)
-        stored = pa.table({self.id: table[self.id], self.time: times}).filter(times.is_valid())
-        return merging.delete(self, stored)
+        # A deletion applies at all times, whichever time its row has.
+        times = versions.timestamps(np.full(len(table), versions.now()))
+        return merging.delete(self, pa.table({self.id: table[self.id], self.time: times}))
 
     def follow(self, address: str, **options: Any) -> None:
         """Keeps storing the events of a directory, table, topic or database, through a source of this name.
@@ -302,6 +308,13 @@ class Events(Source):
         table = pa.table({name: reading.typed(rows[stored[name]], it) for name, it in self.types.items()})
         order = pa.table({"time": table[self.time], "id": table[self.id]})
         return Frame(table.take(pc.sort_indices(order, [("time", "ascending"), ("id", "ascending")])))
+
+    def _as_key(self, argument: str, column: object) -> str:
+        """The name of a column that is used as a key. If a null has made it floats, it becomes integers."""
+        name = find_column(argument, column, self.columns)
+        if self.columns[name] == "float64" and self._float_keys and name in self._float_keys.columns:
+            float_keys.convert(self, self._float_keys, name)
+        return name
 
     def _layout(
         self,
@@ -391,9 +404,9 @@ class Events(Source):
             report = reloading.store(self, rows, None)
             return report and dataclasses.replace(report, left_out=0)
         if not replace:
-            overlap = reloading.compare(stored, rows, replace=False)
+            found = reloading.compare(stored, rows, replace=False)
             self._declare(pii, is_stream=True)
-            return reloading.store(self, rows, overlap)
+            return reloading.store(self, rows, found)
         merging.check_replacement(rows)
         merging.require_support(stored, "`replace`")
         corrections = correcting.Corrections.between(stored, self)

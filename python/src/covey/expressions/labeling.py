@@ -10,7 +10,7 @@ from ..observability.labeling import Labelled
 from ..values.arguments import plain
 from ..values.durations import Timestamp
 from ..wire import labels_pb2, serving_pb2
-from . import forecasts, reading, storing, versions
+from . import forecasts, reading, storing, updating, versions
 from .compiler import Target
 from .names import find_column
 
@@ -52,7 +52,7 @@ def label(
     result = Labelled(0, len(rows), 0, 0)
     if spec.log_predictions:
         result = events.client.label(spec.name, rows[key], rows[column], correct=True)
-    storing.update(events, rows.select([key, column, *arrival]), known)
+    updating.update(events, rows.select([key, column, *arrival]), known)
     return result
 
 
@@ -66,4 +66,4 @@ def store_defaults(target: Target, policy: labels_pb2.LabelPolicy, mature_until:
             reason = f"`{events.id}` is masked for you, so the default label cannot be stored"
             raise PermissionDeniedError(reason, "deploy with retrain=True, which retrains on the nodes")
         labels = pa.repeat(getattr(policy, field), len(rows)).cast(events.types[target.label])
-        storing.update(events, rows.append_column(target.label, labels), np.full(len(rows), versions.now()))
+        updating.update(events, rows.append_column(target.label, labels), np.full(len(rows), versions.now()))

@@ -1,4 +1,4 @@
-"""What nodes of release 0.4 lack: reading files, merging and surveying events, and checks of `retrain`."""
+"""What 0.4 nodes lack: reading files, merging, updating and surveying events, and checks of `retrain`."""
 
 from __future__ import annotations
 
@@ -107,6 +107,24 @@ def store_late(events: Events, rows: pa.Table) -> None:
         is_written &= stored.found
         since = np.maximum(arrivals(events, given), np.minimum(due, now))
         versions.write(events, values.filter(is_written), at[is_written], since[is_written])
+
+
+def update(events: Events, rows: pa.Table, known: versions.Times) -> dict[str, tuple[int, int]]:
+    """Sets columns of stored events. Returns the count and first row of each warning, as newer nodes do."""
+    times = stored_times(events, rows)
+    is_stored = np.asarray(times.is_valid(), bool)
+    first = pa.table({events.time: times})
+    if events.arrived is not None and rows.num_rows:
+        first = first.append_column(events.arrived, versions.Stored(events, rows)[events.arrived])
+    # Follows all rewrites of the event's first version.
+    since = np.maximum(known[is_stored], arrivals(events, first.filter(is_stored)) + versions.REWRITES_MAX)
+    stored = rows.filter(is_stored)
+    versions.write(events, stored, micros(times.drop_null()), since)
+    is_kept = np.zeros(len(rows), bool)
+    if stored.num_rows:
+        is_kept[is_stored] = versions.Stored(events, stored).differs(stored, if_unreadable=False)
+    masks = {"unknown_event": ~is_stored, "known_later": is_kept}
+    return {code: (int(it.sum()), int(it.argmax())) for code, it in masks.items() if it.any()}
 
 
 def survey(target: Target, period: tuple[int | None, int | None], inputs: list[str]) -> wire.ExampleSurvey:

@@ -1,19 +1,17 @@
-"""Checks events and stores them, and sets columns of stored ones."""
+"""Checks events and stores them."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from .. import _moved
-from ..errors import InvalidError, warn
+from ..errors import InvalidError
 from . import legacy, merging, reading, versions
 from .names import find_column
-from .timing import arrivals, stored_times
-from .versions import Times, micros
+from .versions import micros
 
 if TYPE_CHECKING:
     from .events import Events
@@ -77,30 +75,6 @@ def store(events: Events, rows: pa.Table, times: pa.ChunkedArray | None = None) 
         return merging.merge(events, [rows])
     legacy.store(events, rows)
     return None
-
-
-def update(events: Events, rows: pa.Table, known: Times) -> None:
-    """Sets columns of stored events, for the reads after the `known` times."""
-    times = stored_times(events, rows)
-    is_stored = np.asarray(times.is_valid(), bool)
-    if len(unknown := rows[events.id].filter(~is_stored)):
-        warn(
-            f"{len(unknown)} events, such as `{events.id}` {unknown[0]}, are not in `{events.name}`, so "
-            "training sets lack them; unless they were erased, store them, or score them with `record=True`"
-        )
-    first = pa.table({events.time: times})
-    if events.arrived is not None and rows.num_rows:
-        first = first.append_column(events.arrived, versions.Stored(events, rows)[events.arrived])
-    at = micros(times.drop_null())
-    # Follows all rewrites of the event's first version.
-    since = np.maximum(known[is_stored], arrivals(events, first.filter(is_stored)) + versions.REWRITES_MAX)
-    rows = rows.filter(is_stored)
-    versions.write(events, rows, at, since)
-    if rows.num_rows and (kept := versions.Stored(events, rows).differs(rows, if_unreadable=False)).any():
-        warn(
-            f"{kept.sum()} events, such as `{events.id}` {rows[events.id].filter(kept)[0]}, keep a value "
-            "that became known later, which training sets use; to replace it, pass a later `time`"
-        )
 
 
 if not TYPE_CHECKING:

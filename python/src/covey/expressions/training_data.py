@@ -116,6 +116,13 @@ class TrainingData(TrainingSet):
         return Frame(self.arrow.select([self._label()])).to_pandas()[self._label()]
 
     @property
+    def ids(self) -> pandas.DataFrame:
+        """The ID or keys and the time of each example, in the order of `X` and `y`."""
+        names = [*(self.target.keys or self.target.events.keys), self.timestamp]
+        names += ["horizon", "target_time"] if self.target.grid else []
+        return Frame(self.arrow.select([it for it in names if it in self.columns])).to_pandas()
+
+    @property
     def until_micros(self) -> int:
         """The exclusive end of the period that the labels describe."""
         if self.spec.spine.HasField("grid"):

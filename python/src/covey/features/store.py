@@ -221,6 +221,28 @@ def merge(stream: str, table: pa.Table, *, restores_deleted: bool) -> Plan[Merge
     return Merged(pushed.accepted, totals.corrected, pushed.present, totals.notes)
 
 
+def update(stream: str, table: pa.Table) -> Plan[dict[str, tuple[int, int]]]:
+    """Sets columns of stored events. Returns `Merged.notes`. Raises `InvalidError` if any row is rejected."""
+    totals = _PushTotals()
+
+    def request(page: _Page) -> features.UpdateEventsRequest:
+        totals.expect(page)
+        return features.UpdateEventsRequest(view=stream, rows=columns.encode(page.table))
+
+    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None)
+    yield from effects.call_each(api.UPDATE_EVENTS, map(request, numbered), totals.add)
+    yield from record_writes(totals.positions)
+    totals.result(stream, strict=True)
+    return totals.notes
+
+
+def compare(stream: str, tables: Iterable[pa.Table]) -> Plan[features.CompareEventsReply]:
+    """Has a node check whether the IDs of some rows name the stored events of a stream."""
+    parts = (columns.encode(part) for table in tables for part in pages(table, _ROWS_MAX))
+    requests = (features.CompareEventsRequest(view=stream, rows=it) for it in parts)
+    return (yield from effects.send(api.COMPARE_EVENTS, requests))
+
+
 def _mark_created_times(template: features.PushRequest, table: pa.Table) -> Plan[pa.Table]:
     """Marks the table's created times as explicit, or for older nodes fills the missing ones."""
     if CREATED_TIME not in table.column_names:
@@ -441,9 +463,13 @@ class _PushTotals:
         self.notes: dict[str, tuple[int, int]] = {}
         self._example = "for example" if is_rearranged else "the first is"
 
+    def expect(self, page: _Page) -> None:
+        """Notes that the next page is being sent."""
+        self._pending.append(page.rows)
+
     def request(self, template: features.PushRequest, page: _Page) -> features.PushRequest:
         """Returns the next page's request."""
-        self._pending.append(page.rows)
+        self.expect(page)
         return features.PushRequest(
             view=template.view,
             load=template.load,

@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..catalog.declared import DELETED, EVENT_TIME
-from ..errors import InvalidError, warn
+from ..errors import InvalidError, PermissionDeniedError, warn
 from ..features import bulk, duplicates, loads
 from ..features.partial import require_support
 from ..features.store import with_counters_as_times, with_created_times
@@ -73,6 +73,8 @@ class Write:
     partial: bool = False
     # The options for reading values, as `OPTION` or `OPTION.COLUMN`.
     conventions: dict[str, str] = field(default_factory=dict)
+    # The column with the event time.
+    time: str = EVENT_TIME
 
     @classmethod
     def begin(
@@ -93,10 +95,19 @@ class Write:
             if name not in types:
                 reason = f"view `{view}` has no column `{name}`; it accepts: {', '.join(types)}"
                 raise InvalidError(reason, "drop or rename the DataFrame's column")
-        require_columns(empty, [*keys, EVENT_TIME])
+        time = EVENT_TIME
+        if planned.metadata["has_event_key"] and not {*keys, time} <= set(schema.names):
+            # Nodes derive both from the columns that a stream of events declares.
+            with cluster.connection() as connection:
+                roles = connection.run(_event_roles(view))
+            if not set(keys) <= set(schema.names):
+                keys = list(roles.id) or keys
+            if time not in schema.names:
+                time = roles.time or time
+        require_columns(empty, [*keys, time])
         write = cls(cluster, view, options.string("write_id") or uuid.uuid4().hex, types, keys, max_rejected)
         write = replace(
-            write, conventions={known[it.lower()]: given[it] for it in given if it.lower() in known}
+            write, conventions={known[it.lower()]: given[it] for it in given if it.lower() in known}, time=time
         )
         with cluster.connection() as connection:
             empty = connection.run(write.prepared(empty))
@@ -180,7 +191,9 @@ class Write:
 
     def _numbered(self, bucket: pa.Table) -> Plan[tuple[pa.Table, duplicates.Ordinals]]:
         """Sorts the rows by entity and time, and numbers those that a node stores as identical."""
-        table, order = (yield from self.prepared(bucket)), (*self.keys, EVENT_TIME)
+        table = yield from self.prepared(bucket)
+        # The time may be part of a composite ID.
+        order = tuple(dict.fromkeys([*self.keys, self.time]))
         identity = yield from duplicates.identity(table, self.types, order)
         rows = pc.sort_indices(identity, [(name, "ascending") for name in order])
         ordered = table.take(rows)
@@ -203,6 +216,17 @@ class Write:
                 partial=self.partial,
             )
             start = end
+
+
+def _event_roles(view: str) -> Plan[features.EventRoles]:
+    """What a view's entity declares about its events. Empty if it declares nothing, or is not visible."""
+    try:
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
+    except PermissionDeniedError:
+        return features.EventRoles()
+    # The rules apply only to the view that stores the stream.
+    entities = {it.definition.entity for it in catalog.views if view == it.definition.name == it.definition.stream}
+    return next((it.events for it in catalog.entities if it.name in entities), features.EventRoles())
 
 
 def _convention_names(schema: pa.Schema) -> list[str]:
