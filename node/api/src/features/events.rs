@@ -65,12 +65,16 @@ pub(super) async fn compare(
         let readable = if may_read { Readable::Except(&is_hidden) } else { Readable::Nothing };
         Box::pin(overlap.add(ctx, &caller, view, rows, readable)).await?;
     }
-    Ok(v1::CompareEventsReply {
+    let mut reply = v1::CompareEventsReply {
         has_other_events: overlap.has_other_events(),
-        found: may_count.then_some(overlap.found),
-        others: overlap.others,
-        example: overlap.example.map(Into::into),
-    })
+        ..v1::CompareEventsReply::default()
+    };
+    if may_count {
+        reply.found = Some(overlap.found);
+        reply.others = overlap.others;
+        reply.example = overlap.example.map(Into::into);
+    }
+    Ok(reply)
 }
 
 /// Whether the caller may read a stream's values: through its view, or through a service of its name that selects all of them.

@@ -27,12 +27,13 @@ def compare(stored: Events, rows: Pages, *, replace: bool) -> int | None:
     tables = (versions.as_stored(page.select(shared)) for page in rows)
     overlap = run(stored.client, store_plans.compare(stored.name, tables))
     if overlap.has_other_events:
-        example = getattr(overlap.example, overlap.example.WhichOneof("kind") or "string_value")
-        count = f"{overlap.others} of {overlap.found}" if overlap.HasField("found") else overlap.others
-        reason = (
-            f"{count} stored IDs, such as `{stored.id}` {example}, have another `{stored.time}` and other "
-            "values, so they seem to name other events"
-        )
+        reason = f"stored IDs have another `{stored.time}`, so they seem to name other events"
+        if overlap.HasField("found"):
+            example = getattr(overlap.example, overlap.example.WhichOneof("kind") or "string_value")
+            reason = (
+                f"{overlap.others} of {overlap.found} stored IDs, such as `{stored.id}` {example}, have "
+                f"another `{stored.time}` and other values, so they seem to name other events"
+            )
         if not replace:
             next_step = (
                 "nothing has changed; use IDs that stay the same, or store the rows under another name with "

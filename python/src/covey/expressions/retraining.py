@@ -167,13 +167,13 @@ def _run(
     """Runs the pipeline, unless a run has already decided on the same data and arguments."""
     client, spec, name = data.client, deployment.spec, pipeline.name
     arguments = pipeline.wire().SerializeToString(deterministic=True)
-    trigger = f"retrain {digest(data.sha256, data.service_revision, arguments)}"
+    triggers = [f"retrain {digest(it, data.service_revision, arguments)}" for it in data.identities()]
     if any(it["name"] == name and it["model"] != spec.model for it in client.list("pipeline")):
         raise name_in_use("pipeline", name)
     client.apply(pipeline)
     for run in client.pipeline_runs(name):
         if (
-            trigger in run["trigger"]
+            any(it in run["trigger"] for it in triggers)
             and run["comparison"]
             and not deployment.rollout.candidate
             and champion in (run["champion"], run["candidate"])
@@ -184,7 +184,7 @@ def _run(
             return run
     if not pipeline.deployment:
         legacy.restore_alias(client, deployment, champion)
-    number = client.start_pipeline(name, as_of=np.datetime64(as_of, "us"), reason=trigger)["number"]
+    number = client.start_pipeline(name, as_of=np.datetime64(as_of, "us"), reason=triggers[0])["number"]
     try:
         return client.wait_for_pipeline(name, number)
     except StateError as error:

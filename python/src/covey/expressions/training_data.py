@@ -15,6 +15,7 @@ from ..catalog.declared import EVENT_TIME
 from ..definitions import Search
 from ..errors import InvalidError, NotFoundError
 from ..frame import Frame, as_table
+from ..offline import datasets
 from ..offline.datasets import TrainingSet
 from ..presentation.display import printable, table_html
 from ..registry.models import Logged
@@ -195,16 +196,30 @@ class TrainingData(TrainingSet):
         if any(it.spec.service != self.service for it in existing):
             raise name_in_use("model", model)
         exclude = self.compiled.intermediates
-        arguments = digest(self.name, self.version, self.sha256, exclude, sorted(parameters.items()), options)
-        job = f"{self.service}-{arguments}"
+        arguments = (exclude, sorted(parameters.items()), options)
+        jobs = [
+            f"{self.service}-{digest(self.name, self.version, it, *arguments)}" for it in self.identities()
+        ]
         # A version that was restored or copied from another project has no training set here.
         own = (it for it in existing if it.spec.lineage.dataset == self.name)
-        number = next((it.number for it in own if job in it.spec.lineage.job), None)
+        number = next((it.number for it in own if any(job in it.spec.lineage.job for job in jobs)), None)
         if number is None:
             # The ID of a failed job, or of one whose version was deleted, stays taken.
-            options |= {"job": f"{job}-{uuid.uuid4().hex[:8]}", "parameters": parameters, "exclude": exclude}
+            job = f"{jobs[0]}-{uuid.uuid4().hex[:8]}"
+            options |= {"job": job, "parameters": parameters, "exclude": exclude}
             number = self.client.train(self, model=model, **options).version
         return FittedModel.of(self, model, number)
+
+    def identities(self) -> list[int | str]:
+        """What the name of a job or a run on these rows may be derived from. New names use the first.
+
+        Those names are public, and the file's hash would confirm a guess at a masked value. They therefore
+        use the creation time of a version with that hash. Only release 0.4 used the hash itself.
+        """
+        versions = run(self.client, datasets.versions(self.name, chunks_of=self.version))
+        own = [it for it in versions if it.version == self.version]
+        same = [it for it in versions if self.sha256 and it.content_sha256 == self.sha256]
+        return [*(it.created_at_micros for it in own + same), self.sha256]
 
     def backtest(self, **options: Any) -> Backtest:
         """Runs a rolling backtest of a forecast, with the options of `Client.backtest`."""
