@@ -32,6 +32,8 @@ _PAYMENTS = range(160)
 # The level of each object's name. A model and its deployment have the same name.
 _LEVELS = {
     **dict.fromkeys(("entity", "profiles", "payments", "events", "scores", "loading", "loaded"), SCHEMA),
+    # The entity, view and service that `client.events` generates.
+    "stream": SCHEMA,
     **dict.fromkeys(("service", "plainservice", "live", "graded", "plain", "ranker"), SCHEMA),
     **dict.fromkeys(("dataset", "gradedset", "plainset", "logset", "imported", "registered"), OBJECT),
     **dict.fromkeys(("training", "gradedjob", "batch", "custom", "pipeline", "source"), OBJECT),
@@ -207,6 +209,8 @@ def _ingest(p: Project, client: covey.Client) -> None:
     # The view does not mark `phone`, so only predictions get its markers.
     payments = _payments(p).assign(phone="unknown", grade=_grades(p), bad=_outcomes(), event_time=times)
     client.push(p["payments"], payments, strict=True)
+    events = payments[["card", "amount", "payee"]].assign(shop="shop", at=times).head(len(PEOPLE))
+    client.events(p["stream"], events, id=["payee", "shop"], time="at", pii=["payee"])
     wait_until(lambda: {"rows": 4, "refused": 4}.items() <= client.source_status(p["source"]).items())
 
 

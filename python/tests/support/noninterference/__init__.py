@@ -2,5 +2,6 @@
 
 `runner` builds two clusters from `data`, which differ only in their secrets. Each `actor` runs the
 `workload` in both, and `observation` turns the responses into values that must be equal. `variable` lists the
-fields that may differ. To cover a new RPC, call it in `workload`.
+fields that may differ. `projects` and `generated` store the secrets. To cover a new RPC, call it in
+`workload`.
 """

@@ -70,6 +70,34 @@ def ledger(variant: int) -> Rows:
     ]
 
 
+def purchases(variant: int) -> Rows:
+    """The events of the expression API. Their masked columns differ in their values, order and nulls."""
+    secret = random.Random(variant)  # noqa: S311 (test data)
+    return [
+        {
+            "email": f"{SECRET}{secret.randrange(4 + 5 * variant)}",
+            "number": number,
+            "card": CARDS[number % 5],
+            "at": day(2 + number // 5) + pd.Timedelta(minutes=number),
+            "amount": float(number * 7 % 20),
+            "phone": None if number < 3 * variant else f"{SECRET}{secret.randrange(3)}",
+            "debt": float(secret.randrange(3)),
+            "fraud": number * 7 % 20 + number % 3 > 10,
+        }
+        for number in range(40)
+    ]
+
+
+def simultaneous_purchases(variant: int) -> Rows:
+    """Only a masked ID can order these, or the order in which they were stored."""
+    return [row | {"at": day(2 + row["number"] // 20)} for row in purchases(variant)]
+
+
+def holders(variant: int) -> Rows:
+    """The table of the expression API."""
+    return [{name: row[name] for name in ("card", "age", "salary")} for row in cards(variant)]
+
+
 def visits() -> Rows:
     """The labeled events that every project has."""
     amounts = [number * 7 % 20 + number % 7 + number % 3 for number in range(320)]

@@ -25,8 +25,13 @@ from .data import day, micros
 # All event times are before this day, so a later time comes from a clock.
 _PRESENT_MICROS, _PRESENT_DATE = micros(23), day(23).date().isoformat()
 _TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?")
+# The ID of an expression's training job ends with a digest of a time, and a random number.
+_JOB_SUFFIX = re.compile(r"(?<=-)[0-9a-f]{10}-[0-9a-f]{8}\b")
 # A generated ID. Digests are compared, because they would confirm a guess.
-_ID = re.compile(r"\b[0-9a-f]{32}\b|(?<=-build-)[0-9a-f]{16}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_ID = re.compile(
+    r"\b[0-9a-f]{32}\b|(?<=-build-)[0-9a-f]{16}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|"
+    + _JOB_SUFFIX.pattern
+)
 _CHUNKS = {"FlightData", "DownloadArtifactReply", "ExportPredictionsReply"}
 
 
@@ -102,6 +107,12 @@ class Observer:
             if message.sha256 not in self._files:
                 self._files[message.sha256] = self.exchange("", self._download(MessageToDict(message)))
             fields["download"] = self._files[message.sha256]
+        if message.DESCRIPTOR.name == "VersionSpec" and _JOB_SUFFIX.search(message.lineage.job):
+            # The report names its job, so only its size and content can be compared.
+            report = next(
+                it for it in fields["VersionSpec.artifacts"] if it["Artifact.name"] == "report.json"
+            )
+            report |= {"Artifact.sha256": "(ID)", "Artifact.chunks": "(ID)"}
         return fields
 
     def _text(self, text: str) -> str:

@@ -40,14 +40,16 @@ MEMBERS = [
 ]
 
 _USE = ["describe", "read", "write", "predict", "alter"]
-# An engineer of `vault` who may only describe its view `ledger` and the objects that are derived from it.
+# An engineer of `vault` who may only describe its view `ledger` and the objects that are derived from it. It
+# may also write to the stream `transfers`, but not read it.
 ANALYST = {
     "name": "analyst",
     "grants": [
         {"actions": ["describe"], "kinds": ["cluster", "project", "view", "service"], "names": ["*"]},
         {"actions": ["describe", "write"], "kinds": ["namespace"], "names": ["*"]},
         {"actions": _USE, "kinds": ["entity", "artifact", "pipeline", "experiment"], "names": ["*"]},
-        {"actions": _USE, "kinds": ["view"], "names": ["risk.cards", "visits", "vault_analyst*"]},
+        {"actions": _USE, "kinds": ["view"], "names": ["risk.*", "visits", "tickets", "vault_analyst*"]},
+        {"actions": ["write"], "kinds": ["view"], "names": ["transfers"]},
         {
             "actions": _USE,
             "kinds": ["service", "dataset", "model", "deployment", "job"],

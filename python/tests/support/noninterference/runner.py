@@ -16,12 +16,16 @@ from support.callers import token_fields
 from support.launcher import enable_auth, run
 from support.markers.wire import Session, Wire
 
+from . import generated, projects
 from .actor import Actor, Step, Transcript
 from .observation import differences
-from .projects import fill_project
 from .roles import ANALYST, PROJECTS, Member
 
 Scenarios: TypeAlias = Sequence[Callable[[Actor], None]]
+# Each gets the admin of a project and the variant.
+Setups: TypeAlias = Sequence[Callable[[Actor, int], None]]
+
+SETUPS: Setups = (projects.fill_project, generated.fill_project)
 
 
 @dataclass(frozen=True)
@@ -36,10 +40,14 @@ class Result:
     built_in_roles: set[str]
 
 
-def run_in_both(directory: Path, members: Sequence[Member], scenarios: Scenarios) -> list[Result]:
+def run_in_both(
+    directory: Path, members: Sequence[Member], scenarios: Scenarios, setups: Setups = SETUPS
+) -> list[Result]:
     with ThreadPoolExecutor() as pool:
         return list(
-            pool.map(lambda variant: _run(directory / str(variant), variant, members, scenarios), (0, 1))
+            pool.map(
+                lambda variant: _run(directory / str(variant), variant, members, scenarios, setups), (0, 1)
+            )
         )
 
 
@@ -51,7 +59,9 @@ def compare(first: Transcript, second: Transcript) -> dict[Step, list[str]]:
     }
 
 
-def _run(directory: Path, variant: int, members: Sequence[Member], scenarios: Scenarios) -> Result:
+def _run(
+    directory: Path, variant: int, members: Sequence[Member], scenarios: Scenarios, setups: Setups
+) -> Result:
     lake = directory / "lake"
     for project in PROJECTS:
         (lake / project).mkdir(parents=True)
@@ -62,7 +72,7 @@ def _run(directory: Path, variant: int, members: Sequence[Member], scenarios: Sc
         with closing(Wire(client.node.endpoint)) as wire:
             root = Session(wire, enable_auth(client)["root"])
             roles = {role["name"] for role in root.call("Access/ListRoles")["roles"]}
-            result = Result(Transcript(), _set_up(root, lake, variant), set(wire.methods), roles)
+            result = Result(Transcript(), _set_up(root, lake, variant, setups), set(wire.methods), roles)
             actors = [_admit(member, root, lake, result.members) for member in members]
             for actor in actors:
                 actor.colleague = next(it for it in actors if it.member.project == actor.member.project)
@@ -72,14 +82,14 @@ def _run(directory: Path, variant: int, members: Sequence[Member], scenarios: Sc
             return result
 
 
-def _set_up(root: Session, lake: Path, variant: int) -> Transcript:
+def _set_up(root: Session, lake: Path, variant: int, setups: Setups) -> Transcript:
     transcript = Transcript()
     root.call("Access/ApplyRole", {"role": ANALYST})
     for project in PROJECTS:
         root.call("Projects/ApplyProject", {"project": {"name": project, "locations": [str(lake / project)]}})
-    for project in PROJECTS:
+    for setup, project in product(setups, PROJECTS):
         admin = Member("admin", project, is_cluster_wide=True)
-        fill_project(Actor(admin, root.token, replace(root, project=project), lake, transcript), variant)
+        setup(Actor(admin, root.token, replace(root, project=project), lake, transcript), variant)
     assert not transcript.failures, transcript.failures
     return transcript
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..marker import LABEL, OBJECT, PII, ROWS, SCHEMA
-from ..project import HOUR_MICROS, LOADED, SERVED, micros
+from ..project import HOUR_MICROS, LOADED, PEOPLE, SERVED, micros
 from ..request import SENT, Request, Target, arrow_table, payment, table
 from ..wire import Fields, encoded
 
@@ -63,6 +63,12 @@ def _nearest(t: Target) -> Fields:
     return {"view": t["profiles"], "column": "taste", "vector": [1, 1], "count": 4}
 
 
+def _stored_event(t: Target, **columns: int) -> Fields:
+    """Another amount for a planted event."""
+    payee = t.project.text(PII, f"{PEOPLE[1]}payee")
+    return {"view": t["stream"], "rows": table(payee=payee, shop="shop", amount=99.0, **columns)}
+
+
 def _open_load(t: Target) -> int:
     return int(t.root.call("Features/BeginLoad", {"view": t["loaded"]})["load"])
 
@@ -111,6 +117,8 @@ READS = [
     Request("Features/ReadRows", lambda t: {"view": t["profiles"]}, shows=[ROWS, PII]),
     Request("Features/ReadRows", lambda t: {"view": t["payments"], "history": True}, shows=[PII, LABEL]),
     Request("Features/ReadRows", lambda t: {"view": t["scores"], "history": True}, shows=[ROWS]),
+    Request("Features/ReadRows", lambda t: {"view": t["stream"], "versions": True}, shows=[ROWS, PII]),
+    Request("Features/CompareEvents", lambda t: _stored_event(t, at=micros(SERVED))),
     Request("Features/VerifyDataset", lambda t: {"name": t["dataset"]}),
     Request("Features/CheckDataset", lambda t: {"spec": {"name": t["dataset"], **_view_spine(t)}}),
     Request("Features/ListDatasets", shows=[OBJECT, ROWS, PII, LABEL]),
@@ -133,6 +141,7 @@ WRITES = [
     Request("Features/RemoveService", lambda t: {"name": t.spare("Features/ApplyCatalog", _service)}),
     Request("Features/Push", lambda t: {"view": t["events"], "rows": table(**EVENT)}),
     Request("Features/PushStream", lambda t: {"view": t["events"], "rows": table(**EVENT)}),
+    Request("Features/UpdateEvents", _stored_event),
     Request("Features/ConvertRows"),
     Request("Features/ReadFiles", {"path": "own.csv", "data": encoded(b"card\nown\n")}),
     Request("Features/BeginLoad", lambda t: {"view": t["loading"]}),

@@ -4,7 +4,7 @@ Each call names the roles for which it must succeed. The other roles make it too
 """
 
 from ..runner import Scenarios
-from . import administration, features, indirect_reads, models, protocols, serving
+from . import administration, disclosures, expressions, features, indirect_reads, models, protocols, serving
 
 SCENARIOS: Scenarios = [
     features.define,
@@ -41,6 +41,15 @@ SCENARIOS: Scenarios = [
     indirect_reads.rebuild_the_admins_datasets,
     indirect_reads.use_a_denied_spine,
     indirect_reads.read_a_denied_view,
+    expressions.read_streams,
+    expressions.read_services,
+    expressions.build_from_streams,
+    expressions.filter_by_a_masked_column,
+    expressions.read_the_admins_results,
+    expressions.read_a_denied_stream,
+    expressions.compare_events,
+    expressions.compare_a_denied_event,
+    expressions.update_events,
     administration.wait_for_runs,
     administration.list_objects,
     administration.inspect_the_cluster,
@@ -52,4 +61,13 @@ SCENARIOS: Scenarios = [
     administration.operate,
     administration.delete,
     administration.erase,
+]
+
+# They run last, because they leave the clusters in different states.
+DISCLOSURES: Scenarios = [
+    disclosures.scan_by_a_masked_id,
+    disclosures.compute_by_a_masked_id,
+    disclosures.guess_an_id,
+    disclosures.guess_a_value,
+    disclosures.describe_a_denied_dataset,
 ]
