@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import date
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,9 @@ import pyspark
 import pytest
 from pyspark.sql import SparkSession
 from support.card_payments import SCHEMA, declare, deploy, hour, multiset, payments, read
+from support.event_routes import checks
+from support.event_routes.stream import Site, Stream
+from support.event_routes.table import SPARK
 from support.manual import block
 
 import covey
@@ -159,6 +163,21 @@ def test_all_types_round_trip_in_a_session_time_zone(spark: Any, client: covey.C
     spark.createDataFrame(rows).write.format("covey").option("view", "kinds").mode("append").save()
     assert multiset(read(client, view="kinds")) == multiset(rows)
     assert multiset(arrow(spark.read.format("covey").option("view", "kinds").load())) == multiset(rows)
+
+
+@checks.WARNINGS
+@pytest.mark.parametrize(
+    "check", [checks.late_labels_and_corrections, checks.omitted_columns_and_reported_labels]
+)
+def test_a_stream_of_events_has_duckdbs_features(
+    spark: Any, client: covey.Client, tmp_path: Path, check: Any
+) -> None:
+    def send(stream: Stream, rows: pa.Table) -> None:
+        frame = spark.createDataFrame(rows).repartition(3)
+        frame.write.format("covey").option("view", stream.name).mode("append").save()
+
+    assert client.node
+    check(Site(client, client.node.endpoint, tmp_path), replace(SPARK, send=send))
 
 
 def test_rejected_rows_fail_the_write(spark: Any, client: covey.Client) -> None:
