@@ -1,5 +1,6 @@
 """Events without IDs, reloads that have other events, corrected definitions, and pandas' own types."""
 
+import warnings
 from pathlib import Path
 
 import duckdb
@@ -190,6 +191,83 @@ def test_renumbered_rows_are_rejected_whole_but_single_corrections_are_not(clien
         store(client, "numbered", payments.assign(ts=payments.ts - pd.Timedelta("1h")))
 
 
+def test_renumbered_rows_are_recognized_where_their_times_are_equal(client, payments):
+    daily = payments.assign(ts=payments.ts.min())
+    store(client, "daily", daily)
+    with pytest.raises(covey.InvalidError, match="name other events"):
+        store(client, "daily", daily.drop(index=3).assign(id=range(1, 300)))
+    assert (
+        store(client, "daily", daily.assign(amount=daily.amount + 1, card=daily.card + 1)).report.changed
+        == 300
+    )
+
+
+def assert_windows_see_labels_from(events, rows, known):
+    """`known` is SQL for the time at which the label of the earlier event `e` is visible."""
+    seen = events.by("card")["fraud"].count("lifetime").alias("seen")
+    frauds = events.by("card").where(events["fraud"] == True).count("lifetime").alias("frauds")  # noqa: E712
+    found = events.training_set([seen, frauds], label="fraud").arrow.select(["seen", "frauds", "fraud"])
+    query = f"""
+        select count(e.fraud), count(e.fraud) filter (e.fraud), p.fraud
+        from given p left join given e on e.card = p.card and e.ts < p.ts and {known} < p.ts
+        where p.fraud is not null group by p.id, p.ts, p.fraud order by p.ts, p.id
+    """
+    expected = duckdb.connect().register("given", rows).sql(query).fetchall()
+    assert [tuple(it.values()) for it in found.to_pylist()] == expected
+
+
+@pytest.mark.parametrize("known", ["reported", "3h"])
+def test_a_replacement_equals_a_first_load_of_its_labels_and_their_times(client, payments, known):
+    hours = pd.Timedelta("1h")
+    rows = payments.assign(fraud=(payments.amount > 30).astype("boolean"))
+    rows = rows.assign(reported=rows.ts + hours * (rows.id % 9) + pd.Timedelta("1ms"))
+    if known == "3h":
+        rows.loc[rows.id % 10 == 0, "fraud"] = None
+    renumbered = rows[rows.card != 2].assign(id=lambda it: range(1, len(it) + 1))
+    later, earlier = (rows.assign(reported=rows.ts + it * hours + pd.Timedelta("1ms")) for it in (12, 1))
+    sql = "e.reported" if known == "reported" else "e.ts + interval 3 hour"
+    for step in [rows, renumbered, rows, later, earlier, rows.assign(fraud=~rows.fraud)]:
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", ".*(name other events|events have no `fraud`)")
+            events = store(client, f"relabeled_{known}", step, known={"fraud": known}, replace=True)
+            assert_windows_see_labels_from(events, step, sql)
+        assert events.history().to_pandas().reported.tolist() == step.reported.tolist()
+        assert store(client, events.name, step, replace=True).report.unchanged == len(step)
+
+
+def test_a_corrected_time_corrects_the_arrival(client, payments):
+    rows = payments.assign(fraud=payments.amount > 30, received=payments.ts + pd.Timedelta("90min 1ms"))
+    store(client, "shifted", rows, arrived="received", known={"fraud": "0s"})
+    for shift in map(pd.Timedelta, ["-5h", "5h"]):
+        shifted = rows.assign(ts=rows.ts + shift, received=rows.received + shift)
+        events = store(client, "shifted", shifted, replace=True)
+        assert events.history().to_pandas().received.tolist() == shifted.received.tolist()
+        assert_windows_see_labels_from(events, shifted, "e.received")
+
+
+def test_an_update_warns_of_times_that_it_ignores_or_that_precede_the_event(client, payments):
+    rows = payments[:3].assign(fraud=False, reported=payments.ts + pd.Timedelta("1h"))
+    events = store(client, "doubtful", rows, known={"fraud": "reported"})
+    with pytest.warns(UserWarning, match="pass time='reported'"):
+        events.update(rows[["id", "fraud", "reported"]])
+    with pytest.warns(UserWarning, match="3 events.*a `time` before their `ts`"):
+        events.update(rows[["id", "fraud"]], time="2001-01-01")
+    with pytest.warns(UserWarning, match="no column to set"):
+        events.update(rows[["id", "ts"]])
+
+
+def test_a_source_fills_the_columns_whose_stored_names_differ(cluster, client, payments):
+    rows = payments.rename(columns={"amount": "prediction", "card": "a__b"})
+    events = store(client, "encoded", rows[:10])
+    (cluster.files / "encoded").mkdir()
+    rows.to_parquet(cluster.files / "encoded/all.parquet")
+    events.follow(str(cluster.files / "encoded"), every="1s")
+    history = launcher.wait_for(lambda: events.history().to_pandas(), lambda it: len(it) == len(rows))
+    for name in ("prediction", "a__b"):
+        assert history[name].tolist() == rows[name].tolist()
+    events.unfollow()
+
+
 def test_a_replacement_corrects_a_type_and_keeps_models_and_marks(client, payments):
     payments = payments.assign(fraud=payments.amount > 30)
     floated = payments.assign(card=payments.card.where(payments.id != 5), amount=payments.amount.astype(str))
@@ -293,8 +371,9 @@ def test_a_table_follows_a_directory(cluster, client, payments):
     cards = client.table("cards", {"card": range(7), "limit": 100}, key="card")
     with pytest.raises(covey.InvalidError, match="`time` is missing"):
         cards.follow(str(cluster.files))
-    (cluster.files / "limits.csv").write_text(f"card,limit,changed\n3,500,{payments.ts[150]}\n")
-    cards.follow(str(cluster.files), time="changed", every="1s")
+    (cluster.files / "cards").mkdir()
+    (cluster.files / "cards/limits.csv").write_text(f"card,limit,changed\n3,500,{payments.ts[150]}\n")
+    cards.follow(str(cluster.files / "cards"), time="changed", every="1s")
     launcher.wait_for(lambda: len(client.history("cards")), (8).__eq__)
     events = store(client, "payments", payments)
     found = events.training_set([events.join(cards)["limit"]]).X.iloc[:, 0]

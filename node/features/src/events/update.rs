@@ -55,6 +55,8 @@ struct Changes {
     found: BTreeSet<usize>,
     /// The rows whose event has a version that became known later.
     overtaken: BTreeSet<usize>,
+    /// The rows that are said to have been known before their event.
+    early: BTreeSet<usize>,
 }
 
 /// Applies an update. The rows of unknown events, and those that change nothing, count as present.
@@ -68,9 +70,13 @@ pub async fn apply(ctx: &Context, caller: &Caller, update: Update) -> Result<Pus
     columns.retain(|it| events.roles.columns.time.as_deref() != Some(it.name));
     let known = known_times(&rows, ctx.clock.now())?;
 
+    let has_late_column = columns.iter().any(|it| events.roles.late.contains_key(it.name));
     let mut changes = Changes::default();
     let mut add = |row: usize, versions: &[StoredVersion]| {
         let placement = place(versions, known[row], arrival(&events, versions));
+        if has_late_column && versions.last().is_some_and(|it| known[row] < it.0.row.event_time) {
+            changes.early.insert(row);
+        }
         changes.add(row, versions, &placement, &columns, &update.masked);
     };
     events.visit(ctx, caller, &ids, &mut add).await?;
@@ -101,6 +107,7 @@ pub async fn apply(ctx: &Context, caller: &Caller, update: Update) -> Result<Pus
     summary.present += unchanged as u64;
     let unknown = (0..rows.len()).filter(|row| !changes.found.contains(row));
     summary.warn(warnings::UNKNOWN_EVENT, unknown);
+    summary.warn(warnings::KNOWN_BEFORE_EVENT, changes.early.iter().copied());
     for column in columns.iter().filter(|it| update.masked.contains(it.name)) {
         let nulls = (0..rows.len()).filter(|row| column.values[*row].is_null());
         summary.warn(&warnings::masked_nulls(column.name), nulls);

@@ -28,12 +28,13 @@ pub(super) const REUSED_SEQUENCE: &str = "ignored: the producer has used this se
 /// The messages for the rows that a merge does not apply in full.
 const OTHER_EVENT_TIME: &str =
     "not merged: the event is stored with another event time; delete it first, or use a new ID";
-const KEPT_VALUE: &str = "the event keeps the stored value of a late column, because the time of the new one is only an estimate; \
-                          update the event to change it";
+const KEPT_VALUE: &str = "the event keeps a stored value or its time, because that was reported separately or the new time is only an \
+                          estimate; update the event to change it";
 const STAYS_DELETED: &str = "not merged: the event was deleted; restore deleted events to bring it back";
 
 /// The messages for the rows that an update does not apply in full.
 pub(crate) const UNKNOWN_EVENT: &str = "not updated: the stream has no event with this ID";
+pub(crate) const KNOWN_BEFORE_EVENT: &str = "`created_time` is before the event, so reads see the new value from the event on; check that it is when the value arrived";
 pub(crate) const KNOWN_LATER: &str =
     "the event keeps a value that became known later; to replace it, update it with a later `created_time`";
 
@@ -102,6 +103,7 @@ pub fn warning_code(message: &str) -> &'static str {
         STAYS_DELETED => "stays_deleted",
         UNKNOWN_EVENT => "unknown_event",
         KNOWN_LATER => "known_later",
+        KNOWN_BEFORE_EVENT => "known_before_event",
         _ => "",
     }
 }

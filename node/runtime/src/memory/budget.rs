@@ -247,11 +247,19 @@ impl Lease {
         }
     }
 
-    /// Takes over the bytes of another lease of the same request and budget.
+    /// Takes over the bytes of another lease of the same budget. Its owner may differ, because a request's ID and caller change when it is
+    /// authenticated.
     pub fn absorb(&self, other: &Self) {
-        debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0) && self.request == other.request);
-        self.bytes
-            .fetch_add(other.bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+        debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0));
+        let bytes = other.bytes.swap(0, Ordering::Relaxed);
+        if bytes > 0 && (self.request != other.request || self.caller != other.caller) {
+            let mut reservations = self.budget.lock_reservations();
+            subtract(&mut reservations.callers, Arc::clone(&other.caller), bytes);
+            subtract(&mut reservations.requests, other.request, bytes);
+            *reservations.callers.entry(Arc::clone(&self.caller)).or_default() += bytes;
+            *reservations.requests.entry(self.request).or_default() += bytes;
+        }
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// The reserved bytes.
@@ -274,6 +282,19 @@ mod tests {
         what: "reading these features",
         hint: "ask for fewer rows",
     };
+
+    #[test]
+    fn a_lease_of_another_owner_is_released_with_the_one_that_absorbs_it() {
+        let budget = Budget::new("requests", 100, 100);
+        let [first, second] =
+            ["a", "b"].map(|it| budget.reserve(LeaseOwner::unique(it), READING, 10).unwrap());
+        first.absorb(&second);
+        drop(second);
+        assert_eq!(budget.used(), 20);
+        drop(first);
+        let left = budget.lock_reservations();
+        assert_eq!((left.total, left.callers.len(), left.requests.len()), (0, 0, 0));
+    }
 
     fn is_busy(result: &Result<Lease, Failure>) -> bool {
         matches!(result, Err(Failure::Busy { .. }))

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from .. import definitions
 from ..calls import checked
 from ..catalog.declared import EVENT_TIME
-from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError
+from ..errors import ArgumentTypeError, ArgumentValueError, InvalidError, warn
 from ..frame import Frame
 from ..suggestions import search
 from ..values.arguments import is_scalar, listed
@@ -251,6 +251,11 @@ class Events(Source):
         table = storing.prepare(self, table)
         storing.check_ids(self, table)
         columns = [it for it in table.column_names if it not in (self.time, self.arrived)]
+        if {*columns} <= {self.id, *self.settings["id"]}:
+            warn("the rows have no column to set; to correct times, pass all events with replace=True")
+        arrivals = [it for it in columns if it in self.known.values()]
+        if arrivals and time is None:
+            warn(f"windows see the values only from now; if they arrived earlier, pass time={arrivals[0]!r}")
         updating.update(self, table.select(columns), known)
 
     @checked
@@ -285,6 +290,7 @@ class Events(Source):
             raise InvalidError(
                 reason, "store the events under another name, with the columns that are their `id`"
             )
+        options["rename"] = self._renames(options.get("rename", {}))
         self.client.apply(definitions.Source(self.name, self.name, address, **options))
 
     def arrival_times(self, rows: pa.Table, time: Timestamp | None) -> versions.Times:

@@ -70,7 +70,8 @@ def merge(events: Events, pages: Iterable[pa.Table], *, restores_deleted: bool =
             total, example = notes.get(code, (0, rows[events.id][row]))
             notes[code] = (total + count, example)
     for code, (count, example) in notes.items():
-        warn(f"{count} events, such as `{events.id}` {example}, {_note(events, names, code)}")
+        note = _note(events, names, code, restores=restores_deleted)
+        warn(f"{count} events, such as `{events.id}` {example}, {note}")
     return Report(added, changed, unchanged)
 
 
@@ -130,7 +131,7 @@ def _as_pushed(events: Events, rows: pa.Table) -> pa.Table:
     return versions.as_stored(rows).append_column(EVENT_TIME, rows[events.time])
 
 
-def _note(events: Events, names: list[str], code: str) -> str:
+def _note(events: Events, names: list[str], code: str, *, restores: bool) -> str:
     """What happened to the events with a warning of this code, and what to do."""
     if code == "other_event_time":
         return (
@@ -139,5 +140,13 @@ def _note(events: Events, names: list[str], code: str) -> str:
         )
     if code == "stays_deleted":
         return "were deleted and stay so; to restore them, pass all events with replace=True"
+    if restores:
+        return (
+            "keep a value that was reported later, or their first arrival; to store them exactly as in the "
+            "rows, `remove` them and repeat the call"
+        )
     late = "` or `".join(it for it in events.known if it in names)
-    return f"keep their stored `{late}`; to change it, call `Events.update`"
+    return (
+        f"keep their stored `{late}`, or its time; to change it, call `Events.update`, or pass all "
+        "events with replace=True"
+    )

@@ -32,7 +32,8 @@ def compare(stored: Events, rows: Pages, *, replace: bool) -> int | None:
             example = getattr(overlap.example, overlap.example.WhichOneof("kind") or "string_value")
             reason = (
                 f"{overlap.others} of {overlap.found} stored IDs, such as `{stored.id}` {example}, have "
-                f"another `{stored.time}` and other values, so they seem to name other events"
+                f"another `{stored.time}` and other values, or those of another ID, so they seem to name "
+                "other events"
             )
         if not replace:
             next_step = (
@@ -40,7 +41,7 @@ def compare(stored: Events, rows: Pages, *, replace: bool) -> int | None:
                 "generate_id=True; if these are corrections, pass all events with replace=True"
             )
             raise InvalidError(f"id: {reason}", next_step)
-        warn(f"{reason}; each keeps the labels and updates of its ID")
+        warn(f"{reason}; each keeps the labels and updates that were reported for its ID")
     return overlap.found if overlap.HasField("found") else None
 
 

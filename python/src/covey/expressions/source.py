@@ -78,6 +78,12 @@ class Source(Guided):
         """Reads rows or a file into an Arrow table, without storing them."""
         return files.read(self.client, rows, files.Layout(self._declared(types or {}))).pages.table()
 
+    def _renames(self, given: Mapping[str, str]) -> dict[str, str]:
+        """The `rename` of a source, which also maps the user's column names to those that are stored."""
+        stored = {it: stored_name(it) for it in self.columns if stored_name(it) != it}
+        unmapped = {name: it for name, it in stored.items() if not {name, it} & {*given.values()}}
+        return unmapped | {field: stored.get(name, name) for field, name in given.items()}
+
     def unfollow(self) -> None:
         """Removes the source of `follow`. The rows remain."""
         with contextlib.suppress(NotFoundError):

@@ -97,7 +97,7 @@ class Table(Source):
             reason = f"`time` is missing, and `{self.name}` has no column with the time of a row"
             raise InvalidError(reason, "pass the source's column with the time from which a row is valid")
         rename = {} if time in (None, EVENT_TIME) else {time: EVENT_TIME}
-        options["rename"] = rename | dict(options.get("rename", {}))
+        options["rename"] = self._renames(options.get("rename", {})) | rename
         if time in self.columns and options.get("table"):
             reason = f"`{time}` cannot be read from a database both as a column and as the time of its row"
             next_step = "pass a `query` that also returns it under another name, and that name as `time`"

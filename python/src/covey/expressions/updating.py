@@ -35,4 +35,9 @@ def _note(events: Events, code: str) -> str:
             f"are not in `{events.name}`, so training sets lack them; unless they were erased, store them, "
             "or score them with `record=True`"
         )
+    if code == "known_before_event":
+        return (
+            f"have a `time` before their `{events.time}`, so windows see the new values from the event on; "
+            "check that `time` is when the values arrived"
+        )
     return "keep a value that became known later, which training sets use; to replace it, pass a later `time`"

@@ -8,6 +8,7 @@
 
 pub(super) mod derived;
 mod kept;
+mod late_values;
 mod merge;
 pub(super) mod rebuild;
 mod source_row;

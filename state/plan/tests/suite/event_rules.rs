@@ -268,6 +268,17 @@ fn a_source_that_lags_overrides_the_labels_that_it_has_scheduled() {
 }
 
 #[test]
+fn a_sources_corrected_label_is_not_visible_before_it_is_known() {
+    let mut group = group();
+    run(&mut group, write(Writer::Source, 10, Some(false)));
+    run(&mut group, write(Writer::Source, 10, Some(true)));
+    assert_eq!(
+        timeline(&group),
+        [(0, Some((10, None))), (100, Some((10, Some(true))))]
+    );
+}
+
+#[test]
 fn a_moved_event_keeps_its_masked_values_and_its_reported_label() {
     let mut group = group();
     run(&mut group, write(Writer::Merge, 10, None));
@@ -287,6 +298,33 @@ fn a_moved_event_keeps_its_masked_values_and_its_reported_label() {
             [(seconds, Some((20, None))), (200, Some((20, Some(true))))]
         );
     }
+}
+
+#[test]
+fn a_replacement_corrects_the_tables_label_and_keeps_a_reported_one() {
+    let mut group = group();
+    run(&mut group, write(Writer::Merge, 10, Some(true)));
+    for label in [Some(false), None, Some(true), Some(false)] {
+        assert_eq!(run(&mut group, write(Writer::Restore, 10, label)), (true, vec![]));
+        assert_eq!(
+            run(&mut group, write(Writer::Restore, 10, label)),
+            (false, vec![])
+        );
+        let mut expected = vec![(0, Some((10, None))), (100, Some((10, label)))];
+        expected.dedup_by_key(|(_, values)| *values);
+        assert_eq!(timeline(&group), expected);
+    }
+
+    run(&mut group, report(true, 200));
+    let reported = timeline(&group);
+    let stale = run(&mut group, write(Writer::Restore, 10, Some(false)));
+    assert_eq!(stale, (false, vec![RowWarning::KeptValue]));
+    // An export with the reported label must not make it known earlier.
+    assert_eq!(
+        run(&mut group, write(Writer::Restore, 10, Some(true))),
+        (false, vec![])
+    );
+    assert_eq!(timeline(&group), reported);
 }
 
 #[test]

@@ -8,15 +8,23 @@
 use covey_state::id::Timestamp;
 use covey_state::machine::output::RowWarning;
 use covey_state::row::Row;
-use covey_state::rows::event_rules::Writer;
+use covey_state::rows::event_rules::{Known, Writer};
 
 use super::EventUpdate;
+use super::late_values::LateValues;
 use super::timeline::{UNCHANGED, Values, replacement_if};
 use super::timing::{Schedule, Timing};
 use crate::rows::decision::{Form, Verdict};
 
 /// Clients of release 0.4 correct a version by adding others in the next microseconds, up to this many.
 const REWRITE_MICROS: i64 = 100;
+
+/// What a replacement needs to know about a live event.
+struct Before {
+    event_time: Timestamp,
+    /// By their stored positions.
+    late: Vec<(usize, LateValues)>,
+}
 
 impl EventUpdate {
     /// Applies a row, and returns its verdict with the reason why some of its values are not in effect. A row has `width` columns.
@@ -37,7 +45,12 @@ impl EventUpdate {
             let warning = if is_moved { RowWarning::OtherEventTime } else { RowWarning::StaysDeleted };
             return (UNCHANGED, Some(warning));
         }
-        let schedule = timing.schedule(&mut row, current.as_ref(), timing.now);
+        let given = (timing.rules.writer == Writer::Restore).then(|| row.clone());
+        let before = given.as_ref().and_then(|it| self.before(timing, it));
+        // A corrected time also corrects the arrival, if the row has one.
+        let has_arrival = timing.rules.arrived.is_some_and(|it| !row.value(it).is_null());
+        let arrived = current.as_ref().filter(|_| !(is_moved && has_arrival));
+        let schedule = timing.schedule(&mut row, arrived, timing.now);
         row.created_time = row.event_time.max(schedule.arrival);
         if is_moved {
             self.move_event(&row, &schedule, width);
@@ -57,10 +70,16 @@ impl EventUpdate {
             return (Verdict::NEW, None);
         }
         let is_corrected = self.merge_immediate(timing, &row, width);
-        let (is_added, warning) = self.merge_late(timing, &row, &schedule);
+        let (is_added, is_kept) = match given.zip(before) {
+            Some((given, before)) => {
+                let is_replaced = self.replace_late(timing, &row, &schedule, before);
+                (is_replaced, self.differs(timing, &given, width))
+            }
+            None => self.merge_late(timing, &row, &schedule),
+        };
         (
             replacement_if(is_moved || is_deleted || is_corrected || is_added),
-            warning,
+            is_kept.then_some(RowWarning::KeptValue),
         )
     }
 
@@ -95,42 +114,96 @@ impl EventUpdate {
     fn merge_immediate(&mut self, timing: Timing<'_>, row: &Row, width: usize) -> bool {
         let rules = timing.rules;
         let mut values = Values::new();
-        for position in (0..width).filter(|it| row.writes(*it) && !rules.late.contains_key(it)) {
-            let value = row.value(position);
-            if !value.is_null() || !rules.masked.contains(&position) {
-                values.push((position, value.clone()));
-            }
+        for position in (0..width).filter(|it| states(timing, row, *it) && !rules.late.contains_key(it)) {
+            values.push((position, row.value(position).clone()));
         }
         let from = self.first_visible(row.created_time);
         self.set_from(row, from, values)
     }
 
-    /// Sets the late columns. Returns whether any has changed.
+    /// Adds the late values. Returns whether any has changed, and whether one is not shown as the row states it.
     ///
     /// An estimated time must not let an old export replace a label that was reported since, so such a value only fills a null.
-    fn merge_late(
-        &mut self,
-        timing: Timing<'_>,
-        row: &Row,
-        schedule: &Schedule,
-    ) -> (bool, Option<RowWarning>) {
+    fn merge_late(&mut self, timing: Timing<'_>, row: &Row, schedule: &Schedule) -> (bool, bool) {
         let mut is_changed = false;
-        let mut warning = None;
+        let mut is_kept = false;
+        let mut has_other_time = false;
         for &(position, due) in &schedule.late {
             let value = row.value(position);
             let stored = self.current_row().map(|it| it.value(position));
             if let Some(stored) = stored.filter(|it| !it.is_null())
                 && !timing.is_exact(row, position)
             {
-                if !stored.same_bits(value) {
-                    warning = Some(RowWarning::KeptValue);
-                }
+                is_kept |= !stored.same_bits(value);
                 continue;
             }
-            let from = self.first_visible(due.max(row.created_time));
-            is_changed |= self.set_from(row, from, vec![(position, value.clone())]);
+            let due = due.max(row.created_time);
+            let from = self.first_visible(due);
+            let mut values = self.late_values(position);
+            values.insert(from, value);
+            is_changed |= self.set_late_values(row, position, &values);
+            let is_current = self
+                .current_row()
+                .is_some_and(|it| it.value(position).same_bits(value));
+            let is_timed = matches!(timing.rules.late.get(&position), Some(Known::At(_)));
+            has_other_time |=
+                is_timed && !(is_current && self.late_values(position).begins(value, due..=from));
         }
-        (is_changed, warning)
+        (is_changed, is_kept || is_changed && has_other_time)
+    }
+
+    /// Makes a row's late values the first ones of their columns. Those that were reported later stay. Returns whether any has changed.
+    fn replace_late(&mut self, timing: Timing<'_>, row: &Row, schedule: &Schedule, before: Before) -> bool {
+        let is_moved = before.event_time != row.event_time;
+        let mut is_changed = false;
+        for (position, mut values) in before.late {
+            let value = row.value(position);
+            let first = values.first().cloned();
+            let Some(&(_, due)) = schedule.late.iter().find(|it| it.0 == position) else {
+                // A null withdraws only a value that a table has stated, which shows in its time.
+                let Some(Known::After(delay)) = timing.rules.late.get(&position) else {
+                    continue;
+                };
+                if first.is_some_and(|(at, _)| at == before.event_time.plus_micros(*delay)) {
+                    values.remove_first();
+                    is_changed |= self.set_late_values(row, position, &values);
+                }
+                continue;
+            };
+            let due = due.max(row.created_time);
+            let from = self.first_visible(due);
+            let is_in_effect = if timing.is_exact(row, position) {
+                values.begins(value, due..=from)
+            } else if first.is_some_and(|(_, first)| first.same_bits(value)) {
+                !is_moved
+            } else {
+                values.begins(value, Timestamp::MIN..=Timestamp::MAX)
+            };
+            if !is_in_effect {
+                values.remove_first();
+                values.insert(from, value);
+            }
+            is_changed |= self.set_late_values(row, position, &values);
+        }
+        is_changed
+    }
+
+    /// The event's time and the late columns that a row states, before the row changes them.
+    fn before(&self, timing: Timing<'_>, row: &Row) -> Option<Before> {
+        let stated = timing.rules.late.keys().filter(|it| states(timing, row, **it));
+        Some(Before {
+            event_time: self.current_row()?.event_time,
+            late: stated.map(|it| (*it, self.late_values(*it))).collect(),
+        })
+    }
+
+    /// Whether the event's current values differ from those that a row states.
+    fn differs(&self, timing: Timing<'_>, row: &Row, width: usize) -> bool {
+        let mut stated = (0..width).filter(|it| states(timing, row, *it));
+        let is_missing_arrival = |it: usize| timing.rules.arrived == Some(it) && row.value(it).is_null();
+        self.current_row().is_some_and(|current| {
+            stated.any(|it| !is_missing_arrival(it) && !current.value(it).same_bits(row.value(it)))
+        })
     }
 
     /// The first created time from `at` on at which the event is visible, or that of the last rewrite of its version there.
@@ -143,4 +216,10 @@ impl EventUpdate {
         let mut newest_first = times.iter().rev().copied();
         newest_first.find(|it| rewrites.contains(it)).unwrap_or(first)
     }
+}
+
+/// Whether a row says what a column's value is. The nulls of a writer who cannot read the column do not.
+fn states(timing: Timing<'_>, row: &Row, position: usize) -> bool {
+    let is_masked_null = row.value(position).is_null() && timing.rules.masked.contains(&position);
+    row.writes(position) && !is_masked_null
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: a row that was created before the source's newest one changes no read from that one's time on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::id::Timestamp;
 use covey_state::partial::ColumnSet;
@@ -76,6 +76,7 @@ impl SourceWrite<'_> {
         let is_current = current.is_some_and(|it| it.event_time == row.event_time && row.agrees_with(&it));
         let is_own_deletion = known.created_time > Timestamp::MIN && known.hashes.is_empty();
         let origin = row.clone();
+        let due: BTreeMap<usize, Timestamp> = schedule.late.iter().copied().collect();
         // A row without a created time must also move its upload's cursor.
         let verdict = if is_current && form.has_created_time {
             UNCHANGED
@@ -87,14 +88,14 @@ impl SourceWrite<'_> {
             self.order.apply(update, self.identity, row, form)
         };
         update.schedule = None;
-        if verdict.is_stored() {
-            // An earlier row may have scheduled another value for a later time.
+        // An earlier row may have scheduled another value for a later time. A row without a created time follows all versions.
+        if verdict.is_stored() && form.has_created_time {
             for &position in self.timing.rules.late.keys() {
                 if known
                     .hash(position)
                     .is_some_and(|it| Some(it) != sent.hash(position))
                 {
-                    update.overwrite_later(&origin, position);
+                    update.overwrite_later(&origin, position, due.get(&position).copied());
                 }
             }
         }

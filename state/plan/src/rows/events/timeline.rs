@@ -86,11 +86,16 @@ impl EventUpdate {
         is_changed
     }
 
-    /// Gives a column the value of `origin` in every later version that writes another one.
-    pub(super) fn overwrite_later(&mut self, origin: &Row, position: usize) {
+    /// Gives a column the value of `origin` in every later version that writes another one. If that value is `due` later, the versions
+    /// before then get the one that was visible when `origin` was created.
+    pub(super) fn overwrite_later(&mut self, origin: &Row, position: usize, due: Option<Timestamp>) {
+        let visible = self.row_at(origin.created_time);
+        let earlier = visible.map_or(Value::Null, |it| it.value(position).clone());
         for at in self.created_times() {
             if at > origin.created_time && self.is_written_at(at, position) {
-                self.set_from(origin, at, vec![(position, origin.value(position).clone())]);
+                let is_known = due.is_none_or(|due| at >= due);
+                let value = if is_known { origin.value(position) } else { &earlier };
+                self.set_from(origin, at, vec![(position, value.clone())]);
             }
         }
     }
