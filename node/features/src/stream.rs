@@ -12,6 +12,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::{GroupId, Position, Timestamp, ViewId};
 use covey_streams::backfill::{self, Backfill};
+pub use covey_streams::erased::copies::{GroupFilter, ViewErasure};
 pub use covey_streams::erased::found::{Departures, Events, Found, OwnCopy};
 use covey_streams::expiry::{self, Expiry};
 use covey_streams::outbox::{self, OutboxId, Written};
@@ -45,6 +46,26 @@ pub async fn erase_lost_versions(
     stream: &InstalledView,
 ) -> Result<Vec<Position>, Failure> {
     Ok(erased::erase_lost_versions(&NodeGroups::internal(ctx), catalog, stream).await?)
+}
+
+/// See [`erased::copies::plan`].
+pub async fn plan_erasure(
+    ctx: &Context,
+    views: (&InstalledView, &InstalledView),
+    found: &Found,
+    is_available: GroupFilter<'_>,
+) -> Result<ViewErasure, Failure> {
+    Ok(erased::copies::plan(&NodeGroups::internal(ctx), views, found, is_available).await?)
+}
+
+/// See [`erased::copies::erase_outdated`].
+pub async fn erase_outdated_copies(
+    ctx: &Context,
+    views: (&InstalledView, &InstalledView),
+    found: &Found,
+    is_recovered: GroupFilter<'_>,
+) -> Result<Vec<Position>, Failure> {
+    Ok(erased::copies::erase_outdated(&NodeGroups::internal(ctx), views, found, is_recovered).await?)
 }
 
 /// See [`backfill::return_copies`].

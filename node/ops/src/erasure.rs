@@ -93,6 +93,8 @@ struct Run<'a> {
     options: Options,
     /// What the report may name, and how; `None` for the stored names of all objects.
     visibility: Option<&'a Visibility>,
+    /// Whether it repeats a listed erasure. The groups that it skips then have that erasure or get their own repetition, and are not down.
+    is_repetition: bool,
 }
 
 /// Erases the entities that have these join keys, one in each row: those of the caller's project, or of all if the request covers
@@ -186,7 +188,10 @@ async fn erase_listed(
         target::Spelling::Stored,
     )?;
     target.cutoffs = cutoffs;
-    let run = Run::new(ctx, caller, &catalog, &target).await?;
+    let run = Run {
+        is_repetition: true,
+        ..Run::new(ctx, caller, &catalog, &target).await?
+    };
     erase_everywhere(&run).await
 }
 
@@ -270,6 +275,7 @@ impl<'a> Run<'a> {
             lineage: Lineage::new(catalog, target, versions),
             options: Options::default(),
             visibility: None,
+            is_repetition: false,
         })
     }
 

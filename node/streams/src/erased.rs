@@ -6,6 +6,7 @@
 //!
 //! Invariant: a view loses no row whose keys the stream has in the same event, and no copy that it has yet to return to the stream.
 
+pub mod copies;
 pub mod found;
 pub mod search;
 

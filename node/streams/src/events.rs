@@ -74,7 +74,7 @@ impl StreamEvent {
     }
 
     /// The log index of its last write, which may be a lost one; 0 if the stream lacks the event.
-    pub(crate) fn last_write(&self) -> u64 {
+    pub fn last_write(&self) -> u64 {
         let lost = self.lost.as_ref().map_or(0, |lost| lost.state);
         self.last_stored_write().max(lost)
     }

@@ -397,6 +397,93 @@ def test_an_erased_version_of_a_kept_payment_does_not_return_with_its_views_grou
         assert read["full_shop__total"].to_pylist() == [total, total], time
 
 
+def keys_by_group(scenario: Scenario) -> tuple[Iterator[int], Iterator[int]]:
+    """Unused keys of the group that is lost, and of the others."""
+    groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}
+    return (key for key in groups if 1 in groups[key]), (key for key in groups if 1 not in groups[key])
+
+
+def total_of(scenario: Scenario, kind: str, key: int) -> int:
+    return scenario.read("full", kind, [key])[f"full_{kind}__total"].to_pylist()[0]
+
+
+def test_a_repeated_erasure_finds_the_copies_in_a_group_that_was_down(scenario: Scenario) -> None:
+    shell, client = scenario.shell, scenario.client
+    lost, safe = keys_by_group(scenario)
+    card, shop = next(safe), next(lost)
+    event = {"payment": next(safe), "card": card, "shop": shop, "event_time": "2026-01-01"}
+    client.push("full", [{**event, "amount": 666}])
+    shell.kill(1)
+    with pytest.raises(covey.StateError, match="without a quorum"):
+        client.erase({"card": [card]})
+    assert total_of(scenario, "card", card) == 0
+    start_in(shell, 2, "--memory 1GiB --join 127.0.0.1:7400")
+    assert total_of(scenario, "shop", shop) == 666
+    client.erase({"card": [card]})
+    assert total_of(scenario, "shop", shop) == 0
+    assert 666 not in client.history("full")["amount"].to_pylist()
+
+
+def test_a_moved_payment_counts_for_its_card_throughout_the_erasure_of_its_former_one(
+    scenario: Scenario,
+) -> None:
+    client = scenario.client
+    rows = [
+        {"payment": it, "shop": 1000, "amount": 1, "event_time": "2026-01-01"} for it in range(1000, 1200)
+    ]
+    client.push("full", [{**row, "card": 1001, "created_time": "2026-01-02"} for row in rows])
+    client.push("full", [{**row, "card": 1002, "created_time": "2026-01-04"} for row in rows])
+    with ThreadPoolExecutor() as pool:
+        erasure = pool.submit(client.erase, {"card": [1001]})
+        while not erasure.done():
+            assert (total_of(scenario, "card", 1002), total_of(scenario, "shop", 1000)) == (200, 200)
+        erasure.result()
+    earlier = client.features("full_shop", {"shop": [1000]}, time="2026-01-03", consistency="linearizable")
+    assert earlier["full_shop__total"].to_pylist() == [0]
+
+
+def test_an_erasure_during_an_outage_keeps_what_only_the_erased_card_knew(scenario: Scenario) -> None:
+    shell, client = scenario.shell, scenario.client
+    lost, safe = keys_by_group(scenario)
+    first = {"amount": 1, "event_time": "2026-01-01", "created_time": "2026-01-02", "deleted": False}
+    moved = {**first, "payment": next(lost), "card": next(safe), "shop": next(safe)}
+    deleted = {**first, "payment": next(lost), "card": next(lost), "shop": next(lost)}
+    client.push("full", [moved, deleted])
+    shell.run("covey backup create later")
+    second = {"amount": 2, "created_time": "2026-01-04"}
+    last_card = next(safe)
+    client.push("full", [{**moved, **second, "card": next(lost)}, {**deleted, **second, "card": last_card}])
+    client.push("full", [{**deleted, "card": last_card, "created_time": "2026-01-05", "deleted": True}])
+    shell.kill(1)
+    with pytest.raises(covey.StateError, match="without a quorum"):
+        client.erase({"card": [moved["card"], last_card]})
+    shell.run("covey recover groups --from-backup later --lost-nodes n2 --accept-loss")
+    assert [total_of(scenario, "shop", it["shop"]) for it in (moved, deleted)] == [2, 0]
+
+
+def test_an_erased_version_does_not_return_in_another_recovered_group(shell: Shell) -> None:
+    start_cluster_in(shell, 2, "--groups 2 --replication-factor 1", "--memory 1GiB")
+    wait_until(lambda: place_groups(shell, 0, "n1"))
+    for group in (1, 2):
+        shell.run(f"covey group move g{group} --from n1 --to n2")
+    hosts = {(0, "n1"), (1, "n2"), (2, "n2")}
+    wait_until(
+        lambda: {(it["group"], it["node"]) for it in shell.json("covey group list --all-nodes")} >= hosts
+    )
+    with connect_in(shell) as client:
+        declare(client)
+        scenario = Scenario(shell, client)
+        in_first, in_second = keys_by_group(scenario)
+        event = {"payment": next(in_first), "shop": next(in_second), "event_time": "2026-01-01"}
+        client.push("full", [{**event, "card": 1, "amount": 666, "created_time": "2026-01-02"}])
+        shell.run("covey backup create backups")
+        client.push("full", [{**event, "card": 2, "amount": 2, "created_time": "2026-01-04"}])
+        client.erase({"card": [1]})
+        shell.kill(1)
+        shell.run(f"{RECOVER} --lost-nodes n2 --accept-loss")
+        assert total_of(scenario, "shop", event["shop"]) == 0
+
+
 def test_a_payment_that_has_moved_twice_never_counts_for_two_cards(scenario: Scenario) -> None:
     shell, client = scenario.shell, scenario.client
     groups = {key: scenario.read("full", "card", [key]).positions.keys() for key in range(100, 160)}

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use covey_datasets::dataset;
 use covey_features::group::Search;
-use covey_features::stream::{self, Events, Found, read_some, stored};
+use covey_features::stream::{self, Events, Found, ViewErasure, read_some, stored};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
@@ -159,6 +159,9 @@ async fn erase_found(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut found = matches.found.clone();
+    let unreachable = with_unreachable_copies(run, stream, &found)?;
+    // These would be withheld from their other entities until the repetition.
+    found.postpone(&(&unreachable & &found.survivors));
     if found.ids().is_empty() {
         return Ok(());
     }
@@ -175,11 +178,12 @@ async fn erase_found(
                 found.add_rows(&event);
             }
         }
-        erase_in_views(run, &latest, stream, &found, report).await?;
+        erase_withheld(run, &latest, stream, &found, report).await?;
     } else {
         tombstones::write(run, stream, &matches.tombstones).await?;
         erase_in_views(run, run.catalog, stream, &found, report).await?;
     }
+    found.postpone(&unreachable);
     let whole = found.whole.iter().map(|id| (id.clone(), EntityKey(Vec::new())));
     erase_events(run, stream, &whole.collect(), report).await?;
     let versions = found.single_versions();
@@ -192,6 +196,28 @@ async fn erase_found(
         erase_versions(run, stream, &versions, report).await?;
     }
     drain(run, stream).await
+}
+
+/// The events of which another entity has a copy in a group that is down. They must stay in the stream, where the repetition finds them.
+fn with_unreachable_copies(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    found: &Found,
+) -> Result<BTreeSet<EntityKey>, Failure> {
+    let mut ids = BTreeSet::new();
+    if run.is_repetition || run.caller.skipped().is_empty() {
+        return Ok(ids);
+    }
+    for view in derived(run.catalog.views.values(), &stream.definition.name) {
+        let own = run.target.views.iter().find(|(it, _)| it.id == view.id);
+        for (entity, event) in found.events_in(stream, view)? {
+            let group = run.catalog.slots.group_of_entity(view.span, &entity);
+            if run.caller.skips(group) && own.is_none_or(|(_, keys)| !keys.contains(&entity)) {
+                ids.extend(stream.event_id(view, &entity, &event));
+            }
+        }
+    }
+    Ok(ids)
 }
 
 /// Returns the cluster's history. Fails if a recovery has begun since the erasure did, because the search may have seen outdated events.
@@ -226,6 +252,51 @@ async fn fence(run: &Run<'_>, stream: &InstalledView) -> Result<Arc<ControlState
         }
     }
     Ok(latest)
+}
+
+/// Like [`erase_in_views`], but a surviving event stays in the current reads of its entities.
+async fn erase_withheld(
+    run: &Run<'_>,
+    catalog: &ControlState,
+    stream: &InstalledView,
+    found: &Found,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let stream = catalog.view_by_id(stream.id).unwrap_or(stream);
+    let is_available = |group| !run.caller.skips(group);
+    let is_recovered = |group| run.caller.skips(group) && catalog.lost_since(stream, group).is_some();
+    for view in derived(catalog.views.values(), &stream.definition.name) {
+        let planned = stream::plan_erasure(run.ctx, (stream, view), found, &is_available).await?;
+        erase_events(run, view, &planned.whole, report).await?;
+        erase_replaced(run, view, &planned, report).await?;
+        erase_leftovers(run, view, &planned.whole, report).await?;
+        if run.is_repetition {
+            for position in
+                stream::erase_outdated_copies(run.ctx, (stream, view), found, &is_recovered).await?
+            {
+                report.add_position(position);
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn erase_replaced(
+    run: &Run<'_>,
+    view: &InstalledView,
+    planned: &ViewErasure,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let erasure = |copies: &[(&EntityKey, (&EntityKey, &BTreeSet<RowVersion>))]| Erasure::DerivedVersions {
+        view: view.id,
+        versions: copies
+            .iter()
+            .map(|&(entity, (event, it))| ((entity.clone(), event.clone()), it.clone()))
+            .collect(),
+    };
+    let copies = planned.replaced.iter().filter(|(_, it)| !it.is_empty());
+    let copies = copies.map(|((entity, event), it)| (entity, (event, it)));
+    propose_to_owners(run, view, copies.collect(), &erasure, report).await
 }
 
 /// Erases the events from the stream's views in this catalog.

@@ -33,6 +33,8 @@ pub struct Found {
     named: BTreeSet<EntityKey>,
     /// See [`Self::new`].
     departures: Departures,
+    /// The log index of each event's last write when it was decided, unless the stream has lost versions of it.
+    last_writes: BTreeMap<EntityKey, u64>,
     /// All rows of these events, each with its ID.
     rows: Vec<(EntityKey, Vec<Value>)>,
 }
@@ -66,6 +68,21 @@ impl OwnCopy {
         }
         Self::Earlier(erased)
     }
+
+    /// Whether the event was deleted while it was the entity's. The record may then be the last trace of that deletion.
+    pub fn was_deleted(event: &Event, until: Timestamp) -> bool {
+        let last_row = event.versions().iter().rfind(|it| !it.deleted);
+        let Some(last_row) = last_row.filter(|it| it.row.event_time <= until) else {
+            return false;
+        };
+        let absences = event.notes.iter().flat_map(|it| &it.absences);
+        let mut later = absences
+            .filter(|it| it.created_time >= last_row.row.created_time)
+            .peekable();
+        event.current().is_some_and(|it| it.deleted)
+            && later.peek().is_some()
+            && later.all(|it| it.is_deletion)
+    }
 }
 
 impl Found {
@@ -97,6 +114,9 @@ impl Found {
     pub fn decide(&mut self, event: &StreamEvent, fields: &[Field]) {
         self.add_rows(event);
         let id = &event.id;
+        if event.lost.is_none() {
+            self.last_writes.insert(id.clone(), event.last_write());
+        }
         let Some(erased) = self.versions.get(id).filter(|_| !self.named.contains(id)) else {
             return;
         };
@@ -119,6 +139,27 @@ impl Found {
         } else if event.kept_row().is_some() {
             self.whole.insert(id.clone());
         }
+    }
+
+    /// Notes that an entity's own view has seen an event leave, with this write.
+    pub fn add_departure(&mut self, id: EntityKey, write: u64) {
+        self.departures.insert(id, write);
+    }
+
+    /// Leaves these events to a repetition of the erasure.
+    pub fn postpone(&mut self, ids: &BTreeSet<EntityKey>) {
+        self.whole.retain(|id| !ids.contains(id));
+        self.versions.retain(|id, _| !ids.contains(id));
+        self.rows.retain(|(id, _)| !ids.contains(id));
+    }
+
+    pub(super) fn last_write(&self, id: &EntityKey) -> Option<u64> {
+        self.last_writes.get(id).copied()
+    }
+
+    /// Like [`Self::last_write`], if the event survives.
+    pub(super) fn surviving_write(&self, id: &EntityKey) -> Option<u64> {
+        self.last_write(id).filter(|_| self.survivors.contains(id))
     }
 
     /// Notes the entities that may have an event now.

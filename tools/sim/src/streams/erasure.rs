@@ -129,7 +129,7 @@ impl<'a> Run<'a> {
         for event in self.read_events(Vec::from_iter(found.ids())).await? {
             found.add_rows(&event);
         }
-        self.erase_in_views(&latest, &found).await?;
+        self.erase_withheld(&latest, &found).await?;
         let whole = found.whole.iter().map(|id| (id.clone(), EntityKey(Vec::new())));
         self.erase_events(self.stream(), &Events::from_iter(whole))
             .await?;
@@ -341,15 +341,45 @@ impl<'a> Run<'a> {
         for view in control.stream_views().derived {
             let events = found.events_in(control.stream(), view)?;
             self.erase_events(view.id, &events).await?;
-            let card = self.entity();
-            if self.card_views().contains(&view.id) && events.iter().any(|(entity, _)| *entity == card) {
-                let leftovers = |_| Erasure::RowsUntil {
+            self.erase_leftovers(view.id, &events).await?;
+        }
+        Ok(())
+    }
+
+    async fn erase_withheld(&self, control: &Control, found: &Found) -> Result<(), Error> {
+        let is_available = |group| self.includes(group);
+        let is_recovered = |group| !self.includes(group) && self.has_lost_writes(group);
+        for view in control.stream_views().derived {
+            let views = (control.stream(), view);
+            let planned = erased::copies::plan(self.access, views, found, &is_available).await?;
+            self.erase_events(view.id, &planned.whole).await?;
+            let replaced = |copies: Vec<(EntityKey, (EntityKey, BTreeSet<RowVersion>))>| {
+                let versions = copies
+                    .into_iter()
+                    .map(|(entity, (event, it))| ((entity, event), it));
+                Erasure::DerivedVersions {
                     view: view.id,
-                    entity: card.clone(),
-                    until: Timestamp::MIN,
-                };
-                self.commit_in_owners(vec![(card.clone(), ())], leftovers).await?;
-            }
+                    versions: versions.collect(),
+                }
+            };
+            let copies = planned.replaced.into_iter().filter(|(_, it)| !it.is_empty());
+            let copies = copies.map(|((entity, event), it)| (entity, (event, it)));
+            self.commit_in_owners(copies.collect(), replaced).await?;
+            self.erase_leftovers(view.id, &planned.whole).await?;
+            erased::copies::erase_outdated(self.access, views, found, &is_recovered).await?;
+        }
+        Ok(())
+    }
+
+    async fn erase_leftovers(&self, view: ViewId, events: &Events) -> Result<(), Error> {
+        let card = self.entity();
+        if self.card_views().contains(&view) && events.iter().any(|(entity, _)| *entity == card) {
+            let leftovers = |_| Erasure::RowsUntil {
+                view,
+                entity: card.clone(),
+                until: Timestamp::MIN,
+            };
+            self.commit_in_owners(vec![(card.clone(), ())], leftovers).await?;
         }
         Ok(())
     }

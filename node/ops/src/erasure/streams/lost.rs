@@ -151,11 +151,18 @@ async fn search_entity(
         match OwnCopy::new(&event, until) {
             OwnCopy::Current(state) if !is_skipped => drop(states.insert(id, state)),
             OwnCopy::Current(_) if is_current => ids.push(Tombstone::Event(id)),
+            OwnCopy::Earlier(_) if is_skipped && is_current && OwnCopy::was_deleted(&event, until) => {
+                ids.push(Tombstone::Event(id));
+            }
             OwnCopy::Earlier(times) if has_versions => {
+                let write = event.derived_from.unwrap_or_default().index;
+                if is_skipped {
+                    ids.push(Tombstone::departure(id.clone(), write));
+                }
                 if is_skipped || run.catalog.lost_since(stream, source).is_some() {
                     ids.extend(times.into_iter().map(|it| Tombstone::Version(id.clone(), it)));
                 }
-                departures.insert(id, event.derived_from.unwrap_or_default().index);
+                departures.insert(id, write);
             }
             OwnCopy::Current(_) | OwnCopy::Earlier(_) => {}
         }

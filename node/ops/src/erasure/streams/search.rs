@@ -68,6 +68,13 @@ pub(super) async fn find(
     let mut pending = Vec::from_iter(found.ids());
     while !pending.is_empty() {
         for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
+            // An erasure during the outage has removed the entity's own copy.
+            if event.kept_row().is_some() {
+                let departure = Tombstone::departure(event.id.clone(), event.last_write());
+                if tombstones::exists(run, stream, &departure).await? {
+                    found.add_departure(event.id.clone(), event.last_write());
+                }
+            }
             found.decide(&event, &fields);
         }
     }

@@ -10,7 +10,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::rows::suppression::events::{tombstone_hash, version_hash};
 use covey_state::rows::suppression::{HashKey, Suppression, SuppressionList};
-use covey_state::{GroupId, Timestamp, Value};
+use covey_state::{Digest, GroupId, Key, Timestamp, Value};
 
 use super::{add_entries, internal};
 use crate::erasure::Run;
@@ -27,6 +27,26 @@ pub(in crate::erasure) enum Tombstone {
 }
 
 impl Tombstone {
+    /// Records that an event had left the entity by the stream's write with this log index. It covers no version, because none is that old.
+    pub(in crate::erasure) const fn departure(id: EntityKey, write: u64) -> Self {
+        Self::Version(
+            id,
+            Timestamp::from_micros(i64::MIN.saturating_add_unsigned(write)),
+        )
+    }
+
+    fn hash(&self, run: &Run<'_>, stream: &InstalledView, key: &HashKey) -> Digest {
+        let target = run.target;
+        let listed = target.listed_names(&target.names);
+        let names = if target.owns(stream) { &target.names } else { &listed };
+        let id: Vec<Value> = self.id().0.iter().map(Value::from).collect();
+        let event = tombstone_hash(key, project_of(&stream.definition.entity), stream, names, &id);
+        match self {
+            Self::Event(_) => event,
+            Self::Version(_, created_time) => version_hash(&event, *created_time),
+        }
+    }
+
     /// The event's ID.
     pub(in crate::erasure) const fn id(&self) -> &EntityKey {
         match self {
@@ -41,29 +61,33 @@ pub(in crate::erasure) async fn write(
     stream: &InstalledView,
     tombstones: &Tombstones,
 ) -> Result<(), Failure> {
-    let target = run.target;
     let list = read_list(run).await?;
-    let listed = target.listed_names(&target.names);
     let mut entries = Vec::new();
-    let names = if target.owns(stream) { &target.names } else { &listed };
-    let project = project_of(&stream.definition.entity);
     for (entity, tombstones) in tombstones {
         // A finished erasure has written its tombstones. Its repetition in a recovered group also finds events that have moved since.
         for (key, entry) in pending_entries(run, &list, stream, entity).await? {
-            for tombstone in tombstones {
-                let id: Vec<Value> = tombstone.id().0.iter().map(Value::from).collect();
-                let event = tombstone_hash(&key, project, stream, names, &id);
-                let hash = match tombstone {
-                    Tombstone::Event(_) => event,
-                    Tombstone::Version(_, created_time) => version_hash(&event, *created_time),
-                };
-                entries.push((hash, entry));
-            }
+            entries.extend(tombstones.iter().map(|it| (it.hash(run, stream, &key), entry)));
         }
     }
     add_entries(run.ctx, &internal(run.caller), &list.keys, &entries).await?;
     let roots: Vec<GroupId> = stream.span.roots().collect();
     replicate(run.ctx, &internal(run.caller), roots).await
+}
+
+/// Whether an erasure by the same join keys has written this tombstone.
+pub(in crate::erasure) async fn exists(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    tombstone: &Tombstone,
+) -> Result<bool, Failure> {
+    let list = read_list(run).await?;
+    let key = |it| Key::Suppression(tombstone.hash(run, stream, it));
+    let keys = list.keys.iter().map(key).collect();
+    let groups = &run.ctx.groups;
+    let records = groups
+        .get_many(run.caller, GroupId::CONTROL, keys, Consistency::Linearizable)
+        .await?;
+    Ok(records.iter().any(Option::is_some))
 }
 
 /// Those of the entities whose erasure has yet to end.

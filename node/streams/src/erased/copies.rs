@@ -1,0 +1,111 @@
+//! Decides which of a view's copies an erasure removes, where it cannot remove them all. Since cluster version 5.
+//!
+//! For example, payment 7 was corrected from card 1 to card 2, and card 1 is erased. Card 2 keeps its row throughout, because reads of that
+//! card go on. Only the copy's replaced rows are erased, and the next derivation brings back those that the stream still has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
+use covey_state::row::RowVersion;
+use covey_state::rows::event::Event;
+use covey_state::{Command, GroupId, Key, Position};
+
+use super::found::{Events, Found};
+use crate::{Error, Groups};
+
+/// Whether a group is meant.
+pub type GroupFilter<'a> = &'a (dyn Fn(GroupId) -> bool + Sync);
+
+/// What to erase in one view.
+#[derive(Debug, Default)]
+pub struct ViewErasure {
+    pub whole: Events,
+    /// The replaced versions of the copies that keep their current row.
+    pub replaced: BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>,
+}
+
+/// Divides a view's copies of withheld events. One keeps its current row if that is the row with which its event survives.
+pub async fn plan(
+    groups: &dyn Groups,
+    (stream, view): (&InstalledView, &InstalledView),
+    found: &Found,
+    is_available: GroupFilter<'_>,
+) -> Result<ViewErasure, Error> {
+    let mut erasure = ViewErasure::default();
+    for copy in found.events_in(stream, view)? {
+        let id = stream.event_id(view, &copy.0, &copy.1);
+        let survivor = id.and_then(|id| found.surviving_write(&id));
+        let record = match survivor {
+            Some(_) => read(groups, view, &copy, is_available).await?,
+            None => None,
+        };
+        let up_to_date = record.filter(|it| Some(state(it)) >= survivor);
+        match up_to_date.as_ref().and_then(|it| it.versions().split_last()) {
+            Some((current, replaced)) if !current.deleted => {
+                let rows = replaced.iter().filter(|it| !it.deleted).map(|it| it.row);
+                erasure.replaced.insert(copy, rows.collect());
+            }
+            Some(_) | None => drop(erasure.whole.insert(copy)),
+        }
+    }
+    Ok(erasure)
+}
+
+/// Erases the copies in other recovered groups, for an erasure that is repeated in the stream's group. Afterwards, nothing would link them to
+/// the entities. A copy that follows a later write than the stream has stays, because it may be the last one. Returns the commands' positions.
+pub async fn erase_outdated(
+    groups: &dyn Groups,
+    (stream, view): (&InstalledView, &InstalledView),
+    found: &Found,
+    is_recovered: GroupFilter<'_>,
+) -> Result<Vec<Position>, Error> {
+    let mut outdated = BTreeMap::<GroupId, Vec<(EntityKey, EntityKey)>>::new();
+    for copy in found.events_in(stream, view)? {
+        let id = stream.event_id(view, &copy.0, &copy.1);
+        let last_write = id.and_then(|id| found.last_write(&id));
+        let record = read(groups, view, &copy, is_recovered).await?;
+        if record.is_some_and(|it| Some(state(&it)) <= last_write) {
+            let group = group_of(groups, view, &copy.0);
+            outdated.entry(group).or_default().push(copy);
+        }
+    }
+    let mut positions = Vec::new();
+    for (group, copies) in outdated {
+        for batch in copies.chunks(ERASURE_BATCH_MAX) {
+            let erasure = Erasure::Events {
+                view: view.id,
+                events: batch.iter().cloned().collect(),
+            };
+            let applied = groups.renewed().propose(group, Command::Erase(erasure)).await?;
+            positions.push(applied.position);
+        }
+    }
+    Ok(positions)
+}
+
+/// A copy's record; `None` if there is none, or if its group is not wanted.
+async fn read(
+    groups: &dyn Groups,
+    view: &InstalledView,
+    (entity, event): &(EntityKey, EntityKey),
+    is_wanted: GroupFilter<'_>,
+) -> Result<Option<Event>, Error> {
+    let group = group_of(groups, view, entity);
+    if !is_wanted(group) {
+        return Ok(None);
+    }
+    let key = Key::Event(entity.clone(), view.id, event.clone());
+    let record = groups.renewed().get(group, key).await?;
+    Ok(record.and_then(|it| Event::try_from(it).ok()))
+}
+
+fn group_of(groups: &dyn Groups, view: &InstalledView, entity: &EntityKey) -> GroupId {
+    groups.catalog().slots().group_of_entity(view.span, entity)
+}
+
+/// The log index of the stream's write that a copy follows.
+fn state(copy: &Event) -> u64 {
+    copy.derived_from.unwrap_or_default().index
+}
