@@ -16,7 +16,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::catalog::completeness::StreamViews;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::governance::erasure::Erasure;
+use covey_state::governance::erasure::{ERASURE_MICROS_MAX, Erasure};
 use covey_state::row::{Row, RowVersion};
 use covey_state::value::Value;
 use covey_state::{ClusterFeature, Command, GroupId, Position, Rejection, Timestamp, ViewId};
@@ -128,6 +128,16 @@ pub async fn erase_lost_versions(
     while !sweep.is_finished() {
         positions.extend(sweep.step(&*groups.renewed(), &*current, stream).await?);
     }
+    // The stream does not know the entities of the marks that a reconciliation has left.
+    let since = catalog.log_time().time.plus_micros(-ERASURE_MICROS_MAX);
+    for view in &views.derived {
+        let mut walk = GroupWalk::of_span(view.span);
+        while let Some(group) = walk.current() {
+            let marks = Selection::Marks { since };
+            positions.extend(erase_selected(groups, &*current, (stream, view), group, marks).await?);
+            walk.advance(&*groups.renewed()).await?;
+        }
+    }
     Ok(positions)
 }
 
@@ -151,6 +161,20 @@ pub async fn erase_tombstoned(
     if catalog.version().lacks(ClusterFeature::StreamRecovery) {
         return Ok(());
     }
+    let selection = Selection::Tombstoned { since };
+    erase_selected(groups, catalog, (stream, view), group, selection).await?;
+    Ok(())
+}
+
+/// Erases a view's events that a search of one group finds. Returns the position of the last command, if there was one.
+async fn erase_selected(
+    groups: &dyn Groups,
+    catalog: &dyn Catalog,
+    (stream, view): (&InstalledView, &InstalledView),
+    group: GroupId,
+    selection: Selection,
+) -> Result<Option<Position>, Error> {
+    let mut last = None;
     let mut next = Some(first_place());
     while let Some(from) = next.clone() {
         let groups = &*groups.renewed();
@@ -158,23 +182,21 @@ pub async fn erase_tombstoned(
             view: view.id,
             stream: stream.clone(),
             entity_keys: catalog.entity_keys(stream),
-            selection: Selection::Tombstoned { since },
+            selection,
             from,
         };
         let page = groups.find_erased(group, search).await?;
         let events: BTreeSet<_> = page.found.into_iter().map(|it| (it.entity, it.event)).collect();
         if !events.is_empty() {
             let view = view.id;
-            if erase(groups, group, Erasure::Events { view, events })
-                .await?
-                .is_none()
-            {
+            let Some(position) = erase(groups, group, Erasure::Events { view, events }).await? else {
                 continue;
-            }
+            };
+            last = Some(position);
         }
         next = page.next;
     }
-    Ok(())
+    Ok(last)
 }
 
 /// Returns `None` if the group has split since its search. The page must then be read again.

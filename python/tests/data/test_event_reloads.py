@@ -235,6 +235,30 @@ def test_a_replacement_equals_a_first_load_of_its_labels_and_their_times(client,
         assert store(client, events.name, step, replace=True).report.unchanged == len(step)
 
 
+@pytest.mark.parametrize("known", ["reported", "3h"])
+def test_a_replacement_moves_the_labels_that_its_rows_omit(client, payments, known):
+    rows = payments.assign(fraud=payments.amount > 30, reported=payments.ts + pd.Timedelta("2h 1ms"))
+    name = f"omitted_{known}"
+    store(client, name, rows, known={"fraud": known})
+    sql = "e.reported" if known == "reported" else "e.ts + interval 3 hour"
+    for moved in (["ts", "reported"], ["reported"]):
+        rows = rows.assign(**{it: rows[it] + pd.Timedelta("5h") for it in moved})
+        events = store(client, name, rows.drop(columns="fraud"), replace=True)
+        assert_windows_see_labels_from(events, rows, sql)
+
+
+def test_a_replacement_keeps_a_report_that_precedes_its_estimated_time(client, payments):
+    rows = payments.assign(fraud=payments.amount > 30)
+    events = store(client, "overtaken", rows, known={"fraud": "3h"})
+    reports = rows.assign(fraud=~rows.fraud, reported=rows.ts + pd.Timedelta("4h 1ms"))
+    events.update(reports[["id", "fraud", "reported"]], time="reported")
+    later = rows.ts + pd.Timedelta("2h")
+    for _ in range(2):
+        with pytest.warns(UserWarning, match="300 events.*keep a value that was reported"):
+            events = store(client, "overtaken", rows.assign(ts=later), replace=True)
+        assert_windows_see_labels_from(events, reports.assign(ts=later), "e.reported")
+
+
 def test_a_corrected_time_corrects_the_arrival(client, payments):
     rows = payments.assign(fraud=payments.amount > 30, received=payments.ts + pd.Timedelta("90min 1ms"))
     store(client, "shifted", rows, arrived="received", known={"fraud": "0s"})

@@ -28,8 +28,8 @@ pub(super) const REUSED_SEQUENCE: &str = "ignored: the producer has used this se
 /// The messages for the rows that a merge does not apply in full.
 const OTHER_EVENT_TIME: &str =
     "not merged: the event is stored with another event time; delete it first, or use a new ID";
-const KEPT_VALUE: &str = "the event keeps a stored value or its time, because that was reported separately or the new time is only an \
-                          estimate; update the event to change it";
+const KEPT_VALUE: &str = "the event has a separately reported value, or a time, that conflicts with the row; the value that became known \
+                          last counts, unless its time is only an estimate";
 const STAYS_DELETED: &str = "not merged: the event was deleted; restore deleted events to bring it back";
 
 /// The messages for the rows that an update does not apply in full.

@@ -294,7 +294,7 @@ async fn erase_replaced(
             .map(|&(entity, (event, it))| ((entity.clone(), event.clone()), it.clone()))
             .collect(),
     };
-    let copies = planned.replaced.iter().filter(|(_, it)| !it.is_empty());
+    let copies = planned.replaced.iter();
     let copies = copies.map(|((entity, event), it)| (entity, (event, it)));
     propose_to_owners(run, view, copies.collect(), &erasure, report).await
 }

@@ -158,6 +158,8 @@ impl<'a> Comparison<'a> {
             let copies = differing.into_iter().map(|(copy, _)| copy).collect();
             differing = self.compare(groups, copies).await?;
             differing.retain(|(_, difference)| difference.is_ahead || difference.is_unknown);
+            let marks: Vec<_> = differing.extract_if(.., |(copy, it)| copy.is_mark(*it)).collect();
+            self.erase_rows(groups, page.group, &marks).await?;
         } else {
             let last_erasure = last_erasure(groups).await?;
             differing
@@ -292,11 +294,7 @@ impl<'a> Comparison<'a> {
         if copies.is_empty() {
             return Ok(());
         }
-        // A recovery is recorded before its groups restart. Without a new one, the stream was read with the losses that are known here.
-        let current = groups.sync_catalog().await?;
-        if current.cluster().map(Cluster::history) != Some(self.cluster.history()) {
-            return Err(Error::ViewChanging);
-        }
+        self.check_history(groups).await?;
         for copies in copies.chunks(ERASURE_BATCH_MAX) {
             let keys = copies
                 .iter()
@@ -306,6 +304,46 @@ impl<'a> Comparison<'a> {
                 events: keys.collect(),
             };
             groups.propose(group, Command::Erase(erasure)).await?;
+        }
+        Ok(())
+    }
+
+    /// Erases the rows of copies, and keeps their records.
+    async fn erase_rows(
+        &self,
+        groups: &dyn Groups,
+        group: GroupId,
+        copies: &[(ViewCopy<'_>, Difference)],
+    ) -> Result<(), Error> {
+        let mut versions = Vec::new();
+        for (copy, _) in copies {
+            let ScannedEvent {
+                entity, key, record, ..
+            } = copy.scanned;
+            let rows = record.versions().iter().filter(|it| !it.deleted);
+            let rows: BTreeSet<_> = rows.map(|it| it.row).collect();
+            if !rows.is_empty() {
+                versions.push(((entity.clone(), key.clone()), rows));
+            }
+        }
+        if !versions.is_empty() {
+            self.check_history(groups).await?;
+        }
+        for batch in versions.chunks(ERASURE_BATCH_MAX) {
+            let erasure = Erasure::DerivedVersions {
+                view: self.view.id,
+                versions: batch.iter().cloned().collect(),
+            };
+            groups.propose(group, Command::Erase(erasure)).await?;
+        }
+        Ok(())
+    }
+
+    /// A recovery is recorded before its groups restart. Without a new one, the stream was read with the losses that are known here.
+    async fn check_history(&self, groups: &dyn Groups) -> Result<(), Error> {
+        let current = groups.sync_catalog().await?;
+        if current.cluster().map(Cluster::history) != Some(self.cluster.history()) {
+            return Err(Error::ViewChanging);
         }
         Ok(())
     }
@@ -347,6 +385,13 @@ impl<'a> Comparison<'a> {
 }
 
 impl ViewCopy<'_> {
+    /// Whether it only shows that the event has left an entity that the stream does not know. A later recovery may bring back a version of
+    /// that entity, which this mark then ends.
+    fn is_mark(&self, difference: Difference) -> bool {
+        let has_left = self.scanned.record.current().is_some_and(|it| it.deleted);
+        has_left && difference.is_lost && !difference.is_ahead
+    }
+
     fn state(&self) -> LogTime {
         self.scanned.record.derived_from.unwrap_or_default()
     }

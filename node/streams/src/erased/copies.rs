@@ -10,7 +10,7 @@ use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
 use covey_state::row::RowVersion;
 use covey_state::rows::event::Event;
-use covey_state::{Command, GroupId, Key, Position};
+use covey_state::{Command, GroupId, Key, Position, ViewId};
 
 use super::found::{Events, Found};
 use crate::{Error, Groups};
@@ -26,7 +26,24 @@ pub struct ViewErasure {
     pub replaced: BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>,
 }
 
-/// Divides a view's copies of withheld events. One keeps its current row if that is the row with which its event survives.
+impl ViewErasure {
+    /// Adds a copy. It keeps its current row if that is the row with which its event survives, whose write has the log index `survivor`.
+    fn add(&mut self, copy: (EntityKey, EntityKey), record: Option<&Event>, survivor: Option<u64>) {
+        let up_to_date = record.filter(|it| survivor.is_some_and(|write| state(it) >= write));
+        match up_to_date.and_then(|it| it.versions().split_last()) {
+            Some((current, replaced)) if !current.deleted => {
+                let rows = replaced.iter().filter(|it| !it.deleted);
+                let rows: BTreeSet<RowVersion> = rows.map(|it| it.row).collect();
+                if !rows.is_empty() {
+                    self.replaced.insert(copy, rows);
+                }
+            }
+            Some(_) | None => drop(self.whole.insert(copy)),
+        }
+    }
+}
+
+/// Divides a view's copies of withheld events.
 pub async fn plan(
     groups: &dyn Groups,
     (stream, view): (&InstalledView, &InstalledView),
@@ -41,14 +58,7 @@ pub async fn plan(
             Some(_) => read(groups, view, &copy, is_available).await?,
             None => None,
         };
-        let up_to_date = record.filter(|it| Some(state(it)) >= survivor);
-        match up_to_date.as_ref().and_then(|it| it.versions().split_last()) {
-            Some((current, replaced)) if !current.deleted => {
-                let rows = replaced.iter().filter(|it| !it.deleted).map(|it| it.row);
-                erasure.replaced.insert(copy, rows.collect());
-            }
-            Some(_) | None => drop(erasure.whole.insert(copy)),
-        }
+        erasure.add(copy, record.as_ref(), survivor);
     }
     Ok(erasure)
 }
@@ -61,28 +71,38 @@ pub async fn erase_outdated(
     found: &Found,
     is_recovered: GroupFilter<'_>,
 ) -> Result<Vec<Position>, Error> {
-    let mut outdated = BTreeMap::<GroupId, Vec<(EntityKey, EntityKey)>>::new();
+    let mut outdated = BTreeMap::<GroupId, ViewErasure>::new();
     for copy in found.events_in(stream, view)? {
-        let id = stream.event_id(view, &copy.0, &copy.1);
-        let last_write = id.and_then(|id| found.last_write(&id));
+        let Some(id) = stream.event_id(view, &copy.0, &copy.1) else {
+            continue;
+        };
         let record = read(groups, view, &copy, is_recovered).await?;
-        if record.is_some_and(|it| Some(state(&it)) <= last_write) {
-            let group = group_of(groups, view, &copy.0);
-            outdated.entry(group).or_default().push(copy);
+        if let Some(record) = record.filter(|it| Some(state(it)) <= found.last_write(&id)) {
+            let erasure = outdated.entry(group_of(groups, view, &copy.0)).or_default();
+            erasure.add(copy, Some(&record), found.surviving_write(&id));
         }
     }
     let mut positions = Vec::new();
-    for (group, copies) in outdated {
-        for batch in copies.chunks(ERASURE_BATCH_MAX) {
-            let erasure = Erasure::Events {
-                view: view.id,
-                events: batch.iter().cloned().collect(),
-            };
-            let applied = groups.renewed().propose(group, Command::Erase(erasure)).await?;
+    for (group, erasure) in outdated {
+        for command in commands(view.id, erasure) {
+            let applied = groups.renewed().propose(group, Command::Erase(command)).await?;
             positions.push(applied.position);
         }
     }
     Ok(positions)
+}
+
+fn commands(view: ViewId, erasure: ViewErasure) -> Vec<Erasure> {
+    let mut commands = Vec::new();
+    for batch in Vec::from_iter(erasure.whole).chunks(ERASURE_BATCH_MAX) {
+        let events = batch.iter().cloned().collect();
+        commands.push(Erasure::Events { view, events });
+    }
+    for batch in Vec::from_iter(erasure.replaced).chunks(ERASURE_BATCH_MAX) {
+        let versions = batch.iter().cloned().collect();
+        commands.push(Erasure::DerivedVersions { view, versions });
+    }
+    commands
 }
 
 /// A copy's record; `None` if there is none, or if its group is not wanted.

@@ -48,6 +48,8 @@ pub enum Selection {
     /// In a stream, the events whose tombstones are later than this time, their last write and their event time. In a derived view, the
     /// events that have such a version.
     Tombstoned { since: Timestamp },
+    /// In a derived view, those of the [`Self::Tombstoned`] events that have no row.
+    Marks { since: Timestamp },
 }
 
 /// The result of an [`ErasedSearch`].
@@ -73,6 +75,16 @@ pub struct ErasedCopy {
 /// An event's record, with its entity and its event key.
 type Candidate = (EntityKey, EntityKey, Event);
 
+impl Selection {
+    /// The earliest time of the tombstones that it looks for; `None` if it looks for erased keys.
+    const fn since(self) -> Option<Timestamp> {
+        match self {
+            Self::Tombstoned { since } | Self::Marks { since } => Some(since),
+            Self::Replaced | Self::All => None,
+        }
+    }
+}
+
 impl ErasedSearch {
     /// Searches the entities that the group owns.
     pub fn run(&self, group: &dyn StateReader) -> Result<ErasedPage, Fault> {
@@ -81,7 +93,7 @@ impl ErasedSearch {
         let Some((newest, view)) = newest.zip(self.schema(group)?) else {
             return Ok(page);
         };
-        if matches!(self.selection, Selection::Tombstoned { since } if newest < since) {
+        if self.selection.since().is_some_and(|since| newest < since) {
             return Ok(page);
         }
         let mut bytes = 0;
@@ -92,7 +104,7 @@ impl ErasedSearch {
                 break;
             }
             let mut rows = Vec::new();
-            let is_found = if let Selection::Tombstoned { since } = self.selection {
+            let is_found = if let Some(since) = self.selection.since() {
                 let since = since.max(written_at(&record, is_stream));
                 let id = if is_stream {
                     Some(entity.clone())
@@ -144,7 +156,11 @@ impl ErasedSearch {
                 return ControlFlow::Break(());
             }
             scanned += 1;
-            let is_selected = self.selection != Selection::Replaced || record.versions().len() > 1;
+            let is_selected = match self.selection {
+                Selection::Replaced => record.versions().len() > 1,
+                Selection::Marks { .. } => record.versions().iter().all(|it| it.deleted),
+                Selection::All | Selection::Tombstoned { .. } => true,
+            };
             if *view == self.view && is_selected && shard.is_none_or(|it| it.owns(entity)) {
                 candidates.push((entity.clone(), event.clone(), record.clone()));
             }

@@ -142,8 +142,8 @@ def _note(events: Events, names: list[str], code: str, *, restores: bool) -> str
         return "were deleted and stay so; to restore them, pass all events with replace=True"
     if restores:
         return (
-            "keep a value that was reported later, or their first arrival; to store them exactly as in the "
-            "rows, `remove` them and repeat the call"
+            "keep a value that was reported separately, or their first arrival; to store them exactly as in "
+            "the rows, `remove` them and repeat the call"
         )
     late = "` or `".join(it for it in events.known if it in names)
     return (

@@ -11,6 +11,7 @@ mod kept;
 mod late_values;
 mod merge;
 pub(super) mod rebuild;
+mod replacement;
 mod source_row;
 pub(super) mod ties;
 mod timeline;

@@ -46,7 +46,15 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanRe
                         as_of = as_of.plus_micros(-1);
                     }
                 }
-                recoveries.repairs.insert(*group, as_of);
+                let replaced = recoveries.repairs.insert(*group, as_of);
+                // Copies that were derived during the interrupted repair carry its time.
+                if let Some(since) = replaced.filter(|it| tracks_repeats && *it != as_of) {
+                    recoveries.add_finished(FinishedRepair {
+                        group: *group,
+                        since,
+                        ended_at: draft.now,
+                    });
+                }
             }
             if let Some(as_of) = data_groups().map(|(_, as_of)| *as_of).min() {
                 cluster.end_history(as_of);

@@ -7,7 +7,7 @@ use covey_state::entity::EntityKey;
 use covey_state::governance::restore::{plan_restore, reconcile_splits};
 use covey_state::topology::NodeSpec;
 use covey_state::topology::recovery::{Loss, RecoveryCommand};
-use covey_state::{Command, GroupId, Key, NodeId, StateReader as _, Timestamp};
+use covey_state::{Command, GroupId, NodeId, Timestamp};
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, Sim};
@@ -122,7 +122,6 @@ pub(super) async fn lose(sim: &Sim, lost: &BTreeMap<GroupId, Source<'_>>) {
                     .limit(|event, view| cluster.floors(event).get(&view).copied());
                 cluster.has_outdated_rows = true;
                 limit_acknowledgments(cluster);
-                forget_returned_deletions(cluster);
             }
             cluster.note(name, format_args!("{group}@{}", data.index));
             cluster.host(*group, data);
@@ -199,23 +198,6 @@ fn limit_acknowledgments(cluster: &mut Cluster) {
                 .acknowledged
                 .insert((event, view), version.min(*newest));
         }
-    }
-}
-
-/// Forgets the deletions that an earlier reconciliation has moved from a view to the stream, which had lost the event's entity.
-fn forget_returned_deletions(cluster: &mut Cluster) {
-    for hosted in cluster.groups.values_mut() {
-        let Group { state, copies, .. } = &mut hosted.data;
-        copies.forget(|id, view, entity, version| {
-            let event = &cluster.model.events[&id];
-            let Some(installed) = cluster.control.view(view).filter(|it| it.is_derived()) else {
-                return false;
-            };
-            let key = Key::Event(entity.clone(), installed.id, EntityKey::integer(id));
-            event.is_exposed()
-                && event.versions[version].is_deletion
-                && state.get(&key).expect(IN_MEMORY).is_none()
-        });
     }
 }
 

@@ -362,7 +362,7 @@ impl<'a> Run<'a> {
                     versions: versions.collect(),
                 }
             };
-            let copies = planned.replaced.into_iter().filter(|(_, it)| !it.is_empty());
+            let copies = planned.replaced.into_iter();
             let copies = copies.map(|((entity, event), it)| (entity, (event, it)));
             self.commit_in_owners(copies.collect(), replaced).await?;
             self.erase_leftovers(view.id, &planned.whole).await?;

@@ -94,12 +94,6 @@ impl Copies {
         });
     }
 
-    /// Forgets the copies that `is_gone` selects by event, view, entity and version.
-    pub(super) fn forget(&mut self, is_gone: impl Fn(i64, View, &EntityKey, Version) -> bool) {
-        self.0
-            .retain(|(event, view, entity), version| !is_gone(*event, *view, entity, *version));
-    }
-
     /// The floors of an event, given the copies of all groups.
     pub(super) fn floors<'a>(all: impl Iterator<Item = &'a Self>, event: i64) -> Floors {
         let mut floors = Floors::new();

@@ -16,7 +16,7 @@ use super::EventUpdate;
 pub(super) struct LateValues(Vec<(Timestamp, Value)>);
 
 impl LateValues {
-    /// The first value and its time. A table has stated it, unless an update came before any table had one.
+    /// The first value and its time.
     pub(super) fn first(&self) -> Option<&(Timestamp, Value)> {
         self.0.first()
     }
@@ -36,6 +36,13 @@ impl LateValues {
         self.0.retain(|(at, _)| *at != from);
         let index = self.0.partition_point(|(at, _)| *at < from);
         self.0.insert(index, (from, value.clone()));
+    }
+
+    /// Like [`Self::insert`], unless the column has a value by then.
+    pub(super) fn insert_before_all(&mut self, from: Timestamp, value: &Value) {
+        if self.first().is_none_or(|(at, _)| from < *at) {
+            self.insert(from, value);
+        }
     }
 
     fn value_at(&self, time: Timestamp) -> Value {

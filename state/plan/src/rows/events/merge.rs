@@ -11,20 +11,12 @@ use covey_state::row::Row;
 use covey_state::rows::event_rules::{Known, Writer};
 
 use super::EventUpdate;
-use super::late_values::LateValues;
 use super::timeline::{UNCHANGED, Values, replacement_if};
 use super::timing::{Schedule, Timing};
 use crate::rows::decision::{Form, Verdict};
 
 /// Clients of release 0.4 correct a version by adding others in the next microseconds, up to this many.
-const REWRITE_MICROS: i64 = 100;
-
-/// What a replacement needs to know about a live event.
-struct Before {
-    event_time: Timestamp,
-    /// By their stored positions.
-    late: Vec<(usize, LateValues)>,
-}
+pub(super) const REWRITE_MICROS: i64 = 100;
 
 impl EventUpdate {
     /// Applies a row, and returns its verdict with the reason why some of its values are not in effect. A row has `width` columns.
@@ -46,7 +38,7 @@ impl EventUpdate {
             return (UNCHANGED, Some(warning));
         }
         let given = (timing.rules.writer == Writer::Restore).then(|| row.clone());
-        let before = given.as_ref().and_then(|it| self.before(timing, it));
+        let before = given.as_ref().and_then(|_| self.late_columns(timing));
         // A corrected time also corrects the arrival, if the row has one.
         let has_arrival = timing.rules.arrived.is_some_and(|it| !row.value(it).is_null());
         let arrived = current.as_ref().filter(|_| !(is_moved && has_arrival));
@@ -72,8 +64,9 @@ impl EventUpdate {
         let is_corrected = self.merge_immediate(timing, &row, width);
         let (is_added, is_kept) = match given.zip(before) {
             Some((given, before)) => {
-                let is_replaced = self.replace_late(timing, &row, &schedule, before);
-                (is_replaced, self.differs(timing, &given, width))
+                let replaced = self.replace_late(timing, &row, before);
+                let is_kept = self.differs(timing, &given, width);
+                (replaced.is_changed, is_kept || replaced.overrides_report)
             }
             None => self.merge_late(timing, &row, &schedule),
         };
@@ -152,51 +145,6 @@ impl EventUpdate {
         (is_changed, is_kept || is_changed && has_other_time)
     }
 
-    /// Makes a row's late values the first ones of their columns. Those that were reported later stay. Returns whether any has changed.
-    fn replace_late(&mut self, timing: Timing<'_>, row: &Row, schedule: &Schedule, before: Before) -> bool {
-        let is_moved = before.event_time != row.event_time;
-        let mut is_changed = false;
-        for (position, mut values) in before.late {
-            let value = row.value(position);
-            let first = values.first().cloned();
-            let Some(&(_, due)) = schedule.late.iter().find(|it| it.0 == position) else {
-                // A null withdraws only a value that a table has stated, which shows in its time.
-                let Some(Known::After(delay)) = timing.rules.late.get(&position) else {
-                    continue;
-                };
-                if first.is_some_and(|(at, _)| at == before.event_time.plus_micros(*delay)) {
-                    values.remove_first();
-                    is_changed |= self.set_late_values(row, position, &values);
-                }
-                continue;
-            };
-            let due = due.max(row.created_time);
-            let from = self.first_visible(due);
-            let is_in_effect = if timing.is_exact(row, position) {
-                values.begins(value, due..=from)
-            } else if first.is_some_and(|(_, first)| first.same_bits(value)) {
-                !is_moved
-            } else {
-                values.begins(value, Timestamp::MIN..=Timestamp::MAX)
-            };
-            if !is_in_effect {
-                values.remove_first();
-                values.insert(from, value);
-            }
-            is_changed |= self.set_late_values(row, position, &values);
-        }
-        is_changed
-    }
-
-    /// The event's time and the late columns that a row states, before the row changes them.
-    fn before(&self, timing: Timing<'_>, row: &Row) -> Option<Before> {
-        let stated = timing.rules.late.keys().filter(|it| states(timing, row, **it));
-        Some(Before {
-            event_time: self.current_row()?.event_time,
-            late: stated.map(|it| (*it, self.late_values(*it))).collect(),
-        })
-    }
-
     /// Whether the event's current values differ from those that a row states.
     fn differs(&self, timing: Timing<'_>, row: &Row, width: usize) -> bool {
         let mut stated = (0..width).filter(|it| states(timing, row, *it));
@@ -207,7 +155,7 @@ impl EventUpdate {
     }
 
     /// The first created time from `at` on at which the event is visible, or that of the last rewrite of its version there.
-    fn first_visible(&self, at: Timestamp) -> Timestamp {
+    pub(super) fn first_visible(&self, at: Timestamp) -> Timestamp {
         let times = self.created_times();
         let later = times.iter().copied().filter(|it| *it > at);
         let mut candidates = std::iter::once(at).chain(later);
@@ -219,7 +167,7 @@ impl EventUpdate {
 }
 
 /// Whether a row says what a column's value is. The nulls of a writer who cannot read the column do not.
-fn states(timing: Timing<'_>, row: &Row, position: usize) -> bool {
+pub(super) fn states(timing: Timing<'_>, row: &Row, position: usize) -> bool {
     let is_masked_null = row.value(position).is_null() && timing.rules.masked.contains(&position);
     row.writes(position) && !is_masked_null
 }

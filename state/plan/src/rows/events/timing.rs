@@ -130,7 +130,7 @@ impl EventUpdate {
 }
 
 /// When a row says that a late value became known; `None` if its time column is null.
-fn stated_time(row: &Row, known: Known) -> Option<Timestamp> {
+pub(super) fn stated_time(row: &Row, known: Known) -> Option<Timestamp> {
     match known {
         Known::After(delay) => Some(row.event_time.plus_micros(delay)),
         Known::At(column) => time_in(row, column),
