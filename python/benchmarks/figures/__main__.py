@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from . import results, suite, tables
+from . import plots, results, suite, tables
 from .results import Build, FiguresError
 from .suite import BENCHMARKS, ROOT, UNRECORDED, Benchmark
 
@@ -87,8 +87,9 @@ def run_unrecorded(options: argparse.Namespace, directory: Path) -> list[str]:
 
 
 def write_pages() -> None:
-    """Regenerates the tables."""
-    for page, text in tables.outdated_pages(ROOT, results.load(RECORDED)).items():
+    """Regenerates the tables and the plot."""
+    recorded = results.load(RECORDED)
+    for page, text in (tables.outdated_pages(ROOT, recorded) | plots.outdated_plots(ROOT, recorded)).items():
         page.write_text(text)
         print(f"updated {page.relative_to(ROOT)}")
 

@@ -37,6 +37,7 @@ WITH_LAKE = f"env PYTHONPATH={{lake}} {MODULE}"
 WITH_BINARY = f"env COVEY_BINARY={{binary}} {MODULE}"
 ONE_THREAD = f"env OMP_NUM_THREADS=1 {WITH_BINARY}"
 FEW_EVENTS, FEW_FLIGHTS, SMALL = "--events 100000", "--rows 10000 --rounds 1 --calls 50", "--scale 0.01"
+OPEN_LOOP, SHORT_STEPS = f"{MODULE} open_loop {{binary}}", "--seconds 1 --flights 40000 --bulk-rows 50000"
 # In order of priority.
 BENCHMARKS = {
     "flights": Benchmark(2, f"{MODULE} flights {{binary}}", "--rows 40000"),
@@ -49,6 +50,14 @@ BENCHMARKS = {
     "encryption": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --encrypted", FEW_FLIGHTS),
     "monitored": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --baseline {{baseline}}", FEW_FLIGHTS),
     "serving": Benchmark(3.5, f"{BENCH} serving", ""),
+    "load-curves": Benchmark(20, f"{OPEN_LOOP} curves", SHORT_STEPS),
+    "load-mlserver-http": Benchmark(3, f"{OPEN_LOOP} mlserver", SHORT_STEPS),
+    "load-mlserver-grpc": Benchmark(3, f"{OPEN_LOOP} mlserver --protocol grpc", SHORT_STEPS),
+    "load-bulk": Benchmark(12, f"{OPEN_LOOP} bulk", SHORT_STEPS),
+    "load-peaks": Benchmark(3, f"{OPEN_LOOP} quiet recovery", SHORT_STEPS),
+    "load-baseline": Benchmark(
+        25, f"{OPEN_LOOP} latency throughput --baseline {{baseline}}", f"{SHORT_STEPS} --rounds 1"
+    ),
     "history": Benchmark(2, f"{BENCH} history --phase peer,ingest,join,training,disk,hot-key", FEW_EVENTS),
     "sql-source": Benchmark(4, f"{MODULE} sql_source {{binary}}", "--rows 10000"),
     "features": Benchmark(5, f"{BENCH} features", ""),

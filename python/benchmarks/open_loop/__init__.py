@@ -1,0 +1,1 @@
+"""Predictions at a fixed rate: under overload, and alongside bulk work."""

@@ -1,0 +1,59 @@
+"""The responses in time at each multiple of capacity."""
+
+from __future__ import annotations
+
+import time
+
+from . import cluster, steps
+from .calls import Target
+from .generator import Traffic, evenly, run
+from .settings import Settings, Variant, load_name
+from .steps import Figures
+
+VARIANTS = (
+    *(Variant(protocol, rows) for rows in (100, 1) for protocol in ("http", "grpc")),
+    Variant("http", retries=True),
+    Variant("grpc", retries=True),
+    Variant("http", model="python"),
+    Variant("grpc", model="python"),
+    Variant("grpc", 1, model="python"),
+    Variant("http", nodes=3),
+    Variant("grpc", nodes=3),
+    Variant("grpc", 1, nodes=3),
+)
+
+
+def measure(name: str, target: Target, settings: Settings, variant: Variant) -> dict[str, Figures]:
+    """Measures a server's capacity, and then offers each load to the rested server."""
+    capacity = steps.capacity(target, settings.seconds)
+    results = {"capacity": {"per_second": capacity}}
+    steps.show(f"{name} capacity", results["capacity"])
+    for load in settings.loads:
+        steps.settle(target)
+        cpu_before = time.thread_time()
+        (calls,) = run(Traffic(target, evenly(load * capacity, settings.seconds), variant.retries))
+        cpu_us = 1e6 * (time.thread_time() - cpu_before) / len(calls)
+        figures = steps.summary(calls) | {"generator_us_per_request": cpu_us}
+        goodput = figures["in_time"] / settings.seconds
+        rates = {"goodput_share": goodput / capacity, "goodput": goodput, "rate": load * capacity}
+        results[load_name(load)] = rates | figures
+        steps.show(f"{name} {load:g}x", results[load_name(load)])
+    return results
+
+
+def one(settings: Settings) -> dict[str, dict[str, Figures]]:
+    """The curve of the chosen variant."""
+    return {settings.variant.name: _of_covey(settings, settings.variant)}
+
+
+def every(settings: Settings) -> dict[str, dict[str, Figures]]:
+    """The curves that the documentation reports."""
+    return {variant.name: _of_covey(settings, variant) for variant in VARIANTS}
+
+
+def _of_covey(settings: Settings, variant: Variant) -> dict[str, Figures]:
+    with cluster.started(settings, variant) as nodes:
+        results = measure(variant.name, nodes.deploy("flights", variant), settings, variant)
+        results["health"] = nodes.health()
+    steps.show(f"{variant.name} health", results["health"])
+    return results
