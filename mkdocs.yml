@@ -121,6 +121,7 @@ nav:
       - Maintain:
           - operations/high-availability.md
           - operations/scaling.md
+          - operations/overload.md
           - operations/upgrades.md
           - operations/disk-space.md
       - Observe:
@@ -226,6 +227,7 @@ nav:
           - benchmarks/backups.md
           - benchmarks/catalog.md
           - benchmarks/resilience.md
+          - benchmarks/load.md
           - benchmarks/build.md
   - Internals:
       - repository/ARCHITECTURE.md

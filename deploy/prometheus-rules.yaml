@@ -88,6 +88,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second due to overload"
+      - alert: CoveyLoadShed
+        # It includes predictions that got a fallback. The short window keeps a single burst from firing it.
+        expr: sum by (cluster, namespace, job, instance, class, deployment) (rate(covey_shed_requests_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sheds {{ $value | humanize }} {{ $labels.class }} requests per second{{ with $labels.deployment }} of {{ . }}{{ end }}: see `covey doctor`"
       - alert: CoveyRequestsFail
         expr: sum by (cluster, namespace, job, instance) (rate(covey_requests_total{code=~"Unavailable|DeadlineExceeded|DataLoss|Internal"}[5m])) > 1
         for: 5m
@@ -105,7 +112,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Every queue of {{ $labels.deployment }} is full on {{ $labels.instance }}: deploy more replicas"
+          summary: "{{ $labels.instance }} rejects predictions of {{ $labels.deployment }} due to overload: add replicas or nodes"
       - alert: CoveyPredictionsFail
         expr: rate(covey_predictions_failed_total[5m]) > 0
         for: 5m

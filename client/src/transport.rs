@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use covey_proto::retry::RetryPolicy;
+use covey_proto::retry::{RetryBudget, RetryPolicy, busy_delay};
 use covey_proto::{CLIENT_STREAMS, SERVER_STREAMS, metadata};
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::Instant;
@@ -83,6 +83,7 @@ struct Shared {
     nodes: Vec<Node>,
     /// The index of the node that requests go to. It moves to the next node when that node fails.
     preferred: AtomicUsize,
+    retry_budget: RetryBudget,
     settings: Settings,
 }
 
@@ -94,6 +95,7 @@ impl Transport {
             shared: Arc::new(Shared {
                 nodes,
                 preferred,
+                retry_budget: RetryBudget::default(),
                 settings,
             }),
             project: None,
@@ -165,6 +167,7 @@ impl Shared {
         let body = body.collect().await?.to_bytes();
         let started = Instant::now();
         let mut attempts = 0;
+        self.retry_budget.deposit();
         loop {
             let node = self.preferred.load(Ordering::Relaxed);
             let result = send_to(&self.nodes[node], again(&head, body.clone(), deadline)).await;
@@ -174,6 +177,12 @@ impl Shared {
             attempts += 1;
             let delay = self.pause(node, attempts, retry);
             if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
+                return result;
+            }
+            let is_shed = result
+                .as_ref()
+                .is_ok_and(|it| it.headers().contains_key(metadata::OVERLOADED));
+            if is_shed && !self.retry_budget.withdraw() {
                 return result;
             }
             // sleep: the node requested this delay, or every node has just failed.
@@ -234,7 +243,7 @@ impl Shared {
     /// Returns the delay before the next attempt. Unless the node is merely busy, the next attempt goes to the next node.
     fn pause(&self, node: usize, attempts: u32, retry: Advice) -> Duration {
         if let Advice::Wait(delay) = retry {
-            return delay;
+            return busy_delay(delay, attempts - 1);
         }
         let next = (node + 1) % self.nodes.len();
         // Leaves `preferred` alone if another request has changed it meanwhile.

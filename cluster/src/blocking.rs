@@ -24,6 +24,18 @@ pub(crate) async fn blocking<T: Send + 'static>(
     result.map_err(|error| Panicked(error.to_string()))
 }
 
+/// Like [`blocking`], on the [low-priority threads](crate::HostConfig::bulk) if there are any.
+pub(crate) async fn blocking_in_bulk<T: Send + 'static>(
+    bulk: Option<&Handle>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Panicked> {
+    let Some(bulk) = bulk else {
+        return blocking(work).await;
+    };
+    let result = bulk.spawn_blocking(work).await;
+    result.map_err(|error| Panicked(error.to_string()))
+}
+
 /// Runs the work in the background on a multi-threaded runtime, and inline otherwise.
 pub(crate) fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     match Handle::try_current() {

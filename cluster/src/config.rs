@@ -120,6 +120,8 @@ pub struct HostConfig {
     pub tls: Option<covey_tls::Identity>,
     /// Custom transport between hosts. `None` uses the network.
     pub carrier: Option<Arc<dyn Carrier>>,
+    /// The low-priority threads that apply large entries, and that read files for snapshots and checksums. `None` uses the host's own.
+    pub bulk: Option<tokio::runtime::Handle>,
 }
 
 impl Default for HostConfig {
@@ -173,6 +175,7 @@ impl Default for HostConfig {
             registry: None,
             tls: None,
             carrier: None,
+            bulk: None,
         }
     }
 }

@@ -20,6 +20,8 @@ pub const STALENESS: &str = "covey-staleness-ms";
 pub const INCOMPLETE_VIEWS: &str = "covey-incomplete-views";
 /// Set to `true` on a response with predictions from a deployment's fallback.
 pub const FALLBACK: &str = "covey-fallback";
+/// Set to `true` on the rejection of a request that an overloaded node has shed. A retry counts against the client's retry budget.
+pub const OVERLOADED: &str = "covey-overloaded";
 /// Set on the response to an applied definition that has changed its owner, or stays paused.
 pub const WARNING: &str = "covey-warning";
 /// Set on the rejection of a peer that belongs to another cluster, or runs on an old copy of a node's data.

@@ -1,6 +1,46 @@
-//! The retry policy of nodes and clients: capped exponential backoff, optionally with jitter.
+//! The retry policy of nodes and clients: capped exponential backoff, optionally with jitter, and a budget for retries under overload.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+
+/// A [`RetryBudget`] earns one retry with this many requests, and saves up to `SAVED_RETRIES_MAX`.
+const REQUESTS_PER_RETRY: u32 = 10;
+const SAVED_RETRIES_MAX: u32 = 10;
+
+/// The least delays between the attempts of a request that a busy node keeps rejecting.
+const BUSY: RetryPolicy = RetryPolicy::new(Duration::from_millis(10), Duration::from_millis(500));
+
+/// Limits the retries of shed requests to a tenth of all requests, so that they cannot multiply an overload.
+#[derive(Debug, Default)]
+pub struct RetryBudget {
+    /// The requests that are needed to earn back the recent retries.
+    debt: AtomicU32,
+}
+
+impl RetryBudget {
+    /// Counts the first attempt of a request.
+    pub fn deposit(&self) {
+        // An error means that there is no debt.
+        let _ = self
+            .debt
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |debt| debt.checked_sub(1));
+    }
+
+    /// Whether a retry is allowed, which is then counted.
+    pub fn withdraw(&self) -> bool {
+        let add =
+            |debt| Some(debt + REQUESTS_PER_RETRY).filter(|it| *it <= REQUESTS_PER_RETRY * SAVED_RETRIES_MAX);
+        let added = self.debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        added.is_ok()
+    }
+}
+
+/// The delay before a retry for which a busy node has asked to wait this long. It is up to half longer, so that callers that were rejected
+/// together do not return together.
+pub fn busy_delay(requested: Duration, retries: u32) -> Duration {
+    let delay = requested.max(BUSY.delay(retries));
+    delay.mul_f64(rand::random::<f64>().mul_add(0.5, 1.0))
+}
 
 /// Delays that begin at `first` and double up to `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +103,26 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retries_under_overload_are_a_tenth_of_the_requests() {
+        let budget = RetryBudget::default();
+        let mut retries = 0;
+        for _ in 0..1_001 {
+            budget.deposit();
+            while budget.withdraw() {
+                retries += 1;
+            }
+        }
+        assert_eq!(retries, 10 + 100);
+    }
+
+    #[test]
+    fn a_busy_node_is_retried_no_earlier_than_it_asks() {
+        let ms = Duration::from_millis;
+        assert!((ms(100)..=ms(150)).contains(&busy_delay(ms(100), 0)));
+        assert!((ms(500)..=ms(750)).contains(&busy_delay(ms(100), 20)));
+    }
 
     #[test]
     fn delays_grow_to_the_limit_and_reset() {

@@ -1,5 +1,6 @@
 //! `covey top`: live cluster activity, refreshed every second.
 
+mod queues;
 mod screen;
 mod stats;
 mod traffic;

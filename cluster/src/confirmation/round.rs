@@ -23,6 +23,8 @@ pub(crate) enum RoundError {
 pub(crate) struct Rounds<T> {
     waiting: Mutex<Waiters<T>>,
     callers_max: usize,
+    /// The host's runtime. A round serves all callers, so it must not have the priority of the first.
+    runtime: tokio::runtime::Handle,
 }
 
 #[derive(Debug)]
@@ -40,6 +42,7 @@ impl<T: Clone + Send + 'static> Rounds<T> {
         Arc::new(Self {
             waiting: Mutex::new(waiting),
             callers_max,
+            runtime: tokio::runtime::Handle::current(),
         })
     }
 
@@ -60,7 +63,7 @@ impl<T: Clone + Send + 'static> Rounds<T> {
         };
         if first {
             // In a separate task, because the caller may give up while others still wait.
-            tokio::spawn(RoundTask(Arc::clone(self)).run(round));
+            self.runtime.spawn(RoundTask(Arc::clone(self)).run(round));
         }
         receiver.await.map_err(|_| RoundError::Lost)
     }

@@ -42,6 +42,8 @@ pub(crate) struct Proposals {
     bytes_max: usize,
     queue: Mutex<Queue>,
     rounds: Arc<RoundScheduler>,
+    /// The host's runtime. A round serves all proposers, so it must not have the priority of the first.
+    runtime: tokio::runtime::Handle,
 }
 
 #[derive(Default)]
@@ -66,6 +68,7 @@ impl Proposals {
             bytes_max: inner.config.append_bytes_max,
             queue: Mutex::default(),
             rounds: Arc::clone(&inner.transport.rounds),
+            runtime: tokio::runtime::Handle::current(),
         })
     }
 
@@ -101,7 +104,7 @@ impl Proposals {
             self.log.announce_append();
         }
         // In a separate task, because the caller may give up while others still wait.
-        tokio::spawn(task.run(slot));
+        self.runtime.spawn(task.run(slot));
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::deadline_after;
-use crate::blocking::blocking;
+use crate::blocking::blocking_in_bulk;
 use crate::error::{Error, chain};
 use crate::host::Inner;
 use crate::machine::LogPosition;
@@ -77,7 +77,10 @@ async fn checksum_at_mark(
             "it is busy with other comparisons".to_owned(),
         ));
     };
-    let work = blocking(move || checksum_view(&view, &from, &split)).await;
+    let work = blocking_in_bulk(inner.config.bulk.as_ref(), move || {
+        checksum_view(&view, &from, &split)
+    })
+    .await;
     drop(permit);
     match work {
         Ok(Ok(summed)) => Ok(summed),

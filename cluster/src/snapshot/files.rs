@@ -11,7 +11,7 @@ use covey_storage::{Export, GroupState, GroupView, SnapshotManifest};
 use parking_lot::Mutex;
 
 use super::Recoveries;
-use crate::blocking::{blocking, spawn_detached};
+use crate::blocking::{blocking_in_bulk, spawn_detached};
 use crate::error::Error;
 use crate::stores::corruption::CorruptionTracker;
 use crate::throttle::ByteThrottle;
@@ -120,12 +120,13 @@ impl SnapshotData {
     pub(crate) async fn files(
         &self,
         bytes_per_second: u64,
+        bulk: Option<&tokio::runtime::Handle>,
         on_written: impl Fn(u64) + Send,
     ) -> Result<SnapshotFiles, Error> {
         let mut throttle = ByteThrottle::new(bytes_per_second);
         loop {
             let source = Arc::clone(&self.0);
-            let step = blocking(move || source.step()).await;
+            let step = blocking_in_bulk(bulk, move || source.step()).await;
             let step = step.map_err(|panic| Error::decode("snapshot", panic))?;
             match step.inspect_err(|error| self.0.corruption.record_cause(error))? {
                 Step::Written(bytes) => {

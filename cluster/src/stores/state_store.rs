@@ -17,7 +17,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::blocking::{blocking, panic_message};
+use crate::blocking::{blocking, blocking_in_bulk, panic_message};
 use crate::codec;
 use crate::config::HostConfig;
 use crate::consensus::{Entry, LogId, Request, SnapshotMeta, StoredMembership, TypeConfig};
@@ -154,6 +154,7 @@ impl StateStore {
             let marked = matches!(&entry.payload, EntryPayload::Normal(Request::Mark));
             if let EntryPayload::Normal(request) = &entry.payload {
                 batch.bytes += request.bytes();
+                batch.entry_bytes_max = batch.entry_bytes_max.max(request.bytes());
             }
             batch.entries.push(entry);
             batch.responders.push(responder);
@@ -175,9 +176,16 @@ impl StateStore {
         };
         let corruption = self.corruption.clone();
         let is_small = batch.entries.len() <= SMALL_BATCH_ENTRIES && batch.bytes <= SMALL_BATCH_BYTES;
+        // Every request depends on the control group.
+        let is_bulk = batch.entry_bytes_max > SMALL_BATCH_BYTES && self.group != GroupId::CONTROL;
+        let bulk = self.config.bulk.as_ref().filter(|_| is_bulk);
         let entries = batch.entries;
         let apply = move || work.apply(&entries).map_err(|error| corruption.io_error(&error));
-        let applied = if is_small { self.applies.run(apply).await? } else { on_disk(apply).await? };
+        let applied = if is_small {
+            self.applies.run(apply).await?
+        } else {
+            blocking_in_bulk(bulk, apply).await.map_err(io::Error::other)??
+        };
         if let Some((position, view)) = applied.mark {
             self.pinned.pin(position, view, Instant::now());
         }
@@ -204,6 +212,7 @@ struct Batch {
     entries: Vec<Entry>,
     responders: Vec<Option<ApplyResponder<TypeConfig>>>,
     bytes: usize,
+    entry_bytes_max: usize,
 }
 
 /// Applies a batch on a blocking thread.
@@ -371,7 +380,11 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let files = snapshot
-            .files(self.config.snapshot_bytes_per_second, |_| {})
+            .files(
+                self.config.snapshot_bytes_per_second,
+                self.config.bulk.as_ref(),
+                |_| {},
+            )
             .await?;
         let (last_applied, _) = codec::load_applied(files.manifest.applied.as_ref())?;
         if last_applied != meta.last_log_id {

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::Transport;
-use crate::blocking::blocking;
+use crate::blocking::blocking_in_bulk;
 use crate::codec;
 use crate::consensus::{SnapshotMeta, TypeConfig, Vote};
 use crate::error::Error;
@@ -144,7 +144,9 @@ impl Transport {
         data.recoveries()
             .begin(to, attempt.index, timeout, Instant::now());
         let rate = self.config.snapshot_bytes_per_second;
-        let files = data.files(rate, |bytes| attempt.add_work(bytes)).await?;
+        let files = data
+            .files(rate, self.config.bulk.as_ref(), |bytes| attempt.add_work(bytes))
+            .await?;
         let record = codec::snapshot_record(meta, encode_manifest(&files.manifest));
         let header = wire::SnapshotHeader {
             group: group.get(),
@@ -284,7 +286,7 @@ impl Transport {
         let bytes_max = self.config.snapshot_chunk_bytes as u64;
         let source = path.to_owned();
         let encryption = self.encryption.clone();
-        let read = blocking(move || {
+        let read = blocking_in_bulk(self.config.bulk.as_ref(), move || {
             let mut chunk = Vec::new();
             let file = encryption.open(&source, offset)?;
             file.take(bytes_max).read_to_end(&mut chunk)?;

@@ -444,6 +444,9 @@ impl Cluster for ClusterApi {
         for node in &mut nodes {
             node.deployments
                 .retain(|it| visibility.lists(ObjectKind::Deployment, &it.deployment));
+            node.queues.retain(|it| {
+                it.deployment.is_empty() || visibility.lists(ObjectKind::Deployment, &it.deployment)
+            });
         }
         Ok(Response::new(v1::GetActivityReply { nodes }))
     }

@@ -20,7 +20,7 @@ use covey_tls::Subject;
 
 use super::files::OwnerCache;
 use super::owner_charge::rates_of;
-use super::{AuditBuffer, RateLimiter, RatePermit};
+use super::{AuditBuffer, FreeSlots, RateLimiter, RatePermit};
 
 /// Authenticates and authorizes a node's requests. Clones share state.
 #[derive(Clone)]
@@ -201,7 +201,7 @@ impl Authorizer {
     }
 
     /// Admits a request if its sender is within its rate limits. `free` is the node's number of free request slots.
-    pub fn acquire_permit(&self, requester: &Requester, free: usize) -> Result<RatePermit, Failure> {
+    pub fn acquire_permit(&self, requester: &Requester, free: FreeSlots) -> Result<RatePermit, Failure> {
         self.0
             .rate_limiter
             .acquire(requester, self.limits(requester), free)

@@ -35,7 +35,7 @@ pub use login::{end_login, finish_login, list_issuers, refresh_login, start_logi
 pub use owner_charge::OwnerCharge;
 pub use pii_lineage::HiddenInModel;
 pub use pii_policy::PiiPolicy;
-pub use rate_limit::{ByteMeter, RateLimiter, RatePermit};
+pub use rate_limit::{ByteMeter, FreeSlots, RateLimiter, RatePermit};
 pub use rules::{
     apply_binding, apply_role, bindings, can_i, configure, create_token, identity, remove_binding,
     remove_role, revoke_token, roles, settings, tokens,

@@ -39,8 +39,27 @@ pub struct RateLimiter(Arc<Mutex<HashMap<CallerKey, Account>>>);
 #[derive(Debug, Default)]
 struct Account {
     in_flight: u64,
+    /// How many of those are reads.
+    reads: u64,
     requests: TokenBucket,
     bytes: TokenBucket,
+}
+
+/// The free slots of the pool that a request has its slot from. A caller's share of one pool does not depend on its use of the other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FreeSlots {
+    pub count: usize,
+    /// Whether it is the pool of predictions and online reads.
+    pub are_for_reads: bool,
+}
+
+impl From<usize> for FreeSlots {
+    fn from(count: usize) -> Self {
+        Self {
+            count,
+            are_for_reads: false,
+        }
+    }
 }
 
 /// A token bucket that refills up to its burst size. The balance may be negative.
@@ -56,6 +75,7 @@ struct TokenBucket {
 pub struct RatePermit {
     limiter: RateLimiter,
     key: CallerKey,
+    is_read: bool,
     bytes_per_second: Option<u64>,
     /// The permit of the request's project, if that has a quota.
     project: Option<Box<Self>>,
@@ -93,7 +113,12 @@ impl TokenBucket {
 
 impl RateLimiter {
     /// Admits a request if its caller is within its limits. `free` is the node's number of free request slots.
-    pub fn acquire(&self, requester: &Requester, limits: Limits, free: usize) -> Result<RatePermit, Failure> {
+    pub fn acquire(
+        &self,
+        requester: &Requester,
+        limits: Limits,
+        free: impl Into<FreeSlots>,
+    ) -> Result<RatePermit, Failure> {
         self.acquire_at(requester, limits, free, Instant::now())
     }
 
@@ -101,7 +126,7 @@ impl RateLimiter {
         &self,
         requester: &Requester,
         limits: Limits,
-        free: usize,
+        free: impl Into<FreeSlots>,
         now: Instant,
     ) -> Result<RatePermit, Failure> {
         let key = if requester.is_authenticated() {
@@ -110,7 +135,7 @@ impl RateLimiter {
             (Method::Claimed, requester.source.clone())
         };
         let describe: Describe = |name, limit, max| format!("`{name}`, whose limit `{limit}` is {max},");
-        self.admit(key, describe, limits, free, now)
+        self.admit(key, describe, limits, free.into(), now)
     }
 
     /// Also admits the request of `permit` within its project's quota. A limiter serves either callers or projects.
@@ -129,7 +154,7 @@ impl RateLimiter {
         let key = (Method::Claimed, project.to_owned());
         let describe: Describe =
             |name, limit, max| format!("project `{name}`, which uses all of its quota `{limit}` of {max},");
-        self.admit(key, describe, limits, usize::MAX, Instant::now())
+        self.admit(key, describe, limits, usize::MAX.into(), Instant::now())
     }
 
     fn admit(
@@ -137,7 +162,7 @@ impl RateLimiter {
         key: CallerKey,
         describe: Describe,
         limits: Limits,
-        free: usize,
+        free: FreeSlots,
         now: Instant,
     ) -> Result<RatePermit, Failure> {
         let reject = |limit: &'static str, max: u64, retry_after: Duration| Failure::Busy {
@@ -150,10 +175,12 @@ impl RateLimiter {
         }
         let account = accounts.entry(key.clone()).or_default();
         // A caller without a slot may take the last one.
-        let fair = FREE_SLOT_MULTIPLIER.saturating_mul(free as u64).max(1);
-        let max = limits.in_flight.unwrap_or(u64::MAX).min(fair);
-        if account.in_flight >= max {
-            return Err(reject("in_flight", max, IN_FLIGHT_RETRY_DELAY));
+        let fair = FREE_SLOT_MULTIPLIER.saturating_mul(free.count as u64).max(1);
+        let is_read = free.are_for_reads;
+        let in_pool = if is_read { account.reads } else { account.in_flight - account.reads };
+        let max = limits.in_flight.unwrap_or(u64::MAX);
+        if account.in_flight >= max || in_pool >= fair {
+            return Err(reject("in_flight", max.min(fair), IN_FLIGHT_RETRY_DELAY));
         }
         if let Some(max) = limits.bytes_per_second {
             let rate = account.bytes.refill(max, BYTE_BURST_SECONDS, now);
@@ -171,10 +198,12 @@ impl RateLimiter {
             account.requests.tokens -= 1.0;
         }
         account.in_flight += 1;
+        account.reads += u64::from(is_read);
         drop(accounts);
         Ok(RatePermit {
             limiter: self.clone(),
             key,
+            is_read,
             bytes_per_second: limits.bytes_per_second,
             project: None,
         })
@@ -206,6 +235,7 @@ impl Drop for RatePermit {
         let mut accounts = self.limiter.accounts();
         if let Some(account) = accounts.get_mut(&self.key) {
             account.in_flight -= 1;
+            account.reads -= u64::from(self.is_read);
             // A caller without rate limits has no state to retain.
             if account.in_flight == 0
                 && account.requests.refilled_at.is_none()
@@ -278,6 +308,21 @@ mod tests {
         assert!(take("modest", free - 1).is_ok());
         drop(permits);
         assert!(limiter.accounts().is_empty(), "idle callers are removed");
+    }
+
+    #[test]
+    fn waiting_writes_take_nothing_from_their_callers_share_of_reads() {
+        let limiter = RateLimiter::default();
+        let take = |are_for_reads| {
+            let free = FreeSlots {
+                count: 1,
+                are_for_reads,
+            };
+            limiter.acquire(&sender("till"), Limits::default(), free).ok()
+        };
+        let writes: Vec<RatePermit> = std::iter::from_fn(|| take(false)).collect();
+        let reads: Vec<RatePermit> = std::iter::from_fn(|| take(true)).collect();
+        assert_eq!((writes.len(), reads.len()), (8, 8));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod audit;
 mod call;
+mod class;
 mod connect;
 mod csrf;
 mod degraded;
@@ -10,6 +11,7 @@ mod guard;
 mod outcomes;
 mod outgoing;
 mod read_stream;
+mod scheduling;
 mod slot;
 
 use std::pin::pin;
@@ -24,7 +26,7 @@ use axum::response::{IntoResponse, Response};
 use covey_auth::Authorizer;
 use covey_membership::Membership;
 use covey_proto::connect::TIMEOUT_HEADER;
-use covey_proto::metadata::{REQUEST_ID, USER};
+use covey_proto::metadata::{OVERLOADED, REQUEST_ID, USER};
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -50,7 +52,8 @@ use outcomes::{Outcomes, code_of};
 pub(crate) use outgoing::deliver;
 use read_stream::StreamAdmission;
 pub(crate) use read_stream::serve as serve_read_stream;
-use slot::RequestSlots;
+use scheduling::Admitted;
+use slot::{RequestSlot, RequestSlots};
 
 /// The longest deadline that a request may have.
 const DEADLINE_MAX: Duration = Duration::from_secs(6 * 3600);
@@ -221,6 +224,7 @@ pub(crate) async fn admit_to(
         (None, None)
     };
     caller.trace = trace;
+    caller.set_class(call.class);
     let deadline = caller.deadline;
     let delivery = request.extensions().get::<Delivery>().cloned();
     let is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
@@ -240,8 +244,12 @@ pub(crate) async fn admit_to(
             Ok(error_response(&admission, &call, failure))
         }
         Ok((slot, guard)) => {
+            let slot = Arc::new(slot);
+            caller.set_slot(Arc::<RequestSlot>::downgrade(&slot));
             request = slot.receive(request.map(|body| bounded(body, bounds(&call))), streams);
-            let handled = pin!(handle(&admission, &caller, &call, guard, request, handler));
+            let handled = pin!(handle(
+                &admission, &caller, &call, guard, request, handler, started
+            ));
             let handled = timeout_at(deadline, handled).instrument(span.clone()).await;
             handled.map(|response| slot.send(response, caller.clone(), delivery, streams))
         }
@@ -272,6 +280,9 @@ fn annotate(admission: &AdmissionControl, caller: &Caller, id: &str, headers: &m
         id.set_sensitive(true);
         headers.insert(REQUEST_ID, id);
     }
+    if caller.has_met_overload() {
+        headers.insert(OVERLOADED, HeaderValue::from_static("true"));
+    }
     degraded::report(admission, caller, headers);
 }
 
@@ -294,6 +305,7 @@ async fn handle(
     guard: Option<Arc<Guard>>,
     mut request: Request,
     handler: Handler,
+    arrived: Instant,
 ) -> Response {
     if call.is_limited
         && let Err(failure) = admission.context.groups.check_serving().await
@@ -345,9 +357,17 @@ async fn handle(
         discard(request.into_body()).await;
         return error_response(admission, call, failure);
     }
-    let mut response = handler
-        .run(&admission.context, caller, guard.as_ref(), request)
-        .await;
+    let admitted = Admitted {
+        context: &admission.context,
+        caller,
+        call,
+        guard: guard.as_ref(),
+        arrived,
+    };
+    let mut response = match admitted.run(request, handler).await {
+        Ok(response) => response,
+        Err(failure) => return error_response(admission, call, failure),
+    };
     if let Some(guard) = &guard {
         response = guard.conceal_errors(call, response).await;
         if guard.translates() {

@@ -65,6 +65,7 @@ pub fn collect_local(context: &Context) -> v1::NodeActivity {
     let total = parts.iter().find(|part| part.name == "total");
     let served = context.metrics.activity();
     v1::NodeActivity {
+        queues: context.metrics.scheduler.activity(),
         node: context.groups.node().to_string(),
         running_seconds: times.uptime,
         processor_seconds: times.cpu,

@@ -14,6 +14,7 @@ pub(super) fn describe_local(context: &Context) -> node_v1::Machine {
         disk_free_bytes: volume.free,
         disk_full,
         failing_tasks: context.tasks.failing(),
+        overloads: context.metrics.scheduler.overloads(),
         open_files: open_file_count(),
         open_files_max: open_file_limit().into(),
         memory_bytes: context.config.memory.0,

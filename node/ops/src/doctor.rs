@@ -7,6 +7,7 @@ mod diagnostics;
 mod fence;
 mod groups;
 mod machines;
+mod overload;
 mod quorum;
 mod settings;
 mod streams;
@@ -150,6 +151,7 @@ fn findings(facts: &Facts) -> Vec<v1::Finding> {
     let nodes = facts.nodes.iter();
     let mut found: Vec<v1::Finding> = nodes
         .flat_map(|(node, machine)| machines::examine(facts.now, node, machine.as_ref(), facts.causes))
+        .chain(overload::examine(facts))
         .chain(settings::examine(facts))
         .chain(groups::examine(facts))
         .chain(artifacts::examine(facts.artifacts))

@@ -2,9 +2,10 @@
 
 mod origin;
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use covey_proto::metadata::{REQUEST_ID, USER};
@@ -20,6 +21,7 @@ use uuid::Uuid;
 
 use crate::error::Failure;
 use crate::memory::{Budget, Lease, LeaseOwner, Purpose};
+use crate::scheduler::Class;
 use crate::trace::{SpanGuard, Trace};
 
 pub use origin::RuleDenial;
@@ -52,6 +54,7 @@ struct Progress {
     incomplete_views: Mutex<BTreeSet<String>>,
     has_fallen_back: AtomicBool,
     has_fallback_prediction: AtomicBool,
+    is_overloaded: AtomicBool,
     /// The first rejection by a security rule.
     rule_denial: OnceLock<Box<RuleDenial>>,
 }
@@ -72,6 +75,13 @@ pub struct Caller {
     allows_stale: bool,
     /// The reserved memory. It is released with the last clone; one clone is kept until the response has been sent.
     lease: Arc<Mutex<Option<Lease>>>,
+    /// The scheduler's class of the request.
+    class: Class,
+    /// Whether the request was shed, and may only get the fallback of its deployment.
+    is_for_fallback: bool,
+    /// The request's slot in admission control, and the same slot if this clone keeps it taken.
+    slot: Option<Weak<dyn Any + Send + Sync>>,
+    _kept_slot: Option<Arc<dyn Any + Send + Sync>>,
     /// The sender; `None` for the internal drivers.
     sender: Option<Arc<Sender>>,
     /// The request's action and object: the first permission that it needs.
@@ -112,10 +122,15 @@ impl Caller {
                 incomplete_views: Mutex::default(),
                 has_fallen_back: AtomicBool::new(false),
                 has_fallback_prediction: AtomicBool::new(false),
+                is_overloaded: AtomicBool::new(false),
                 rule_denial: OnceLock::new(),
             }),
             allows_stale: false,
             lease: Arc::default(),
+            class: Class::Control,
+            is_for_fallback: false,
+            slot: None,
+            _kept_slot: None,
             sender: None,
             operation: Arc::default(),
             object: None,
@@ -267,7 +282,50 @@ impl Caller {
         LeaseOwner {
             caller: &self.by,
             request: self.request_id,
+            is_read: self.class == Class::Read,
         }
+    }
+
+    /// Sets the scheduler's class of the request.
+    pub const fn set_class(&mut self, class: Class) {
+        self.class = class;
+    }
+
+    /// The same caller for a request that was shed, and may only get the fallback of its deployment.
+    #[must_use]
+    pub fn for_fallback(&self) -> Self {
+        Self {
+            is_for_fallback: true,
+            ..self.clone()
+        }
+    }
+
+    pub const fn is_for_fallback(&self) -> bool {
+        self.is_for_fallback
+    }
+
+    /// Sets the request's slot in admission control, which is freed when the response has been sent.
+    pub fn set_slot(&mut self, slot: Weak<dyn Any + Send + Sync>) {
+        self.slot = Some(slot);
+    }
+
+    /// The same caller for work that may outlive the request. The request counts against its limits until that work ends.
+    #[must_use]
+    pub fn keeping_slot(&self) -> Self {
+        Self {
+            _kept_slot: self.slot.as_ref().and_then(Weak::upgrade),
+            ..self.clone()
+        }
+    }
+
+    /// Records that the request was shed, for the response headers.
+    pub fn record_overload(&self) {
+        self.progress.is_overloaded.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a node has shed the request.
+    pub fn has_met_overload(&self) -> bool {
+        self.progress.is_overloaded.load(Ordering::Relaxed)
     }
 
     /// Reserves memory for this request until its response has been sent. Fails immediately if there is not enough.

@@ -33,6 +33,7 @@ use crate::metrics::Metrics;
 use crate::nearest::VectorIndexes;
 use crate::peers::Peers;
 use crate::running_jobs::RunningJobs;
+use crate::scheduler::{Bulk, Scheduler};
 use crate::service_plan::PlanCache;
 use crate::stored_rows::StoredRows;
 
@@ -92,6 +93,10 @@ pub struct NodeComponents {
     pub metrics: Arc<Metrics>,
     /// The memory budgets of requests and jobs.
     pub memory: Memory,
+    /// The queues of predictions, online reads and small writes.
+    pub scheduler: Scheduler,
+    /// The low-priority threads of bulk work.
+    pub bulk: Bulk,
     /// The thread pool for CPU-heavy work.
     pub compute: ComputePool,
     /// Low-priority threads for long-running work.

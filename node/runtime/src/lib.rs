@@ -37,6 +37,7 @@ pub mod revisions;
 pub mod rows;
 pub mod running_jobs;
 pub mod schedule;
+pub mod scheduler;
 pub mod service_plan;
 pub mod stored_rows;
 pub mod supervisor;

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * The parts of a [`PoolSizes`] never add up to more than the total, even for the smallest allowed total.
-//! * All leases of a [`Budget`] together never exceed it, and those of one caller never exceed the caller's share.
+//! * All leases of a [`Budget`] together never exceed it, and those of one caller never exceed the caller's share and the reserve.
 //! * A [`Lease`] releases its memory when it is dropped, whatever the outcome of its request.
 //! * Memory is reserved before use, based on an estimate from the request rather than on actual usage.
 //! * A reservation that does not fit is rejected at once, with different errors for "may fit later" and "can never fit". A request
@@ -20,6 +20,9 @@ pub use budget::{Budget, Lease, LeaseOwner, Purpose};
 pub use estimate::{STRING_COPIES, VALUE_BYTES, estimate_strings, estimate_table, string_bytes};
 pub use machine::{default_memory_limit, open_file_count, open_file_limit, resident_memory, total_memory};
 pub use pools::{MEMORY_MIN, PoolSizes};
+
+/// The budget of requests is divided by this to get the part that is kept for predictions and online reads.
+const READ_RESERVE_DIVISOR: u64 = 8;
 
 /// The memory of a running node. Clones share the budgets.
 #[derive(Clone)]
@@ -48,8 +51,14 @@ pub struct PoolUsage {
 impl Memory {
     /// The memory of a node with these stores.
     pub fn new(pool_sizes: PoolSizes, raftdb: RaftDb, statedb: StateDb) -> Self {
+        let requests = pool_sizes.requests;
         Self {
-            requests: Budget::new("requests", pool_sizes.requests, pool_sizes.requests / 2),
+            requests: Budget::with_reserve(
+                "requests",
+                requests,
+                requests / 2,
+                requests / READ_RESERVE_DIVISOR,
+            ),
             jobs: Budget::new("jobs", pool_sizes.jobs, pool_sizes.jobs),
             pool_sizes,
             raftdb,

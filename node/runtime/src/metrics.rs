@@ -6,6 +6,8 @@ mod artifacts;
 mod inference;
 mod models;
 mod objects;
+mod overloads;
+mod scheduler;
 mod signals;
 mod usage;
 
@@ -27,6 +29,7 @@ pub use activity::PROBES;
 pub use artifacts::ArtifactMetrics;
 pub use inference::{InferenceGuard, InferenceMetrics, InferenceStats, Meter};
 pub use models::{LoadedModelGuard, ModelFault, ModelMetrics};
+pub use scheduler::SchedulerMetrics;
 pub use signals::{Sample, SignalGauge, SignalMetrics};
 pub use usage::{Account, UsageAccounts};
 
@@ -38,6 +41,8 @@ pub struct Metrics {
     pub requests: IntCounterVec,
     /// Seconds from a request's first byte to its response's first byte, by method and gRPC code.
     pub request_seconds: HistogramVec,
+    /// Queueing delay and shed load.
+    pub scheduler: SchedulerMetrics,
     /// The metrics of serving and drift monitoring.
     pub serving: ServingMetrics,
     /// The metrics of predictions under Triton's names.
@@ -106,7 +111,7 @@ pub struct ServingMetrics {
     pub cache_hits: IntCounterVec,
     /// Duration of prediction requests that arrived at this node, in seconds, by deployment.
     pub seconds: HistogramVec,
-    /// Requests that were rejected because the queues of all local replicas were full, by deployment.
+    /// Requests that were shed, or rejected because the queues of all local replicas were full, by deployment.
     pub rejected: IntCounterVec,
     /// Valid requests to this node that failed or timed out, by deployment.
     pub failed: IntCounterVec,
@@ -151,6 +156,7 @@ impl Metrics {
                 "covey_request_duration_seconds",
                 "Request latency in seconds, by method and gRPC code.",
             )?,
+            scheduler: SchedulerMetrics::new()?,
             serving: ServingMetrics::new()?,
             inference: InferenceMetrics::new()?,
             models: ModelMetrics::new()?,
@@ -173,6 +179,7 @@ impl Metrics {
             )
             .map_err(metrics_error)?,
         };
+        metrics.scheduler.register(&metrics.registry)?;
         metrics.serving.register(&metrics.registry)?;
         metrics.inference.register(&metrics.registry)?;
         metrics.models.register(&metrics.registry)?;

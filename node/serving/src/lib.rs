@@ -40,7 +40,7 @@ use crate::deployments::{approval, health};
 use crate::recording::record;
 use crate::replicas::{incarnation, reconciler};
 use crate::request::{ensemble, outcome, outputs, parameters, recommend, route, staleness, traffic};
-use crate::scheduling::driver;
+use crate::scheduling::{driver, scaling};
 
 pub use deployments::approval::approve;
 pub use deployments::description::describe;
@@ -237,6 +237,7 @@ pub async fn predict_local(
     let waiting = replica_table
         .local(&query.deployment)
         .map_or(0, |local| local.waiting());
+    let waiting = waiting + context.scheduler.backlog(&query.deployment).requests;
     reply
         .metadata_mut()
         .insert(traffic::QUEUE_DEPTH_KEY, waiting.into());
@@ -248,9 +249,11 @@ pub async fn report(
     context: &Context,
     filter: Option<&node_v1::DeploymentFilter>,
 ) -> Result<Vec<node_v1::DeploymentReplicas>, Failure> {
-    Ok(replica_table(context)
+    let mut reports = replica_table(context)
         .await?
-        .report(context.groups.node(), filter))
+        .report(context.groups.node(), filter);
+    scaling::add_scheduler_load(context, &mut reports);
+    Ok(reports)
 }
 
 /// The replica table of this node, which exists as long as the node runs.

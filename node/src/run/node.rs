@@ -26,6 +26,7 @@ use covey_runtime::memory::{Memory, PoolSizes};
 use covey_runtime::metrics::Metrics;
 use covey_runtime::peers::Peers;
 use covey_runtime::running_jobs::RunningJobs;
+use covey_runtime::scheduler::{Bulk, BulkRuntime, Scheduler};
 use covey_runtime::service_plan::PlanCache;
 use covey_runtime::stored_rows::StoredRows;
 use covey_runtime::supervisor::RootSupervisor;
@@ -58,6 +59,8 @@ pub(super) struct RunningNode {
     health: Health,
     ports: Listeners,
     failures: Mutex<mpsc::Receiver<anyhow::Error>>,
+    /// Dropped before the data directory is unlocked.
+    _bulk: BulkRuntime,
     _data: Arc<DataDir>,
 }
 
@@ -89,6 +92,10 @@ impl RunningNode {
         let config = Arc::new(config);
         let metrics = Arc::new(Metrics::new()?);
         tracing::info!("memory: {}", PoolSizes::from_total(config.memory));
+        let bulk_runtime = BulkRuntime::start(cpu_count()).context("cannot start threads")?;
+        let bulk = bulk_runtime.bulk();
+        bulk.run(async { covey_storage::statedb::start_compaction_threads() })
+            .await;
         let stores = open_stores(&config, &identity, &metrics, &encryption).await?;
         let raftdb = stores.raftdb.clone();
         let statedb = stores.statedb.clone();
@@ -98,7 +105,7 @@ impl RunningNode {
             clock.mark_compared();
         }
         let machine = Arc::new(TimedMachine::new(covey_plan::plan, clock.clone()));
-        let host = start_host(&config, &metrics, &identity, &stores, machine).await?;
+        let host = start_host(&config, &metrics, &identity, &stores, machine, &bulk).await?;
         if identity.founding.is_some() {
             bootstrap::create_groups(&host, &config, &identity).await?;
         } else if host.group(GroupId::CONTROL).is_none() {
@@ -108,7 +115,7 @@ impl RunningNode {
                 .await?;
         }
         let (catalog_tx, catalog) = ControlWatch::channel();
-        let context = build_context(config, metrics, &identity, (host, stores, catalog), clock)?;
+        let context = build_context(config, metrics, &identity, (host, stores, catalog), clock, bulk)?;
         let membership = Membership::new(context.clone());
         if identity.founding.is_none() {
             membership.require_lease();
@@ -152,6 +159,7 @@ impl RunningNode {
             health,
             ports: listeners,
             failures: Mutex::new(failures),
+            _bulk: bulk_runtime,
             _data: data,
         })
     }
@@ -244,9 +252,11 @@ async fn start_host(
     identity: &Identity,
     stores: &NodeStores,
     machine: Arc<TimedMachine>,
+    bulk: &Bulk,
 ) -> anyhow::Result<Host> {
     let settings = HostConfig {
         registry: Some(metrics.registry().clone()),
+        bulk: Some(bulk.handle().clone()),
         ..settings::host_config(config)
     };
     let local = covey_cluster::Identity {
@@ -274,6 +284,7 @@ fn build_context(
     identity: &Identity,
     components: (Host, NodeStores, ControlWatch),
     clock: Clock,
+    bulk: Bulk,
 ) -> anyhow::Result<Context> {
     let (host, stores, control) = components;
     let pool_sizes = PoolSizes::from_total(config.memory);
@@ -314,7 +325,9 @@ fn build_context(
         liveness: Liveness::new(config.dead_after),
         metrics,
         memory,
-        compute: ComputePool::from_cpu_count(),
+        scheduler: Scheduler::new(cpu_count()),
+        compute: ComputePool::new(cpu_count(), bulk.clone()),
+        bulk,
         background: Background::from_cpu_count(),
         jobs: RunningJobs::default(),
         tasks: covey_runtime::periodic::TaskHealth::default(),
@@ -328,6 +341,10 @@ fn build_context(
         config,
         incarnation: identity.incarnation,
     }))
+}
+
+fn cpu_count() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn spawn_catalog_watch(

@@ -18,35 +18,39 @@ use tonic::service::Routes;
 /// A background loop. It is restarted after a panic, and dropped when the node stops.
 type Loop = fn(Context) -> BoxFuture<'static, ()>;
 
-const LOOPS: [(&str, Loop); 30] = [
+const LOOPS: [(&str, Loop); 15] = [
     ("alertmanager refresh", alerts::run_alertmanager_refresh),
     ("alerts", alerts::run_alerting),
-    ("artifact repair", durability::run_replication_monitor),
-    ("artifact scrub", artifacts::run_scrubber),
-    ("backfill", covey_features::backfill::run),
-    ("backups", covey_membership::backup::scheduler::run),
     ("cluster metrics", covey_ops::signals::run_exporter),
     ("custom jobs", covey_training::custom_jobs::run_jobs),
-    ("erasure", erasure::run_purger),
-    ("garbage collection", covey_ops::garbage::run),
     ("outage alerts", alerts::run_outage_alerts),
-    ("pipeline retests", pipelines::run_retests),
     ("pipeline schedules", pipelines::run_schedules),
     ("recovered groups", covey_ops::repair::run),
-    ("replaced rows", covey_features::load::cleanup::run),
-    ("retention", covey_features::retention::run),
     ("rollouts", covey_serving::run_rollouts),
-    ("runs of deleted experiments", covey_tracking::sweep::run),
     ("runs of jobs", covey_tracking::work::sync_runs),
     ("schema installer", covey_features::installer::run),
-    ("sources", |it| Box::pin(covey_ingest::sources::run_readers(it))),
-    ("stream backfill", covey_features::stream::run_backfill),
-    ("stream expiry", covey_features::stream::run_expiry),
     ("stream outboxes", covey_features::stream::run_outboxes),
     ("surplus artifacts", covey_ops::surplus::run),
     ("traffic history", covey_membership::activity::history::run),
     ("upgrade", upgrade::auto_finalize),
     ("usage", covey_ops::cost::run_flusher),
+];
+
+/// The loops whose work grows with the stored data. They run on low-priority threads.
+const BULK_LOOPS: [(&str, Loop); 15] = [
+    ("artifact repair", durability::run_replication_monitor),
+    ("artifact scrub", artifacts::run_scrubber),
+    ("backfill", covey_features::backfill::run),
+    ("backups", covey_membership::backup::scheduler::run),
+    ("erasure", erasure::run_purger),
+    ("garbage collection", covey_ops::garbage::run),
+    ("pipeline retests", pipelines::run_retests),
+    ("replaced rows", covey_features::load::cleanup::run),
+    ("retention", covey_features::retention::run),
+    ("runs of deleted experiments", covey_tracking::sweep::run),
+    ("sources", |it| Box::pin(covey_ingest::sources::run_readers(it))),
+    ("stream backfill", covey_features::stream::run_backfill),
+    ("stream expiry", covey_features::stream::run_expiry),
     ("vector indexes", |it| it.vector_indexes.maintain(it.clone())),
     ("verify", verify::run_periodic),
 ];
@@ -58,11 +62,20 @@ pub(super) async fn spawn(
     observed: AuditBuffer,
     authorizer: Authorizer,
 ) -> Result<(), Failure> {
-    covey_training::spawn(context).await?;
+    let ctx = context.clone();
+    // An actor runs on the threads that have started it.
+    context
+        .bulk
+        .run(async move { covey_training::spawn(&ctx).await })
+        .await?;
     let tallies = Tallies::default();
     covey_serving::spawn(context, tallies.clone()).await?;
     covey_drift::spawn(context, tallies).await?;
-    covey_batch::spawn(context).await?;
+    let ctx = context.clone();
+    context
+        .bulk
+        .run(async move { covey_batch::spawn(&ctx).await })
+        .await?;
     for (name, run) in LOOPS {
         let context = context.clone();
         root.run(name, move || run(context.clone()));
@@ -84,7 +97,12 @@ pub(super) async fn spawn(
         partitioned: covey_batch::coordinate,
         authorizer,
     };
+    let _in_bulk = context.bulk.handle().enter();
     root.run("jobs", move || jobs.clone().run());
+    for (name, run) in BULK_LOOPS {
+        let context = context.clone();
+        root.run(name, move || run(context.clone()));
+    }
     Ok(())
 }
 

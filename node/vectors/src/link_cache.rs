@@ -15,6 +15,7 @@ use super::maintenance::INDEXING;
 const OWNER: LeaseOwner<'static> = LeaseOwner {
     caller: "(vector links)",
     request: u128::MAX - 1,
+    is_read: false,
 };
 const WORDS_PER_CACHE_LINE: usize = 16;
 

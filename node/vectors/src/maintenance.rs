@@ -34,6 +34,7 @@ use super::{Failures, Index, IndexState, Indexes, Progress, Spec};
 const OWNER: LeaseOwner<'static> = LeaseOwner {
     caller: "(vector indexes)",
     request: u128::MAX,
+    is_read: false,
 };
 pub(super) const INDEXING: Purpose = Purpose {
     what: "holding this node's vector indexes",

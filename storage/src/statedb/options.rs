@@ -23,6 +23,17 @@ fn background_threads(cpus: usize) -> (u8, u8) {
     (jobs, (jobs / 4).max(1))
 }
 
+/// Starts the compaction threads that all stores of this process share. They get the calling thread's priority, unless a store has already
+/// started them.
+pub fn start_compaction_threads() {
+    let (jobs, _) = background_threads(std::thread::available_parallelism().map_or(1, usize::from));
+    // Without an environment, opening a store fails too.
+    if let Ok(mut environment) = rocksdb::Env::new() {
+        // RocksDB gives a quarter of the jobs to flushes, which have threads of their own.
+        environment.set_background_threads(i32::from(jobs - (jobs / 4).max(1)));
+    }
+}
+
 /// Database-wide options.
 ///
 /// With `verify_wal_chain`, each WAL records where its predecessor ends. Otherwise RocksDB cannot detect that a WAL lost whole

@@ -1,22 +1,17 @@
-//! Overloads a cluster in three ways: with slow disk syncs, with clients that do not read their responses, and with a million
-//! requests at once.
+//! Overloads a cluster in two ways: with slow disk syncs, and with clients that do not read their responses.
 //!
 //! Each request must be acknowledged or rejected as busy, and memory must stay bounded. Peaks are reported by the kernel, and are
 //! the maximum over all nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use covey_demo::{DemoCluster, wait_until_settled};
+use covey_demo::DemoCluster;
 use covey_proto::v1;
-use futures::future::try_join_all;
-use tokio::task::JoinSet;
 use tonic::Streaming;
 
 use super::consensus::slow_disk;
-use super::failover::load::{declare, entity_of_group, rows};
-use super::outcomes::Outcomes;
 use super::process::{connect, peak, reset_peaks};
 use super::{Measurements, print_partial};
 
@@ -26,11 +21,6 @@ const NODES: usize = 3;
 const UNREAD_STREAMS: usize = 200;
 const UNREAD_BYTES: usize = 64 << 20;
 const UNREAD_DURATION: Duration = Duration::from_secs(20);
-/// The number of concurrent requests and of connections that carry them. A node serves 200 requests of a connection at a time.
-const BURST_REQUESTS: usize = 1_000_000;
-const CONNECTIONS: usize = 600;
-/// The request timeout, measured from the start of the burst.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Measurements> {
@@ -44,12 +34,8 @@ pub(super) async fn measure() -> Result<Measurements> {
 }
 
 async fn measure_cluster(cluster: &DemoCluster) -> Result<Measurements> {
-    declare(&cluster.fleet).await?;
     let unread = unread_streams(cluster).await;
-    let mut results = print_partial(unread.context("unread streams")?);
-    let million = request_burst(cluster).await;
-    results.extend(print_partial(million.context("a million requests")?));
-    Ok(results)
+    Ok(print_partial(unread.context("unread streams")?))
 }
 
 /// Clients request a file and never read the response.
@@ -80,37 +66,4 @@ async fn upload(endpoint: &str) -> Result<v1::Artifact> {
     };
     let parts = futures::stream::iter((0..UNREAD_BYTES >> 20).map(part));
     Ok(registry.upload_artifact(parts).await?.into_inner())
-}
-
-/// Sends all requests before waiting for any response.
-async fn request_burst(cluster: &DemoCluster) -> Result<Measurements> {
-    let groups = DemoCluster::status(&cluster.fleet).await?.groups;
-    let keys: Vec<String> = (1..=groups)
-        .filter_map(|group| entity_of_group(group, groups))
-        .collect();
-    let endpoints = cluster.endpoints();
-    let connections = (0..CONNECTIONS).map(|number| connect(&endpoints[number % NODES]));
-    let clients = try_join_all(connections).await?;
-    reset_peaks(cluster)?;
-    let started = Instant::now();
-    let mut tasks = JoinSet::new();
-    for number in 0..BURST_REQUESTS {
-        let mut features = clients[number % CONNECTIONS].features();
-        let request = rows(&keys[number % keys.len()..][..1], "offered");
-        tasks.spawn(async move { tokio::time::timeout(REQUEST_TIMEOUT, features.push(request)).await });
-    }
-    let mut outcomes = Outcomes::default();
-    while let Some(result) = tasks.join_next().await {
-        outcomes.add(result?);
-    }
-    let elapsed = started.elapsed().as_secs_f64();
-    println!("a million requests:\n{outcomes}");
-    wait_until_settled(&cluster.fleet, NODES).await?;
-    Ok(vec![
-        ("million_acknowledged", outcomes.acknowledged()),
-        ("million_refused_busy", outcomes.rejected_busy()),
-        ("million_otherwise", outcomes.unexpected()),
-        ("million_s", elapsed),
-        ("million_peak_mib", peak(cluster)?),
-    ])
 }

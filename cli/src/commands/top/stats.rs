@@ -4,8 +4,8 @@ use covey_cli_core::output::{Listing, Output, number, print_json, print_line};
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
 
-use super::Sample;
 use super::traffic::Traffic;
+use super::{Sample, queues};
 use crate::commands::status::state_text;
 
 /// Calls made by operators, this command and the web UI, which are excluded from the traffic.
@@ -29,6 +29,7 @@ pub(super) struct IntervalStats {
     replicas: (u64, u64),
     nodes: Listing,
     deployments: Listing,
+    queues: Listing,
     moving: Listing,
 }
 
@@ -47,6 +48,7 @@ impl IntervalStats {
             replicas: (now.status.members_in_place, now.status.members_wanted),
             nodes: nodes(before, now, seconds),
             deployments: deployments(before, now, seconds),
+            queues: queues::listing(&before.nodes, &now.nodes, seconds),
             moving: moving(&now.replicas),
         }
     }
@@ -65,6 +67,7 @@ impl IntervalStats {
                 "replicas_wanted": self.replicas.1,
                 "nodes": self.nodes.json(),
                 "deployments": self.deployments.json(),
+                "queues": self.queues.json(),
                 "moving": self.moving.json(),
             })),
         }
@@ -83,7 +86,7 @@ impl IntervalStats {
             time(self.p99),
             self.nodes.table()
         );
-        for listing in [&self.deployments, &self.moving] {
+        for listing in [&self.deployments, &self.queues, &self.moving] {
             if !listing.is_empty() {
                 text = format!("{text}\n\n{}", listing.table());
             }
@@ -232,11 +235,11 @@ fn moving(replicas: &[v1::list_groups_reply::Replica]) -> Listing {
 }
 
 /// A number with one decimal place.
-fn rounded(value: f64) -> Json {
+pub(super) fn rounded(value: f64) -> Json {
     number((value * 10.0).round() / 10.0)
 }
 
-fn milliseconds(value: Option<f64>) -> Json {
+pub(super) fn milliseconds(value: Option<f64>) -> Json {
     value.map_or(Json::Null, rounded)
 }
 

@@ -1,5 +1,6 @@
 //! Converts tensor requests to serving requests, and their replies back to tensors.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use covey_auth::PiiPolicy;
@@ -16,7 +17,10 @@ use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Purpose, VALUE_BYTES};
 use covey_runtime::rows::TableRows;
+use covey_runtime::scheduler::{self, Arrival, Class};
 use covey_serving::PredictQuery;
+use covey_state::access::{Object, ObjectKind};
+use futures::FutureExt as _;
 use futures::stream::{BoxStream, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status, Streaming};
@@ -97,6 +101,29 @@ impl InferenceApi {
             InferRequest::try_from(message)
         });
         self.infer(caller, pii_policy, read.await?).await
+    }
+
+    /// Predicts for one message of a stream, unless it is shed.
+    async fn infer_in_turn(
+        &self,
+        mut caller: Caller,
+        pii_policy: &PiiPolicy,
+        message: ModelInferRequest,
+    ) -> Result<InferResponse, Status> {
+        let deployment = Object::named(ObjectKind::Deployment, &message.model_name);
+        let arrival = Arrival {
+            class: Class::Read,
+            object: Some(&deployment),
+            at: Instant::now(),
+            bytes: estimate_elements(&message) * ELEMENT_BYTES,
+            may_fall_back: true,
+        };
+        let turn = scheduler::admit(&self.context, &caller, arrival).await?;
+        if turn.is_for_fallback() {
+            caller = caller.for_fallback();
+        }
+        turn.run(pin!(self.infer_message(&caller, pii_policy, message)))
+            .await
     }
 
     /// Predicts for one request.
@@ -230,7 +257,11 @@ impl InferenceApi {
                 let request = request?;
                 let id = request.id.clone();
                 let caller = caller.with_deadline(Instant::now() + DEADLINE_DEFAULT);
-                let response = api.infer_message(&caller, &pii_policy, request).await;
+                let work = async move { api.infer_in_turn(caller, &pii_policy, request).await };
+                // The stream is not polled while its client is not reading, so a request left in it would keep its turn.
+                let (task, response) = work.remote_handle();
+                tokio::spawn(task);
+                let response = response.await;
                 let response = response.map_err(|status| status.message().to_owned());
                 Ok(to_stream_response(response, id))
             }

@@ -89,7 +89,7 @@ async fn write_stream(
     warnings: Warnings,
 ) -> Result<PushSummary, Failure> {
     let ctx = ctx.clone();
-    let mut writer = caller.clone();
+    let mut writer = caller.keeping_slot();
     writer.deadline = caller.deadline.max(Instant::now() + DEADLINE_DEFAULT);
     let written = run_to_completion(async move {
         let (summaries, failure) = write_each(&ctx, &writer, &id, writes).await;

@@ -9,11 +9,13 @@ use axum::http::Method;
 use covey_proto::access::{self, AccessRequirement, Trait};
 use covey_proto::online;
 use covey_runtime::metrics::PROBES;
+use covey_runtime::scheduler::Class;
 use covey_runtime::trace::Protocol;
 use covey_state::access::Action;
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
+use super::class;
 use super::connect::{ConnectFormat, ProtocolError};
 
 /// Services exempt from client limits, because operators must be able to reach an overloaded node.
@@ -87,7 +89,7 @@ static GRPC_CALLS: LazyLock<HashMap<&'static str, Call>> = LazyLock::new(|| {
             streams: *streams,
             ..Call::new(method.clone(), true)
         };
-        (method.as_str(), call)
+        (method.as_str(), call.classified())
     });
     known.collect()
 });
@@ -107,6 +109,8 @@ pub(super) struct Call {
     pub(super) connect_format: Option<ConnectFormat>,
     /// Whether the limits for clients apply.
     pub(super) is_limited: bool,
+    /// How the scheduler treats it.
+    pub(super) class: Class,
     /// Whether it is an online read, unary or streaming.
     pub(super) is_online_read: bool,
     /// The call's access rule. `None` denies all callers.
@@ -180,7 +184,7 @@ impl Call {
         let effective_method = if http_method == Method::HEAD { &Method::GET } else { http_method };
         let method_rule =
             is_mlflow_route(route).then(|| access::call(&format!("{effective_method} {route}")));
-        Self {
+        let call = Self {
             is_http: true,
             is_limited: !PROBES.contains(&route),
             streams: Streams {
@@ -189,7 +193,15 @@ impl Call {
             },
             rule: method_rule.flatten().or(call.rule),
             ..call
-        }
+        };
+        // A GET on the route of a prediction is a readiness probe.
+        let is_probe = effective_method == Method::GET && !call.streams.reply;
+        if is_probe { call } else { call.classified() }
+    }
+
+    fn classified(self) -> Self {
+        let class = class::of(&self);
+        Self { class, ..self }
     }
 
     /// Whether the call belongs to the MLflow API, which has its own error format.
@@ -224,6 +236,7 @@ impl Call {
             is_http: false,
             connect_format: None,
             is_limited: is_client_service && !PROBES.contains(&method.as_str()),
+            class: Class::Control,
             is_online_read: online::PATHS
                 .iter()
                 .any(|path| path.strip_prefix('/') == Some(method.as_str())),

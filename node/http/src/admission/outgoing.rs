@@ -4,6 +4,7 @@
 //! not reading. Invariant: a request's resources are released with the last frame, or when the client disconnects.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -27,7 +28,7 @@ pub(super) struct OutgoingBody {
     /// Reports the client's read progress to the connection.
     delivery: Option<Delivery>,
     /// The request's memory and slot, held until the whole response is sent.
-    resources: Option<(Caller, RequestSlot)>,
+    resources: Option<(Caller, Arc<RequestSlot>)>,
 }
 
 impl OutgoingBody {
@@ -35,7 +36,7 @@ impl OutgoingBody {
     pub(super) fn new(
         body: Body,
         delivery: Option<Delivery>,
-        resources: Option<(Caller, RequestSlot)>,
+        resources: Option<(Caller, Arc<RequestSlot>)>,
     ) -> Self {
         Self {
             body,

@@ -8,7 +8,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -21,6 +21,7 @@ use covey_auth::ConnectionInfo;
 use covey_proto::v1;
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::error::Failure;
+use covey_runtime::scheduler::{self, Arrival, Class};
 use covey_runtime::trace::Protocol;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesOrdered};
@@ -35,6 +36,7 @@ use uuid::Uuid;
 
 use super::call::{Call, Streams};
 use super::outcomes::SUCCESS;
+use super::scheduling::named_object;
 use super::{AdmissionControl, ENCODING, Guard, connection_info, deadline_error, take_encoding};
 use crate::intake::{self, HEADER_BYTES, StreamMessage};
 use crate::online::ReadFeatures;
@@ -125,6 +127,7 @@ impl Session {
         let traced = (call.method.as_str(), Protocol::Grpc);
         let (hop, trace) = control.tracer.start_request(traced, id, &self.headers).unzip();
         caller.trace = trace;
+        caller.set_class(Class::Read);
         let mut guard = None;
         let result = timeout_at(deadline, self.admit_and_read(&mut caller, &mut guard, message)).await;
         let result = result.unwrap_or_else(|_| Err(deadline_error(&call.method)));
@@ -172,11 +175,24 @@ impl Session {
         if let Some(charge) = guard.charge() {
             charge.count(message.wire_bytes());
         }
-        let request = v1::GetOnlineFeaturesRequest::decode(message.open(guard, caller)?);
-        let request = request.map_err(|error| Failure::invalid("the request", error.to_string()))?;
-        guard.consume_token().await?;
-        let pii_policy = guard.own_pii_policy();
-        let reply = (self.read)(&control.context, caller, &pii_policy, request).await?;
+        let encoded = message.open(guard, caller)?;
+        let object = call.rule.and_then(|rule| named_object(rule, &encoded));
+        let arrival = Arrival {
+            class: Class::Read,
+            object: object.as_ref(),
+            at: Instant::now(),
+            bytes: encoded.len(),
+            may_fall_back: false,
+        };
+        let turn = scheduler::admit(&control.context, caller, arrival).await?;
+        let read = pin!(async {
+            let request = v1::GetOnlineFeaturesRequest::decode(encoded);
+            let request = request.map_err(|error| Failure::invalid("the request", error.to_string()))?;
+            guard.consume_token().await?;
+            let pii_policy = guard.own_pii_policy();
+            (self.read)(&control.context, caller, &pii_policy, request).await
+        });
+        let reply = turn.run(read).await?;
         if let Some(meter) = &meter {
             meter.count(HEADER_BYTES + reply.len());
         }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::response::Response;
-use covey_auth::{ByteMeter, OwnerCharge, RatePermit};
+use covey_auth::{ByteMeter, FreeSlots, OwnerCharge, RatePermit};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use covey_runtime::scheduler::Class;
 use covey_state::Rejection;
 use futures::StreamExt as _;
 use http_body_util::{BodyStream, StreamBody};
@@ -20,7 +21,8 @@ use super::outgoing::OutgoingBody;
 use super::{AdmissionControl, Guard};
 use crate::connection::Delivery;
 
-/// The maximum number of in-flight client requests per node. More would only queue, and most would time out.
+/// The maximum number of in-flight client requests per node: of predictions and online reads, and of all others. Writes that wait for a
+/// quorum therefore hold no slot of a read.
 const IN_FLIGHT_MAX: usize = 2_048;
 /// The limit for unauthenticated response streams, such as health watches.
 const PUBLIC_STREAMS_MAX: usize = 1_024;
@@ -33,6 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A node's request slots.
 #[derive(Clone)]
 pub(super) struct RequestSlots {
+    reads: Arc<Semaphore>,
     requests: Arc<Semaphore>,
     public_streams: Arc<Semaphore>,
     read_streams: Arc<Semaphore>,
@@ -41,6 +44,7 @@ pub(super) struct RequestSlots {
 impl Default for RequestSlots {
     fn default() -> Self {
         Self {
+            reads: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
             requests: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
             public_streams: Arc::new(Semaphore::new(PUBLIC_STREAMS_MAX)),
             read_streams: Arc::new(Semaphore::new(READ_STREAMS_MAX)),
@@ -64,6 +68,7 @@ impl AdmissionControl {
         }
         let (slots, limit) = match (call.is_limited, call.is_public() && call.streams.reply) {
             (true, _) if call.only_carries_requests() => (&self.slots.read_streams, READ_STREAMS_MAX),
+            (true, _) if call.class == Class::Read => (&self.slots.reads, IN_FLIGHT_MAX),
             (true, _) => (&self.slots.requests, IN_FLIGHT_MAX),
             (false, true) => (&self.slots.public_streams, PUBLIC_STREAMS_MAX),
             (false, false) => {
@@ -74,6 +79,7 @@ impl AdmissionControl {
             }
         };
         let permit = Arc::clone(slots).try_acquire_owned().map_err(|_| {
+            self.context.metrics.scheduler.record_shed(call.class, "");
             let node = self.context.groups.node();
             Failure::Busy {
                 what: format!("{node}, which is serving {limit} other requests,"),
@@ -96,13 +102,17 @@ impl AdmissionControl {
         if let Some(guard) = guard {
             let permit = slot.permit.as_ref();
             let free = permit.map_or(usize::MAX, |permit| permit.semaphore().available_permits());
+            let slots = FreeSlots {
+                count: free,
+                are_for_reads: call.class == Class::Read,
+            };
             let authorizer = &self.authorizer;
             let requester = guard.requester();
             slot.rate_permit = Some(match (call.only_carries_requests(), call.is_limited) {
                 (true, _) => authorizer.acquire_stream_permit(requester, free)?,
-                (false, false) => authorizer.acquire_permit(requester, free)?,
+                (false, false) => authorizer.acquire_permit(requester, slots)?,
                 (false, true) => {
-                    let own = authorizer.acquire_permit(requester, free)?;
+                    let own = authorizer.acquire_permit(requester, slots)?;
                     authorizer.charge_project(own, requester, guard.scope())?
                 }
             });
@@ -124,7 +134,7 @@ impl RequestSlot {
 
     /// Meters the response body, which holds the slot and the memory of `caller` until it is sent.
     pub(super) fn send(
-        self,
+        self: Arc<Self>,
         response: Response,
         caller: Caller,
         delivery: Option<Delivery>,

@@ -8,7 +8,9 @@ import { number } from './words.js';
 /** @typedef {{requests?: string, failed?: string, refused?: string, durations?: any}} Counters */
 /** @typedef {(node: any) => Counters[]} Pick */
 /** The rate, error rate, p50 and p99 of each flow that had requests. JSON stores NaN as null. */
-/** @typedef {{at: number, flows: [string, ...(number | null)[]][]}} Interval */
+/** @typedef {{at: number, flows: [string, ...(number | null)[]][], queues?: Queue[]}} Interval */
+/** The requests per second that waited and that were shed, and the quantiles of the waits. */
+/** @typedef {{kind: string, deployment: string, queued: number, shed: number, p50: number | null, p99: number | null}} Queue */
 
 /** How long intervals are kept, and the shortest that gives a useful rate, in seconds. */
 const [HISTORY_SECONDS, INTERVAL_SECONDS_MIN] = [900, 0.5];
@@ -33,7 +35,9 @@ export async function sample(deployment) {
   const seconds = at - history.at;
   if (seconds >= 0 && seconds < INTERVAL_SECONDS_MIN) return nodes;
   const intervals = history.intervals.filter((interval) => interval.at > at - HISTORY_SECONDS && interval.at < at);
-  if (seconds > 0 && seconds < HISTORY_SECONDS) intervals.push({ at, flows: flows(history.nodes, nodes, seconds) });
+  if (seconds > 0 && seconds < HISTORY_SECONDS) {
+    intervals.push({ at, flows: flows(history.nodes, nodes, seconds), queues: activeQueues(history.nodes, nodes, seconds) });
+  }
   history = { at, nodes, intervals, project: chosenProject() };
   try {
     sessionStorage.setItem(HISTORY_KEY, JSON.stringify(history));
@@ -63,21 +67,69 @@ export function clearSamples() {
 function flows(before, now, seconds) {
   const deployments = new Set(now.flatMap((node) => list(node.deployments).map(({ deployment }) => deployment)));
   return [CLIENTS, ...deployments].flatMap((name) => {
-    const [pick, sum] = [name === CLIENTS ? ofClients : ofDeployment(name), new Sum()];
-    for (const node of now) {
-      const earlier = before.find((other) => other.node === node.node);
-      // A rate needs a previous sample.
-      if (!earlier) continue;
-      pick(node).forEach((counters) => sum.add(counters, 1));
-      const hasRestarted =
-        number(earlier.runningSeconds) > number(node.runningSeconds) ||
-        Sum.of(pick(earlier)).requests > Sum.of(pick(node)).requests;
-      if (!hasRestarted) pick(earlier).forEach((counters) => sum.add(counters, -1));
-    }
+    const sum = increase(before, now, name === CLIENTS ? ofClients : ofDeployment(name));
     const latencies = [quantile(sum.ranges, 0.5), quantile(sum.ranges, 0.99)];
     return sum.requests || sum.failed ? [[name, sum.requests / seconds, sum.failed / seconds, ...latencies]] : [];
   });
 }
+
+/**
+ * The queues in which a request waited or was shed between two samples.
+ * @param {any[]} before
+ * @param {any[]} now
+ * @param {number} seconds
+ * @returns {Queue[]}
+ */
+function activeQueues(before, now, seconds) {
+  const all = now.flatMap((node) => list(node.queues)).map((queue) => ({ kind: queue.class, deployment: queue.deployment ?? '' }));
+  return distinct(all).flatMap(({ kind, deployment }) => {
+    const { requests, failed, ranges } = increase(before, now, ofQueue(kind, deployment));
+    const delays = { p50: quantile(ranges, 0.5), p99: quantile(ranges, 0.99) };
+    return requests || failed ? [{ kind, deployment, queued: requests / seconds, shed: failed / seconds, ...delays }] : [];
+  });
+}
+
+/**
+ * Each class and deployment once, in order.
+ * @param {{kind: string, deployment: string}[]} all
+ */
+function distinct(all) {
+  const byKey = new Map(all.map(({ kind, deployment }) => [`${kind} ${deployment}`, { kind, deployment }]));
+  return [...byKey].sort(([one], [other]) => one.localeCompare(other)).map(([, queue]) => queue);
+}
+
+/**
+ * The increase of some counters between two samples, over all nodes.
+ * @param {any[]} before
+ * @param {any[]} now
+ * @param {Pick} pick
+ */
+function increase(before, now, pick) {
+  const sum = new Sum();
+  for (const node of now) {
+    const earlier = before.find((other) => other.node === node.node);
+    // A rate needs a previous sample.
+    if (!earlier) continue;
+    pick(node).forEach((counters) => sum.add(counters, 1));
+    const hasRestarted =
+      number(earlier.runningSeconds) > number(node.runningSeconds) ||
+      Sum.of(pick(earlier)).requests > Sum.of(pick(node)).requests;
+    if (!hasRestarted) pick(earlier).forEach((counters) => sum.add(counters, -1));
+  }
+  return sum;
+}
+
+/**
+ * The intervals of each queue that was recently active, oldest first.
+ * @returns {Queue[][]}
+ */
+export const queues = () =>
+  distinct(history.intervals.flatMap((interval) => interval.queues ?? [])).map(({ kind, deployment }) => {
+    const idle = { kind, deployment, queued: 0, shed: 0, p50: null, p99: null };
+    return history.intervals.map(
+      (interval) => interval.queues?.find((it) => it.kind === kind && it.deployment === deployment) ?? idle,
+    );
+  });
 
 /**
  * The recent rate and latency of `CLIENTS` or a deployment.
@@ -152,6 +204,20 @@ const ofClients = (node) => (node.calls ?? []).filter((/** @type {any} */ { call
  */
 export const ofDeployment = (name) => (node) =>
   (node.deployments ?? []).filter((/** @type {any} */ { deployment }) => deployment === name);
+
+/**
+ * A queue's waits as requests, and its shed requests as failures.
+ * @param {string} kind Its class.
+ * @param {string} deployment
+ * @returns {Pick}
+ */
+const ofQueue = (kind, deployment) => (node) =>
+  list(node.queues)
+    .filter((queue) => queue.class === kind && (queue.deployment ?? '') === deployment)
+    .map(({ waits, shed }) => {
+      const queued = list(waits?.ranges).reduce((sum, { requests }) => sum + number(requests), 0);
+      return { requests: String(queued), failed: shed, durations: waits };
+    });
 
 /**
  * @param {TrafficPoint[]} flow

@@ -3,7 +3,7 @@
 import { call, list, tryCall } from './api.js';
 import { lines, spark } from './chart.js';
 import { state } from './deployments.js';
-import { CLIENTS, latency, rate, sample, traffic } from './live.js';
+import { CLIENTS, latency, queues, rate, sample, traffic } from './live.js';
 import { loadNames } from './names.js';
 import { card, empty, head, link, pair, table, tiles } from './parts.js';
 import { loadProblems, problemCards } from './problems.js';
@@ -56,9 +56,29 @@ export const overview = {
         card('Latency', 'time to first byte', lines('Latency', latency(flow), { time: true, floor: 0, label: duration })),
       ),
       deployed && card('Deployments', deployments.length ? served(deployments) : nothing(nodes)),
+      queueing(),
     ];
   },
 };
+
+/** Queueing delay and shed load, if there was any recently. */
+function queueing() {
+  const rows = queues().map((intervals) => ({ ...intervals.at(-1), trend: intervals.map(({ shed }) => shed) }));
+  if (!rows.length) return null;
+  return card(
+    'Queues',
+    'requests that waited or were shed, across all nodes',
+    table(rows, {
+      class: ({ kind }) => kind,
+      deployment: ({ deployment }) => (deployment ? link('deployments', deployment) : '–'),
+      '#queued per second': ({ queued }) => measure(queued),
+      '#delay, p50': ({ p50 }) => duration(p50 ?? NaN),
+      '#delay, p99': ({ p99 }) => duration(p99 ?? NaN),
+      '#shed per second': ({ shed }) => measure(shed),
+      'shed, trend': ({ trend }) => spark(trend),
+    }),
+  );
+}
 
 /** @param {any[]} deployments */
 const served = (deployments) => {

@@ -17,10 +17,7 @@ use tracing::Span;
 use super::slot::{Overdue, Slot};
 use crate::blocking::{Output, Work};
 use crate::error::Failure;
-
-/// The nice increment. On a contended CPU, such a thread gets a tenth of a request thread's time.
-#[cfg(target_os = "linux")]
-const NICENESS: i32 = 10;
+use crate::scheduler::lower_priority;
 
 /// Runs background tasks. Clones share the concurrency limit.
 #[derive(Debug, Clone)]
@@ -116,14 +113,6 @@ impl Background {
 
     fn overdue(&self) -> MutexGuard<'_, BTreeMap<String, Overdue>> {
         self.overdue.lock()
-    }
-}
-
-/// Lowers this thread's priority. On failure it keeps the normal priority.
-pub(super) fn lower_priority() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "failed to lower the priority of a background thread");
     }
 }
 

@@ -1,25 +1,21 @@
 //! A bounded pool for work that keeps a CPU or RocksDB busy for more than about a millisecond.
 //!
-//! Invariants: at most one job per CPU runs at a time, and others queue in FIFO order. Request work has the same number of
-//! separate slots, so jobs never block it. Only abandoned work exceeds these limits. Jobs run on low-priority threads, so
-//! requests win CPU contention.
+//! Invariants: at most one job per CPU runs at a time, and others queue in FIFO order. Requests have the same number of separate
+//! slots, and so have the requests that are bulk work. Only abandoned work exceeds these limits. Jobs and bulk work run on
+//! low-priority threads, so other requests win CPU contention.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::runtime::{self, Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
 
-use super::background::lower_priority;
 use super::slot::{Overdue, Slot};
 use crate::blocking::{Output, Work};
-
-/// How long shutdown waits for running work.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::scheduler::{Bulk, CpuUse};
 
 /// The pool. Clones share it.
 #[derive(Debug, Clone)]
@@ -27,55 +23,21 @@ pub struct ComputePool {
     slots: usize,
     jobs: Arc<Semaphore>,
     requests: Arc<Semaphore>,
-    job_threads: Arc<JobThreads>,
-}
-
-/// Jobs need their own threads, because a thread cannot regain its priority. Only this runtime's blocking pool is used.
-#[derive(Debug)]
-struct JobThreads {
-    pool: Handle,
-    runtime: Option<Runtime>,
-}
-
-impl JobThreads {
-    fn new() -> Self {
-        let mut builder = runtime::Builder::new_current_thread();
-        let runtime = builder
-            .thread_name("jobs")
-            .on_thread_start(lower_priority)
-            .build();
-        let runtime = runtime.expect("a runtime without drivers needs no OS resources");
-        Self {
-            pool: runtime.handle().clone(),
-            runtime: Some(runtime),
-        }
-    }
-}
-
-impl Drop for JobThreads {
-    fn drop(&mut self) {
-        // Work that reads the stores must finish before the process exits. A runtime cannot be joined from within another.
-        if let Some(runtime) = self.runtime.take() {
-            std::thread::scope(|scope| drop(scope.spawn(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT))));
-        }
-    }
+    bulk_requests: Arc<Semaphore>,
+    bulk: Bulk,
 }
 
 impl ComputePool {
-    /// A pool with this many slots for jobs and as many for requests, and at least one for each.
-    pub fn new(slots: usize) -> Self {
+    /// A pool with this many slots for each kind of work, and at least one.
+    pub fn new(slots: usize, bulk: Bulk) -> Self {
         let slots = slots.max(1);
         Self {
             slots,
             jobs: Arc::new(Semaphore::new(slots)),
             requests: Arc::new(Semaphore::new(slots)),
-            job_threads: Arc::new(JobThreads::new()),
+            bulk_requests: Arc::new(Semaphore::new(slots)),
+            bulk,
         }
-    }
-
-    /// A pool with one slot for each CPU of the machine.
-    pub fn from_cpu_count() -> Self {
-        Self::new(std::thread::available_parallelism().map_or(1, usize::from))
     }
 
     /// The concurrency limit for each kind of work.
@@ -93,12 +55,7 @@ impl ComputePool {
     }
 
     fn run_erased(&self, work: Work) -> BoxFuture<'_, Output> {
-        Box::pin(async move {
-            run(&self.job_threads.pool, permit(&self.jobs).await, move || {
-                work.run()
-            })
-            .await
-        })
+        Box::pin(async move { run(self.bulk.handle(), permit(&self.jobs).await, move || work.run()).await })
     }
 
     /// Like [`Self::run`], for work that a request or the cluster is waiting for.
@@ -107,7 +64,17 @@ impl ComputePool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        run(&Handle::current(), permit(&self.requests).await, work).await
+        let cpu_use = CpuUse::begin();
+        let work = move || match cpu_use {
+            Some(cpu_use) => cpu_use.run(work),
+            None => work(),
+        };
+        run(&Handle::current(), permit(self.request_slots()).await, work).await
+    }
+
+    /// The slots for the work of the current task. One with a low priority must not hold those that predictions wait for.
+    fn request_slots(&self) -> &Arc<Semaphore> {
+        if Bulk::is_current() { &self.bulk_requests } else { &self.requests }
     }
 
     /// Like [`Self::run_now`], but gives up at `deadline` or when `cancelled` completes, which is first polled when the work
@@ -122,7 +89,7 @@ impl ComputePool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let Ok(permit) = timeout_at(deadline, permit(&self.requests)).await else {
+        let Ok(permit) = timeout_at(deadline, permit(self.request_slots())).await else {
             return Err(Overdue::not_started());
         };
         let slot = Slot::new(permit);
@@ -181,7 +148,7 @@ mod tests {
 
     #[tokio::test]
     async fn abandoned_work_releases_its_slot() {
-        let pool = ComputePool::new(1);
+        let pool = ComputePool::new(1, Bulk::on_current_runtime());
         let (release, released) = mpsc::channel::<()>();
         let soon = Instant::now() + Duration::from_millis(20);
         let overdue = pool
@@ -198,7 +165,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_job_does_not_hold_up_a_request() {
-        let pool = ComputePool::new(1);
+        let pool = ComputePool::new(1, Bulk::on_current_runtime());
         let (release, released) = mpsc::channel::<()>();
         let busy = tokio::spawn({
             let pool = pool.clone();
@@ -216,7 +183,8 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_job_has_a_lower_priority_than_a_request() {
-        let pool = ComputePool::new(1);
+        let runtime = crate::scheduler::BulkRuntime::start(1).unwrap();
+        let pool = ComputePool::new(1, runtime.bulk());
         let niceness = || rustix::process::getpriority_process(None).unwrap();
         assert_eq!(pool.run(niceness).await, (niceness() + 10).min(19));
         assert_eq!(pool.run_now(niceness).await, niceness());
@@ -224,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_does_not_start_after_its_deadline() {
-        let pool = ComputePool::new(1);
+        let pool = ComputePool::new(1, Bulk::on_current_runtime());
         let (release, released) = mpsc::channel::<()>();
         let busy = tokio::spawn({
             let pool = pool.clone();

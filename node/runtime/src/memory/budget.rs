@@ -35,13 +35,19 @@ pub struct LeaseOwner<'a> {
     pub caller: &'a str,
     /// The id of the request, which may have several leases.
     pub request: u128,
+    /// Whether it is a prediction or an online read, which may use the budget's reserve.
+    pub is_read: bool,
 }
 
 impl<'a> LeaseOwner<'a> {
     /// A request with a new id, which no other lease shares.
     pub fn unique(caller: &'a str) -> Self {
         let request = Uuid::new_v4().as_u128();
-        Self { caller, request }
+        Self {
+            caller,
+            request,
+            is_read: false,
+        }
     }
 }
 
@@ -55,6 +61,8 @@ struct Shared {
     name: &'static str,
     total: u64,
     caller_limit: u64,
+    /// The part of the total that only reads may use. Their caller may exceed its limit by as much.
+    reserve: u64,
     reservations: Mutex<Reservations>,
 }
 
@@ -72,17 +80,24 @@ pub struct Lease {
     budget: Budget,
     caller: Arc<str>,
     request: u128,
+    is_read: bool,
     bytes: AtomicU64,
 }
 
 impl Budget {
     /// A budget of `total` bytes, of which each caller can reserve at most `caller_limit`.
     pub fn new(name: &'static str, total: u64, caller_limit: u64) -> Self {
+        Self::with_reserve(name, total, caller_limit, 0)
+    }
+
+    /// Like [`Self::new`], but other work cannot take the last `reserve` bytes from reads.
+    pub fn with_reserve(name: &'static str, total: u64, caller_limit: u64, reserve: u64) -> Self {
         let reservations = Mutex::default();
         Self(Arc::new(Shared {
             name,
             total,
             caller_limit: caller_limit.min(total),
+            reserve,
             reservations,
         }))
     }
@@ -100,7 +115,11 @@ impl Budget {
     /// otherwise with [`Failure::Busy`].
     pub fn reserve(&self, owner: LeaseOwner<'_>, purpose: Purpose, bytes: u64) -> Result<Lease, Failure> {
         let mut reservations = self.lock_reservations();
-        let LeaseOwner { caller, request } = owner;
+        let LeaseOwner {
+            caller,
+            request,
+            is_read,
+        } = owner;
         let interned = reservations
             .callers
             .get_key_value(caller)
@@ -109,6 +128,7 @@ impl Budget {
             budget: self.clone(),
             caller: interned.unwrap_or_else(|| caller.into()),
             request,
+            is_read,
             bytes: AtomicU64::new(0),
         };
         // If the reservation fails, the lease holds nothing; it is dropped after the lock has been released.
@@ -153,6 +173,7 @@ impl Budget {
             name,
             total,
             caller_limit,
+            reserve,
             ..
         } = &*self.0;
         let request = reservations.requests.entry(lease.request);
@@ -167,9 +188,11 @@ impl Budget {
             });
         }
         let caller = reservations.callers.entry(Arc::clone(&lease.caller));
-        let (full, limit) = match reservations.total + additional > *total {
+        let total_max = if lease.is_read { *total } else { total - reserve };
+        let caller_max = if lease.is_read { caller_limit + reserve } else { *caller_limit };
+        let (full, limit) = match reservations.total + additional > total_max {
             true => (format!("the memory for {name} of this node"), *total),
-            false if reserved(&caller) + additional > *caller_limit => {
+            false if reserved(&caller) + additional > caller_max => {
                 (format!("the memory for {name} of one caller"), *caller_limit)
             }
             false => {
@@ -402,5 +425,19 @@ mod tests {
             }
         );
         assert_eq!(found.unwrap().bytes(), 30);
+    }
+
+    #[test]
+    fn only_reads_get_the_reserve() {
+        let budget = Budget::with_reserve("requests", 80, 40, 10);
+        let purpose = Purpose { what: "", hint: "" };
+        let reserve = |caller, is_read, bytes| {
+            let owner = LeaseOwner::unique(caller);
+            budget.reserve(LeaseOwner { is_read, ..owner }, purpose, bytes)
+        };
+        let _pushes = [reserve("a", false, 40).unwrap(), reserve("b", false, 30).unwrap()];
+        assert!(reserve("c", false, 1).is_err());
+        let _read = reserve("a", true, 10).unwrap();
+        assert!(reserve("c", true, 1).is_err());
     }
 }

@@ -142,7 +142,7 @@ pub(super) fn label<'a>(metric: &'a Metric, name: &str) -> &'a str {
 }
 
 /// Adds the requests of a cumulative histogram.
-fn add_histogram(durations: &mut v1::Durations, histogram: &Histogram) {
+pub(super) fn add_histogram(durations: &mut v1::Durations, histogram: &Histogram) {
     durations.seconds += histogram.get_sample_sum();
     let ranges = histogram.get_bucket().iter();
     let ranges = ranges.map(|range| (range.upper_bound(), range.cumulative_count()));
@@ -173,7 +173,7 @@ fn add_histogram(durations: &mut v1::Durations, histogram: &Histogram) {
     clippy::cast_sign_loss,
     reason = "a count is a non-negative integer stored in a float"
 )]
-fn to_count(count: f64) -> u64 {
+pub(super) fn to_count(count: f64) -> u64 {
     count as u64
 }
 

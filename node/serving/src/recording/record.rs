@@ -95,7 +95,7 @@ pub(crate) async fn predict(
     let attempt = Attempt {
         context: context.clone(),
         replica_table: replica_table.clone(),
-        caller: caller.clone(),
+        caller: caller.keeping_slot(),
         deployment: query.deployment.clone(),
         group: context
             .groups

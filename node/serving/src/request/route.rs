@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_proto::metadata::OVERLOADED;
 use covey_proto::retry::RetryPolicy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -14,13 +15,14 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::metrics::InferenceGuard;
+use covey_runtime::scheduler;
 use covey_state::NodeId;
 use tokio::time::Instant;
 
 use crate::recording::log_entry::LogEntry;
 use crate::recording::logged_inputs;
 use crate::replicas::incarnation;
-use crate::replicas::queue_slot::{QueueSlot, replica_of};
+use crate::replicas::queue_slot::{BUSY_RETRY_AFTER, QueueSlot, replica_of};
 use crate::replicas::replica_table::{ReplicaTable, ServedDeployment};
 use crate::request::adapt::{adapt_query, check_version};
 use crate::request::ensemble::{self, ServingMode};
@@ -52,6 +54,8 @@ pub(crate) async fn predict(
     let retry_deadline = caller.deadline.min(Instant::now() + timeout);
     let mut tried: Vec<NodeId> = Vec::new();
     let mut last = None;
+    let retry_budget = &replica_table.traffic().retry_budget;
+    retry_budget.deposit();
     if let Some(node) = less_loaded_node(context, replica_table, query) {
         // Boxed, because few requests take this path.
         match Box::pin(predict_remote(context, replica_table, caller, node, false, query)).await {
@@ -68,6 +72,9 @@ pub(crate) async fn predict(
             &query.deployment,
             &untried_nodes(context, &query.deployment, &tried)?,
         ) {
+            if caller.has_met_overload() && !retry_budget.withdraw() {
+                return Err(scheduler::overloaded(context, caller, BUSY_RETRY_AFTER));
+            }
             tried.push(node);
             let is_last = untried_nodes(context, &query.deployment, &tried)?.is_empty();
             match predict_remote(context, replica_table, caller, node, is_last, query).await {
@@ -89,7 +96,7 @@ pub(crate) async fn predict(
         }
         tried.clear();
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
-        tokio::time::sleep(RETRY.delay(0)).await;
+        tokio::time::sleep(RETRY.jittered(0)).await;
     }
 }
 
@@ -97,10 +104,18 @@ pub(crate) async fn predict(
 fn less_loaded_node(context: &Context, replica_table: &ReplicaTable, query: &PredictQuery) -> Option<NodeId> {
     let local = replica_table.local(&query.deployment)?;
     // The one request being served is not queued.
-    let queued = local.waiting().checked_sub(1).filter(|queued| *queued > 0)?;
-    let per_request = local.served()?.0.cost_model().estimate(query.rows.len())?;
-    let is_worthwhile =
-        |load: u32| per_request.saturating_mul(queued.saturating_sub(load)) > FORWARD_GAIN_MIN;
+    let backlog = context.scheduler.backlog(&query.deployment);
+    let queued = local.waiting().saturating_sub(1) + backlog.requests;
+    if queued == 0 {
+        return None;
+    }
+    let scoring = local.served()?.0.cost_model().estimate(query.rows.len())?;
+    let per_request = scoring.max(backlog.delay / queued);
+    // Between two busy nodes, forwarding would only add work.
+    let is_shorter = |load: u32| backlog.requests == 0 || load <= queued / 2;
+    let is_worthwhile = |load: u32| {
+        is_shorter(load) && per_request.saturating_mul(queued.saturating_sub(load)) > FORWARD_GAIN_MIN
+    };
     if !is_worthwhile(0) {
         return None;
     }
@@ -274,6 +289,13 @@ async fn predict_remote(
         let mut request = attempt.request(query.to_wire());
         incarnation::attach(&context.control.current(), &query.deployment, &mut request);
         let reply = peer.predict(request).await;
+        if reply
+            .as_ref()
+            .is_err_and(|it| it.metadata().contains_key(OVERLOADED))
+        {
+            caller.record_overload();
+            replica_table.traffic().record_overload(node, &query.deployment);
+        }
         let reply = reply.map_err(|status| peer_error(node, status))?;
         let waiting = reply.metadata().get(QUEUE_DEPTH_KEY);
         if let Some(waiting) = waiting.and_then(|waiting| waiting.to_str().ok()?.parse().ok()) {
@@ -374,7 +396,6 @@ fn keep_most_informative(last: &mut Option<Failure>, failure: Failure) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replicas::queue_slot::BUSY_RETRY_AFTER;
 
     #[test]
     fn full_queue_is_retried_elsewhere_but_invalid_request_is_not() {

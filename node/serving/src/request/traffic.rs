@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_proto::retry::RetryBudget;
 use covey_state::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 use rand::seq::SliceRandom as _;
@@ -19,6 +20,8 @@ pub(crate) const QUEUE_DEPTH_KEY: &str = "covey-queue";
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     nodes: Mutex<BTreeMap<NodeId, PeerLoad>>,
+    /// Limits the attempts on further nodes after one has shed a request.
+    pub(crate) retry_budget: RetryBudget,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +81,11 @@ impl Traffic {
         let queues = &mut nodes.entry(node).or_default().queues;
         queues.retain(|_, (_, at)| now < *at + QUEUE_DEPTH_TTL);
         queues.insert(deployment.to_owned(), (waiting, now));
+    }
+
+    /// Records that a node has shed a request. For a while, any other counts as less loaded.
+    pub(crate) fn record_overload(&self, node: NodeId, deployment: &str) {
+        self.record_queue_depth(node, deployment, u32::MAX);
     }
 
     /// Counts a request to a node.

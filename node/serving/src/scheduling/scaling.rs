@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use covey_proto::node::v1::DeploymentReplicas;
 use covey_proto::node::v1::deployment_replicas::Load as Reported;
+use covey_runtime::context::Context;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::scaling::{Load, ScalingChange};
 use covey_state::{NodeId, Timestamp};
@@ -36,6 +37,7 @@ struct Counts {
     /// The nodes with the versions whose requests they have counted.
     sources: Vec<(NodeId, Vec<u64>)>,
     completed: u64,
+    shed: u64,
     queue_micros: u64,
     latency_micros: u64,
     busy_micros: u64,
@@ -73,12 +75,20 @@ impl Autoscaler {
             return None;
         }
         let is_missed = counts.is_missed;
+        let shed_so_far = counts.shed;
         let load = match history.load(now, counts) {
             Some(load) => load,
             None if is_missed => miss_load(),
             None => return None,
         };
-        let (needed, reason) = scaling.recommend(replicas, &load);
+        let (mut needed, mut reason) = scaling.recommend(replicas, &load);
+        let shed_before = history.counts.front().map_or(0, |(_, it)| it.shed);
+        let shed = shed_so_far.saturating_sub(shed_before);
+        let for_shed = with_shed_load(replicas, load.completed, shed).min(scaling.max);
+        if shed > 0 && for_shed > needed {
+            needed = for_shed;
+            reason = format!("{shed} requests were shed, and {} served", load.completed);
+        }
         history.needed.push((now, needed));
         let window_start = now.plus_micros(-2 * scaling.calm_micros);
         history.needed.retain(|(at, _)| *at >= window_start);
@@ -118,6 +128,29 @@ pub(crate) fn local_load(local: &ServedDeployment) -> Reported {
         total.latency_micros += success.ns / 1_000;
     }
     total
+}
+
+/// Adds the requests that wait for the scheduler or that it has shed, which no replica sees.
+pub(crate) fn add_scheduler_load(context: &Context, reports: &mut [DeploymentReplicas]) {
+    let queues = context.metrics.scheduler.activity();
+    for report in reports {
+        let queue = queues.iter().find(|it| it.deployment == report.deployment);
+        let (Some(queue), Some(load)) = (queue, &mut report.load) else {
+            continue;
+        };
+        let waited = Duration::from_secs_f64(queue.waits.as_ref().map_or(0.0, |it| it.seconds));
+        let waited = u64::try_from(waited.as_micros()).unwrap_or_default();
+        load.queue_micros += waited;
+        load.latency_micros += waited;
+        load.in_flight += u64::from(context.scheduler.backlog(&report.deployment).requests);
+        load.shed = queue.shed;
+    }
+}
+
+/// The replicas that could also have served the shed requests, and at most twice the current number.
+fn with_shed_load(replicas: u32, completed: u64, shed: u64) -> u32 {
+    let needed = (u64::from(replicas) * (completed + shed)).div_ceil(completed.max(1));
+    u32::try_from(needed).unwrap_or(u32::MAX).min(2 * replicas)
 }
 
 /// The report for a deployment that has no replicas but received a request here.
@@ -191,9 +224,11 @@ fn sum_counts(name: &str, reports: &Reports) -> Counts {
             in_flight,
             missed,
             busy_micros,
+            shed,
         } = found.load.clone().unwrap_or_default();
         total.sources.push((*node, versions));
         total.completed += answered;
+        total.shed += shed;
         total.queue_micros += queue_micros;
         total.latency_micros += latency_micros;
         total.busy_micros += busy_micros;
@@ -216,6 +251,13 @@ mod tests {
 
     use super::*;
     use crate::replicas::replica_table::tests::live;
+
+    #[test]
+    fn shed_requests_count_as_demand() {
+        let needed = [(100, 0), (100, 1), (100, 50), (100, 900), (0, 5)]
+            .map(|(completed, shed)| with_shed_load(4, completed, shed));
+        assert_eq!(needed, [4, 5, 6, 8, 8]);
+    }
 
     fn record(replicas: u32) -> DeploymentRecord {
         let scaling = Scaling {

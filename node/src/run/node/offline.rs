@@ -10,6 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::{ControlWatch, confirm_caught_up};
 use covey_runtime::identity::Identity;
 use covey_runtime::metrics::Metrics;
+use covey_runtime::scheduler::Bulk;
 use covey_runtime::supervisor::RootSupervisor;
 use tokio::time::timeout;
 
@@ -31,9 +32,17 @@ pub(in crate::run) async fn run<T>(
     // There are no other clocks to compare with.
     clock.mark_compared();
     let machine = Arc::new(TimedMachine::new(covey_plan::plan, clock.clone()));
-    let host = start_host(&config, &metrics, identity, &stores, machine).await?;
+    let bulk = Bulk::on_current_runtime();
+    let host = start_host(&config, &metrics, identity, &stores, machine, &bulk).await?;
     let (catalog_tx, catalog) = ControlWatch::channel();
-    let context = build_context(config, metrics, identity, (host.clone(), stores, catalog), clock)?;
+    let context = build_context(
+        config,
+        metrics,
+        identity,
+        (host.clone(), stores, catalog),
+        clock,
+        bulk,
+    )?;
     let root = RootSupervisor::start(identity.node_id).await?;
     spawn_catalog_watch(&context, &root, catalog_tx);
     let caught_up = confirm_caught_up(host.clone(), context.control.clone());

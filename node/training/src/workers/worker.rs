@@ -218,6 +218,7 @@ impl WorkerState {
         let owner = LeaseOwner {
             caller: NAME,
             request: cached.request,
+            is_read: false,
         };
         let memory = self.reserve_evicting(|| jobs.reserve(owner, DECODING, cached.decoded_bytes))?;
         Ok(TrainingRows::decoded(cached.file.clone(), sizes, memory))

@@ -25,6 +25,7 @@ class AsyncConnection:
     def __init__(self, access: Access) -> None:
         self.access = access
         self._node = 0
+        self._retry_budget = retry.RetryBudget()
         self._cache: dict[str, Any] = {}
         self._stubs: dict[tuple[int, str], grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]] = {}
         self._is_closed = False
@@ -95,7 +96,7 @@ class AsyncConnection:
         response: T | None = await intercept(rpc) if intercept else None
         if response is not None:
             return response
-        attempts = retry.Attempts(self.access, self._node, rpc)
+        attempts = retry.Attempts(self.access, self._node, rpc, self._retry_budget)
         while True:
             node, path = attempts.node, rpc.method.path
             if (call := self._stubs.get((node, path))) is None:

@@ -40,6 +40,7 @@ class Connection:
     def __init__(self, access: Access) -> None:
         self.access = access
         self._node = 0
+        self._retry_budget = retry.RetryBudget()
         self._cache: dict[str, Any] = {}
         self._stubs: dict[tuple[int, str], grpc.UnaryUnaryMultiCallable[bytes, bytes]] = {}
         self._is_closed = False
@@ -116,7 +117,7 @@ class Connection:
             return response
         if rpc.method is api.APPLY:
             self._thread.applied = rpc.request
-        attempts = retry.Attempts(self.access, self._node, rpc)
+        attempts = retry.Attempts(self.access, self._node, rpc, self._retry_budget)
         while True:
             node, path = attempts.node, rpc.method.path
             if (call := self._stubs.get((node, path))) is None:

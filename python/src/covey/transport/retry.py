@@ -1,14 +1,15 @@
 """The retry and failover policy.
 
 If a node is unreachable or has no leader, the request goes to the next node. An overloaded node is retried
-after the delay that it specifies. Invariants: all attempts share one deadline and one request ID, so a write
-whose response was lost is not applied twice.
+after the delay that it specifies, within a budget if it has shed the request. Invariants: all attempts share
+one deadline and one request ID, so a write whose response was lost is not applied twice.
 """
 
 from __future__ import annotations
 
 import os
 import random
+import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,16 +25,43 @@ from .effects import Call
 # The deadline of calls that may take hours.
 LONG_TIMEOUT = 6 * 3_600.0
 _BACKOFF, _BACKOFF_MAX = 0.05, 1.0
+# The least delays between the attempts of a request that a busy node keeps rejecting.
+_BUSY_BACKOFF, _BUSY_BACKOFF_MAX = 0.01, 0.5
+_REQUESTS_PER_RETRY = 10
+_SAVED_RETRIES_MAX = 10
 _ALLOW_STALE = (("covey-allow-stale", "true"),)
 
 Metadata = tuple[tuple[str, str], ...]
 Trailers = Sequence[tuple[str, str | bytes]]
 
 
+class RetryBudget:
+    """Limits the retries of shed requests to a tenth of all requests, so they cannot multiply an overload."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        # The requests that are needed to earn back the recent retries.
+        self._debt = 0
+
+    def deposit(self) -> None:
+        """Counts the first attempt of a request."""
+        if self._debt:
+            with self._lock:
+                self._debt = max(self._debt - 1, 0)
+
+    def withdraw(self) -> bool:
+        """Whether a retry is allowed, which is then counted."""
+        with self._lock:
+            if self._debt + _REQUESTS_PER_RETRY > _REQUESTS_PER_RETRY * _SAVED_RETRIES_MAX:
+                return False
+            self._debt += _REQUESTS_PER_RETRY
+            return True
+
+
 class Attempts:
     """The attempts of one request."""
 
-    def __init__(self, access: Access, first: int, call: Call[Any]) -> None:
+    def __init__(self, access: Access, first: int, call: Call[Any], budget: RetryBudget | None = None) -> None:
         if access.project and call.method.is_cluster_wide:
             access = replace(access, project=None)
         elif call.method.project:
@@ -44,6 +72,9 @@ class Attempts:
         self._deadline = time.monotonic() + (LONG_TIMEOUT if call.is_long else access.timeout)
         self._failed = 0
         self._is_first = call.is_first
+        self._rejected = 0
+        self._budget = budget or RetryBudget()
+        self._budget.deposit()
 
     def remaining(self) -> float:
         """Seconds until the deadline."""
@@ -63,7 +94,14 @@ class Attempts:
             delay *= random.uniform(0.5, 1.0)  # noqa: S311 (jitter, not cryptography)
         elif status not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED) or delay is None:
             return None
-        return delay if delay < self.remaining() else None
+        else:
+            delay = max(delay, min(_BUSY_BACKOFF * 2 ** min(self._rejected, 16), _BUSY_BACKOFF_MAX))
+            delay *= random.uniform(1.0, 1.5)  # noqa: S311 (jitter, not cryptography)
+            self._rejected += 1
+        if delay >= self.remaining():
+            return None
+        is_shed = any(name == "covey-overloaded" for name, _ in trailers)
+        return None if is_shed and not self._budget.withdraw() else delay
 
 
 def retry_after(trailers: Trailers) -> float | None:

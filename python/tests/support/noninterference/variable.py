@@ -37,6 +37,7 @@ TIMES = {
     # Rates, and counts that include polling.
     "Cost.monthly",
     "NodeActivity.calls",
+    "NodeActivity.queues",
     "AuditRecord.times",
     "Replica.reads",
     "Placement.load",

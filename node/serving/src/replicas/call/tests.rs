@@ -51,7 +51,10 @@ fn load_without_warm_up(file: &[u8]) -> LoadedVersion {
         created_at: Timestamp::from_micros(0),
         created_by: String::new(),
     };
-    let resources = (ComputePool::new(2), Arc::new(Metrics::new().unwrap()));
+    let resources = (
+        ComputePool::new(2, covey_runtime::scheduler::Bulk::on_current_runtime()),
+        Arc::new(Metrics::new().unwrap()),
+    );
     LoadedVersion::new(
         version,
         model,

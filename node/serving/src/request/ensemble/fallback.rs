@@ -9,12 +9,14 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::scheduler;
 use covey_state::serving::ensemble::Fallback;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use super::deployment_of;
 use super::entries::entry;
+use crate::replicas::queue_slot::BUSY_RETRY_AFTER;
 use crate::replicas::replica_table::ReplicaTable;
 use crate::request::query::PredictQuery;
 use crate::request::route::{self, REPLICA_WAIT_TIMEOUT, RETRY};
@@ -31,14 +33,23 @@ pub(crate) async fn predict(
     caller: &Caller,
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
+    let shed = || scheduler::overloaded(context, caller, BUSY_RETRY_AFTER);
     let Some((fallback, entry)) = fallback_of(context, query) else {
+        if caller.is_for_fallback() {
+            return Err(shed());
+        }
         return route::predict(context, replica_table, caller, query, REPLICA_WAIT_TIMEOUT).await;
     };
     let until = primary_deadline(Instant::now(), caller.deadline);
     let retry_deadline = caller.deadline.min(Instant::now() + REPLICA_WAIT_TIMEOUT);
     loop {
         let first = caller.clone().with_deadline(until);
-        let attempt = route::predict(context, replica_table, &first, query, Duration::ZERO);
+        let attempt = async {
+            if caller.is_for_fallback() {
+                return Err(shed());
+            }
+            route::predict(context, replica_table, &first, query, Duration::ZERO).await
+        };
         let failure = match timeout_at(until, attempt).await {
             Ok(Err(failure)) if triggers_fallback(&failure) => failure,
             Ok(result) => return result,
@@ -68,11 +79,12 @@ pub(crate) async fn predict(
                 });
             }
             Err(other) if crate::request::staleness::is_exceeded(&other) => return Err(other),
+            Err(_) if caller.has_met_overload() => return Err(failure),
             Err(other) if triggers_fallback(&other) && Instant::now() + RETRY.delay(0) < retry_deadline => {}
             Err(_) => return Err(failure),
         }
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
-        tokio::time::sleep(RETRY.delay(0)).await;
+        tokio::time::sleep(RETRY.jittered(0)).await;
     }
 }
 

@@ -1,0 +1,116 @@
+//! Limits the started requests of one object if they queue where turns do not show it: at a model replica, a Python worker or a peer.
+//!
+//! As in TCP Vegas, queueing is the latency above that without load. For example, a model takes 10 ms, and requests have 250 ms. Once they
+//! queue for half of the difference, only as many start as queue for a third of it. The others wait in their lanes, where they are ordered
+//! fairly and are cheap to shed. Latency that does not grow with concurrency, such as the distance to a quorum, limits nothing.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::average;
+
+/// The smallest limit. At this concurrency, latency counts as that without load.
+const LIMIT_MIN: u32 = 2;
+/// A limit lapses if no request finishes for this long, and a timeout if no request has it.
+const MEMORY: Duration = Duration::from_secs(2);
+/// The slack is divided by these to get the queueing that starts a limit, that it aims at, and that ends it.
+const START_DIVISOR: u32 = 2;
+const TARGET_DIVISOR: u32 = 3;
+const END_DIVISOR: u32 = 12;
+/// The least slack, so that one caller's very short timeout does not throttle all others.
+const SLACK_MIN: Duration = Duration::from_millis(30);
+/// The weight of the newest sample in an average is one in this.
+const SAMPLES: u32 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    running: u32,
+    /// The averages of the finished requests' latency, and of the number that was running at their start.
+    latency: Duration,
+    concurrency: f64,
+    /// The latency without load.
+    base: Duration,
+    /// The shortest recent timeout that can be met, and when a request last had it.
+    budget: Option<(Duration, Instant)>,
+    /// The limit, and when it was set.
+    limit: Option<(u32, Instant)>,
+    used_at: Option<Instant>,
+}
+
+impl Window {
+    pub(super) fn is_open(&self, now: Instant) -> bool {
+        self.limit
+            .is_none_or(|(limit, at)| self.running < limit || now >= at + MEMORY)
+    }
+
+    pub(super) const fn is_in_use(&self) -> bool {
+        self.running > 0
+    }
+
+    /// When a request last arrived.
+    pub(super) const fn used_at(&self) -> Option<Instant> {
+        self.used_at
+    }
+
+    /// The average time from a request's start to its end.
+    pub(super) const fn latency(&self) -> Duration {
+        self.latency
+    }
+
+    /// Records the timeout of a new request.
+    pub(super) fn observe(&mut self, now: Instant, budget: Duration) {
+        self.used_at = Some(now);
+        let is_shortest = self.budget(now).is_none_or(|shortest| budget <= shortest);
+        if is_shortest && self.can_meet(budget) {
+            self.budget = Some((budget, now));
+        }
+    }
+
+    /// Counts a request, and returns how many are running.
+    pub(super) const fn start(&mut self) -> u32 {
+        self.running += 1;
+        self.running
+    }
+
+    /// Ends a request that was started with this concurrency.
+    pub(super) fn finish(&mut self, now: Instant, latency: Duration, concurrency: u32) {
+        self.running -= 1;
+        let weight = if self.latency.is_zero() { 1.0 } else { 1.0 / f64::from(SAMPLES) };
+        self.concurrency += (f64::from(concurrency) - self.concurrency) * weight;
+        self.latency = average(self.latency, latency, SAMPLES);
+        if concurrency <= LIMIT_MIN || self.base.is_zero() {
+            self.base = average(self.base, latency, SAMPLES);
+        }
+        self.base = self.base.min(self.latency);
+        self.limit = self.next_limit(now).map(|limit| (limit, now));
+    }
+
+    #[allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a positive number of requests"
+    )]
+    fn next_limit(&self, now: Instant) -> Option<u32> {
+        let budget = self.budget(now).filter(|it| self.can_meet(*it))?;
+        let slack = budget.saturating_sub(self.base).max(SLACK_MIN);
+        let queueing = self.latency.saturating_sub(self.base);
+        let divisor = if self.limit.is_some() { END_DIVISOR } else { START_DIVISOR };
+        if queueing < slack / divisor {
+            return None;
+        }
+        let target = self.base + slack / TARGET_DIVISOR;
+        let limit = self.concurrency * target.div_duration_f64(self.latency);
+        Some((limit.ceil() as u32).max(LIMIT_MIN))
+    }
+
+    fn budget(&self, now: Instant) -> Option<Duration> {
+        let recent = self.budget.filter(|(_, at)| now < *at + MEMORY);
+        recent.map(|(budget, _)| budget)
+    }
+
+    /// Whether less load could help a request with this timeout.
+    fn can_meet(&self, budget: Duration) -> bool {
+        budget > self.base + self.base / 4
+    }
+}
