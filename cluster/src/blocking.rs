@@ -5,8 +5,29 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
+
+/// How long bulk work waits for its turn. Other work may be waiting for the disk, and must not hold it up for longer.
+const BULK_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Low-priority threads, of which one per CPU normally runs. Each runnable thread gets its share of a CPU, so many would outweigh a request.
+#[derive(Debug, Clone)]
+pub struct BulkThreads {
+    runtime: Handle,
+    permits: Arc<Semaphore>,
+}
+
+impl BulkThreads {
+    /// Uses the blocking threads of this runtime.
+    pub fn new(runtime: Handle, cpus: usize) -> Self {
+        let permits = Arc::new(Semaphore::new(cpus));
+        Self { runtime, permits }
+    }
+}
 
 /// The work panicked.
 #[derive(Debug, thiserror::Error)]
@@ -26,13 +47,19 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Like [`blocking`], on the [low-priority threads](crate::HostConfig::bulk) if there are any.
 pub(crate) async fn blocking_in_bulk<T: Send + 'static>(
-    bulk: Option<&Handle>,
+    bulk: Option<&BulkThreads>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Panicked> {
     let Some(bulk) = bulk else {
         return blocking(work).await;
     };
-    let result = bulk.spawn_blocking(work).await;
+    let permit = Arc::clone(&bulk.permits).acquire_owned();
+    let permit = tokio::time::timeout(BULK_WAIT_MAX, permit).await;
+    let work = move || {
+        let _permit = permit;
+        work()
+    };
+    let result = bulk.runtime.spawn_blocking(work).await;
     result.map_err(|error| Panicked(error.to_string()))
 }
 

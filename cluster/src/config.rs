@@ -121,7 +121,7 @@ pub struct HostConfig {
     /// Custom transport between hosts. `None` uses the network.
     pub carrier: Option<Arc<dyn Carrier>>,
     /// The low-priority threads that apply large entries, and that read files for snapshots and checksums. `None` uses the host's own.
-    pub bulk: Option<tokio::runtime::Handle>,
+    pub bulk: Option<crate::BulkThreads>,
 }
 
 impl Default for HostConfig {

@@ -49,6 +49,7 @@ mod transport;
 #[cfg(test)]
 mod storage_suite;
 
+pub use blocking::BulkThreads;
 pub use carrier::{Carrier, Reply};
 pub use config::HostConfig;
 pub use error::Error;

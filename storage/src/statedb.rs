@@ -62,7 +62,7 @@ pub use derived::DerivedFiles;
 pub use export::{Export, SnapshotFile, SnapshotManifest};
 pub use group::GroupState;
 pub use hot_reader::HotReader;
-pub use options::start_compaction_threads;
+pub use options::start_background_threads;
 pub use range_checksums::{Position, RangeChecksum, RangeChecksums, Split};
 pub use row_feed::{RowChange, RowFeed};
 pub use session::Session;

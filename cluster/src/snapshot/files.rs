@@ -120,7 +120,7 @@ impl SnapshotData {
     pub(crate) async fn files(
         &self,
         bytes_per_second: u64,
-        bulk: Option<&tokio::runtime::Handle>,
+        bulk: Option<&crate::BulkThreads>,
         on_written: impl Fn(u64) + Send,
     ) -> Result<SnapshotFiles, Error> {
         let mut throttle = ByteThrottle::new(bytes_per_second);

@@ -28,7 +28,7 @@ pub(crate) use turn::CpuUse;
 pub use turn::Turn;
 
 /// How often waiting requests are checked against their deadlines.
-const TICK: Duration = Duration::from_millis(2);
+const TICK: Duration = Duration::from_millis(5);
 
 /// The classes of work, from the most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

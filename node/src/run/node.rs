@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use covey_auth::{AuditBuffer, Authorizer};
-use covey_cluster::{Host, HostConfig, Probation, Stores};
+use covey_cluster::{BulkThreads, Host, HostConfig, Probation, Stores};
 use covey_http::{AdmissionControl, Audience, Health, Ports};
 use covey_membership::Membership;
 use covey_registry::external;
@@ -94,7 +94,7 @@ impl RunningNode {
         tracing::info!("memory: {}", PoolSizes::from_total(config.memory));
         let bulk_runtime = BulkRuntime::start(cpu_count()).context("cannot start threads")?;
         let bulk = bulk_runtime.bulk();
-        bulk.run(async { covey_storage::statedb::start_compaction_threads() })
+        bulk.run(async { covey_storage::statedb::start_background_threads() })
             .await;
         let stores = open_stores(&config, &identity, &metrics, &encryption).await?;
         let raftdb = stores.raftdb.clone();
@@ -256,7 +256,7 @@ async fn start_host(
 ) -> anyhow::Result<Host> {
     let settings = HostConfig {
         registry: Some(metrics.registry().clone()),
-        bulk: Some(bulk.handle().clone()),
+        bulk: Some(BulkThreads::new(bulk.handle().clone(), cpu_count())),
         ..settings::host_config(config)
     };
     let local = covey_cluster::Identity {

@@ -23,14 +23,16 @@ fn background_threads(cpus: usize) -> (u8, u8) {
     (jobs, (jobs / 4).max(1))
 }
 
-/// Starts the compaction threads that all stores of this process share. They get the calling thread's priority, unless a store has already
+/// Starts the flush and compaction threads that all stores of this process share. They get the calling thread's priority, unless a store has already
 /// started them.
-pub fn start_compaction_threads() {
+pub fn start_background_threads() {
     let (jobs, _) = background_threads(std::thread::available_parallelism().map_or(1, usize::from));
     // Without an environment, opening a store fails too.
     if let Ok(mut environment) = rocksdb::Env::new() {
         // RocksDB gives a quarter of the jobs to flushes, which have threads of their own.
-        environment.set_background_threads(i32::from(jobs - (jobs / 4).max(1)));
+        let flushes = (jobs / 4).max(1);
+        environment.set_high_priority_background_threads(i32::from(flushes));
+        environment.set_background_threads(i32::from(jobs - flushes));
     }
 }
 

@@ -23,7 +23,8 @@ const PHRASES: [&str; 9] = [
 
 /// The same message with its timestamps in RFC 3339, and its durations in their largest unit.
 pub fn format_timestamps(text: &str) -> String {
-    if !text.contains("us") {
+    let has_micros = |it: &[u8]| it[0].is_ascii_digit() && it.ends_with(b"us");
+    if !text.as_bytes().windows(3).any(has_micros) {
         return text.to_owned();
     }
     let mut output = String::with_capacity(text.len());

@@ -49,7 +49,7 @@ async fn work_in_the_compute_pool_holds_a_turn_and_a_late_request_is_shed() {
     let sent = Instant::now();
     let (late, _) = scheduler.take_turn(request(Duration::from_millis(100))).await;
     assert!(late.is_err());
-    assert!((75..80).contains(&sent.elapsed().as_millis()));
+    assert!((75..=85).contains(&sent.elapsed().as_millis()));
 
     drop(work);
     let (next, has_waited) = scheduler.take_turn(request(Duration::from_millis(100))).await;
