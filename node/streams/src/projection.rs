@@ -155,6 +155,13 @@ impl<'a> Projection<'a> {
         )
     }
 
+    /// The log index of the last write that the view can derive from an event; 0 if there is none.
+    pub(crate) fn state(&self, event: &StreamEvent) -> u64 {
+        let versions = event.versions_for(&self.sources);
+        let indexes = versions.iter().map(|(it, _)| it.row.log_index);
+        indexes.max().unwrap_or_default()
+    }
+
     /// The commands that give the view these events, with their groups.
     ///
     /// `route` returns the group of an entity, or `None` to leave it out.

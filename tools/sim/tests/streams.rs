@@ -16,6 +16,13 @@ fn first_seeds_pass_and_reach_every_fault_and_outcome() {
     assert_eq!(tally.missing(), Vec::<&str>::new(), "\n{tally}");
 }
 
+/// Old backups bring back two earlier states of an event that only views have, each in another entity.
+#[test]
+fn a_kept_event_returns_to_only_one_entity() {
+    let report = run(97, Verbosity::Silent);
+    assert!(report.failure.is_none(), "{report}");
+}
+
 #[test]
 fn same_seed_produces_the_same_report() {
     let reports = [1, 2, 3].map(|seed| run(seed, Verbosity::Silent));

@@ -58,6 +58,9 @@ struct Difference {
     is_lost: bool,
     /// It also follows a later write than the copies that have been returned.
     is_ahead: bool,
+    /// It is an earlier state of a kept event, and later than the state that the stream can derive for this view. An old backup has
+    /// brought it back, and another entity may have an even earlier one.
+    is_intermediate: bool,
     /// No version in the stream has its entity, or the stream has none of its versions because the event was erased and pushed again.
     is_unknown: bool,
 }
@@ -150,9 +153,11 @@ impl<'a> Comparison<'a> {
             return Ok(());
         }
         if self.cluster.version.supports(ClusterFeature::StreamRecovery) {
-            let copies = differing.iter().map(|(copy, _)| copy);
-            let lost = copies.filter(|copy| self.has_lost_writes(self.group_of(&copy.id)));
-            let lost = lost.collect();
+            let lost = differing.iter().filter(|(copy, difference)| {
+                let is_needed = difference.is_intermediate && !difference.is_unknown;
+                is_needed || self.has_lost_writes(self.group_of(&copy.id))
+            });
+            let lost = lost.map(|(copy, _)| copy).collect();
             let confirmed = confirmations.of(groups, page.group).await?;
             self.send_copies(groups, page.group, lost, confirmed).await?;
             let copies = differing.into_iter().map(|(copy, _)| copy).collect();
@@ -206,6 +211,7 @@ impl<'a> Comparison<'a> {
                     let difference = Difference {
                         is_lost: copy.state().index > event.last_stored_write(),
                         is_ahead: copy.state().index > event.last_write(),
+                        is_intermediate: self.is_intermediate(&copy, &event),
                         is_unknown: !entities.any(|it| it == copy.scanned.entity)
                             || self.predates(&copy, &event),
                     };
@@ -216,6 +222,11 @@ impl<'a> Comparison<'a> {
             }
         }
         Ok(differing)
+    }
+
+    fn is_intermediate(&self, copy: &ViewCopy<'_>, event: &StreamEvent) -> bool {
+        let state = copy.state().index;
+        event.kept_row().is_some() && self.projection.state(event) < state && state < event.last_write()
     }
 
     /// Whether a recovered group's copy is older than every version of an event that has lost none. It can be derived again in full.
