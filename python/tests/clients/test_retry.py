@@ -97,6 +97,17 @@ def test_a_busy_node_is_retried(serve: Callable[..., Server], is_async: bool) ->
     assert not other.ids
 
 
+def test_shed_requests_are_retried_within_a_budget(serve: Callable[..., Server]) -> None:
+    trailers = ("retry-after-ms", "1"), ("covey-overloaded", "true")
+    node = serve(*[fail_with(grpc.StatusCode.RESOURCE_EXHAUSTED, *trailers)] * 1_000)
+    client = connection.Connection(access.access([node.endpoint], timeout=60))
+    for _ in range(101):
+        with pytest.raises(covey.Error, match="scripted error"):
+            client.run(effects.call(api.WHO_AM_I, access_pb2.WhoAmIRequest()))
+    # Ten saved retries, and one for every ten further requests.
+    assert len(node.ids) == 101 + 10 + 10
+
+
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_rejection_is_final_and_has_its_reason(serve: Callable[..., Server], is_async: bool) -> None:
     node = serve(fail_with(grpc.StatusCode.NOT_FOUND, ("covey-code", "not_found")), succeed)

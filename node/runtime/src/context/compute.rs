@@ -143,6 +143,7 @@ async fn unwrap_join<T>(job: Result<T, JoinError>) -> T {
 mod tests {
     use std::future::pending;
     use std::sync::mpsc;
+    use std::time::Duration;
 
     use super::*;
 

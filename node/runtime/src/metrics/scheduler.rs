@@ -17,10 +17,7 @@ use super::overloads::Overloads;
 use crate::error::Failure;
 use crate::scheduler::Class;
 
-/// The deployment is empty for requests other than predictions.
-const LABELS: [&str; 2] = ["class", "deployment"];
-
-/// Queueing delay and shed load, by class and deployment.
+/// Queueing delay and shed load, by class and deployment. The deployment is empty for requests other than predictions.
 #[derive(Debug)]
 pub struct SchedulerMetrics {
     waits: HistogramVec,
@@ -35,13 +32,15 @@ impl SchedulerMetrics {
             "covey_queue_delay_seconds",
             "Time in seconds that requests waited for the scheduler, if they had to.",
         );
+        let waits = HistogramVec::new(waits.buckets(buckets), &["class", "deployment"]);
         let shed = Opts::new(
             "covey_shed_requests_total",
             "Requests that were rejected or given a fallback because the node was overloaded.",
         );
+        let shed = IntCounterVec::new(shed, &["class", "deployment"]);
         let metrics = Self {
-            waits: HistogramVec::new(waits.buckets(buckets), &LABELS).map_err(metrics_error)?,
-            shed: IntCounterVec::new(shed, &LABELS).map_err(metrics_error)?,
+            waits: waits.map_err(metrics_error)?,
+            shed: shed.map_err(metrics_error)?,
             overloads: Mutex::default(),
         };
         // A rate misses the first event of a series that starts at one.
@@ -99,7 +98,7 @@ impl SchedulerMetrics {
 type Queues = BTreeMap<[String; 2], v1::QueueActivity>;
 
 fn queue<'a>(queues: &'a mut Queues, metric: &Metric) -> &'a mut v1::QueueActivity {
-    let labels = LABELS.map(|name| label(metric, name).to_owned());
+    let labels = ["class", "deployment"].map(|name| label(metric, name).to_owned());
     let [class, deployment] = labels.clone();
     queues.entry(labels).or_insert(v1::QueueActivity {
         class,
