@@ -397,8 +397,9 @@ fn an_erasure_is_confirmed_unless_its_entry_or_a_recovery_is_later() {
     let recovered_at = u64::try_from(at(6).micros()).unwrap();
     for (known_at, index, count) in [(at(5), RESTART, 1), (at(0), RESTART, 0), (at(5), recovered_at, 0)] {
         let mut group = recovered([erased_card()]);
+        let request = group.request(confirm(known_at));
         group.index = index;
-        run(&mut group, [confirm(known_at)]);
+        group.apply(&request).outcome.unwrap();
         assert_eq!(confirmed_erasures(&list(&group).entries).len(), count);
     }
 }

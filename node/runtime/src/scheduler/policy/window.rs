@@ -18,6 +18,8 @@ const MEMORY: Duration = Duration::from_secs(2);
 const START_DIVISOR: u32 = 2;
 const TARGET_DIVISOR: u32 = 3;
 const END_DIVISOR: u32 = 12;
+/// A plateau ends when the average latency exceeds it by one part in this.
+const PLATEAU_DIVISOR: u32 = 8;
 /// The least slack, so that one caller's very short timeout does not throttle all others.
 const SLACK_MIN: Duration = Duration::from_millis(30);
 /// The weight of the newest sample in an average is one in this.
@@ -31,17 +33,27 @@ pub(super) struct Window {
     concurrency: f64,
     /// The latency without load.
     base: Duration,
+    /// The latency of the last request that ran without load, as long as later ones have taken about as long. It shows at once that the
+    /// object has become slower, such as after a failover.
+    plateau: Duration,
     /// The shortest recent timeout that can be met, and when a request last had it.
     budget: Option<(Duration, Instant)>,
-    /// The limit, and when it was set.
-    limit: Option<(u32, Instant)>,
+    limit: Option<Limit>,
     used_at: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Limit {
+    requests: u32,
+    /// The latency that it aims at.
+    target: Duration,
+    set_at: Instant,
 }
 
 impl Window {
     pub(super) fn is_open(&self, now: Instant) -> bool {
         self.limit
-            .is_none_or(|(limit, at)| self.running < limit || now >= at + MEMORY)
+            .is_none_or(|it| self.running < it.requests || now >= it.set_at + MEMORY)
     }
 
     pub(super) const fn is_in_use(&self) -> bool {
@@ -53,16 +65,16 @@ impl Window {
         self.used_at
     }
 
-    /// The average time from a request's start to its end.
-    pub(super) const fn latency(&self) -> Duration {
-        self.latency
+    /// The expected time from a request's start to its end.
+    pub(super) fn latency(&self) -> Duration {
+        self.limit.map_or(self.latency, |it| it.target.min(self.latency))
     }
 
     /// Records the timeout of a new request.
     pub(super) fn observe(&mut self, now: Instant, budget: Duration) {
         self.used_at = Some(now);
         let is_shortest = self.budget(now).is_none_or(|shortest| budget <= shortest);
-        if is_shortest && self.can_meet(budget) {
+        if is_shortest && can_meet(budget, self.base) {
             self.budget = Some((budget, now));
         }
     }
@@ -83,7 +95,11 @@ impl Window {
             self.base = average(self.base, latency, SAMPLES);
         }
         self.base = self.base.min(self.latency);
-        self.limit = self.next_limit(now).map(|limit| (limit, now));
+        self.plateau = if concurrency <= LIMIT_MIN { latency } else { self.plateau.min(latency) };
+        if self.latency > self.plateau + self.plateau / PLATEAU_DIVISOR {
+            self.plateau = Duration::ZERO;
+        }
+        self.limit = self.next_limit(now);
     }
 
     #[allow(
@@ -91,26 +107,36 @@ impl Window {
         clippy::cast_sign_loss,
         reason = "a positive number of requests"
     )]
-    fn next_limit(&self, now: Instant) -> Option<u32> {
-        let budget = self.budget(now).filter(|it| self.can_meet(*it))?;
-        let slack = budget.saturating_sub(self.base).max(SLACK_MIN);
-        let queueing = self.latency.saturating_sub(self.base);
+    fn next_limit(&self, now: Instant) -> Option<Limit> {
+        let budget = self.budget(now).filter(|it| can_meet(*it, self.base))?;
+        // Requests that end at their deadlines also take equally long, but because of load.
+        let base = if can_meet(budget, self.plateau) {
+            self.base.max(self.plateau)
+        } else {
+            self.base
+        };
+        let slack = budget.saturating_sub(base).max(SLACK_MIN);
+        let queueing = self.latency.saturating_sub(base);
         let divisor = if self.limit.is_some() { END_DIVISOR } else { START_DIVISOR };
         if queueing < slack / divisor {
             return None;
         }
-        let target = self.base + slack / TARGET_DIVISOR;
+        let target = base + slack / TARGET_DIVISOR;
         let limit = self.concurrency * target.div_duration_f64(self.latency);
-        Some((limit.ceil() as u32).max(LIMIT_MIN))
+        Some(Limit {
+            requests: (limit.ceil() as u32).max(LIMIT_MIN),
+            target,
+            set_at: now,
+        })
     }
 
     fn budget(&self, now: Instant) -> Option<Duration> {
         let recent = self.budget.filter(|(_, at)| now < *at + MEMORY);
         recent.map(|(budget, _)| budget)
     }
+}
 
-    /// Whether less load could help a request with this timeout.
-    fn can_meet(&self, budget: Duration) -> bool {
-        budget > self.base + self.base / 4
-    }
+/// Whether less load could help a request with this timeout, given the latency without load.
+fn can_meet(budget: Duration, base: Duration) -> bool {
+    budget > base + base / 4
 }

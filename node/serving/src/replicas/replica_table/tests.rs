@@ -28,8 +28,8 @@ pub(crate) fn live() -> Deployment {
     }
 }
 
-#[test]
-fn version_is_freed_after_its_last_request() {
+#[tokio::test]
+async fn version_is_freed_after_its_last_request() {
     let table = ReplicaTable::new(Tallies::default());
     let local = table.open(live(), None);
     let metrics = Metrics::new().unwrap().inference;
@@ -59,8 +59,8 @@ fn open(table: &ReplicaTable, name: &str) -> Arc<ServedDeployment> {
     table.open(spec, None)
 }
 
-#[test]
-fn switches_and_requests_mark_only_their_deployment() {
+#[tokio::test]
+async fn switches_and_requests_mark_only_their_deployment() {
     let table = ReplicaTable::new(Tallies::default());
     let member = open(&table, "live/m/3");
     let _idle = open(&table, "idle");

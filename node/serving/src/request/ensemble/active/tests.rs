@@ -27,8 +27,8 @@ fn record(ensemble: Option<Ensemble>, revision: u64) -> DeploymentRecord {
     }
 }
 
-#[test]
-fn previous_version_serves_until_all_new_models_are_ready() {
+#[tokio::test]
+async fn previous_version_serves_until_all_new_models_are_ready() {
     let table = ReplicaTable::new(Tallies::default());
     let metrics = Metrics::new().unwrap().inference;
     let single = record(None, 1);
