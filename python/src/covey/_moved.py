@@ -84,8 +84,10 @@ _MODULES = {
 # The current module of each released function that has left its own.
 _FUNCTIONS = {
     "covey.expressions.reading.read_rows": "covey.expressions.legacy",
+    "covey.expressions.storing.arrivals": "covey.expressions.timing",
     "covey.expressions.storing.immediate": "covey.expressions.timing",
     "covey.expressions.storing.store_late": "covey.expressions.legacy",
+    "covey.expressions.storing.stored_times": "covey.expressions.timing",
     "covey.expressions.storing.update": "covey.expressions.updating",
     "covey.importing.mlflow_models.method": "covey._retired",
     "covey.importing.outputs.describe_vector": "covey._retired",

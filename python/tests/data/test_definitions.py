@@ -22,6 +22,15 @@ PAYMENTS: list[covey.Definition] = [
         name="card", description="A payment card", namespace="payments", join_keys={"card_id": "string"}
     ),
     covey.Entity(name="payment", join_keys={"payment_id": "int64"}),
+    covey.Entity(
+        name="order",
+        join_keys={"order_id": "int64"},
+        events=covey.EventRoles(
+            time="placed_at",
+            arrived="received_at",
+            known=[covey.Known("fraud", after="10d"), covey.Known("refund", at="refunded_at")],
+        ),
+    ),
     covey.FeatureView(
         name="card_payments",
         description="Card payments",
