@@ -97,18 +97,11 @@ class Write:
                 raise InvalidError(reason, "drop or rename the DataFrame's column")
         time = EVENT_TIME
         if planned.metadata["has_event_key"] and not {*keys, time} <= set(schema.names):
-            # Nodes derive both from the columns that a stream of events declares.
-            with cluster.connection() as connection:
-                roles = connection.run(_event_roles(view))
-            if not set(keys) <= set(schema.names):
-                keys = list(roles.id) or keys
-            if time not in schema.names:
-                time = roles.time or time
+            keys, time = _event_columns(cluster, view, keys, schema)
         require_columns(empty, [*keys, time])
         write = cls(cluster, view, options.string("write_id") or uuid.uuid4().hex, types, keys, max_rejected)
-        write = replace(
-            write, conventions={known[it.lower()]: given[it] for it in given if it.lower() in known}, time=time
-        )
+        conventions = {known[it.lower()]: given[it] for it in given if it.lower() in known}
+        write = replace(write, conventions=conventions, time=time)
         with cluster.connection() as connection:
             empty = connection.run(write.prepared(empty))
             # Report an unreadable type or an invalid option before any task starts.
@@ -218,6 +211,16 @@ class Write:
             start = end
 
 
+def _event_columns(cluster: Cluster, view: str, keys: list[str], schema: pa.Schema) -> tuple[list[str], str]:
+    """The columns from which nodes take the keys and the time of an event."""
+    with cluster.connection() as connection:
+        roles = connection.run(_event_roles(view))
+    if not set(keys) <= set(schema.names):
+        keys = list(roles.id) or keys
+    time = EVENT_TIME if EVENT_TIME in schema.names else roles.time or EVENT_TIME
+    return keys, time
+
+
 def _event_roles(view: str) -> Plan[features.EventRoles]:
     """What a view's entity declares about its events. Empty if it declares nothing, or is not visible."""
     try:
@@ -225,7 +228,8 @@ def _event_roles(view: str) -> Plan[features.EventRoles]:
     except PermissionDeniedError:
         return features.EventRoles()
     # The rules apply only to the view that stores the stream.
-    entities = {it.definition.entity for it in catalog.views if view == it.definition.name == it.definition.stream}
+    definitions = (it.definition for it in catalog.views)
+    entities = {it.entity for it in definitions if view == it.name == it.stream}
     return next((it.events for it in catalog.entities if it.name in entities), features.EventRoles())
 
 

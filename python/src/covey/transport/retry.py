@@ -61,7 +61,9 @@ class RetryBudget:
 class Attempts:
     """The attempts of one request."""
 
-    def __init__(self, access: Access, first: int, call: Call[Any], budget: RetryBudget | None = None) -> None:
+    def __init__(
+        self, access: Access, first: int, call: Call[Any], budget: RetryBudget | None = None
+    ) -> None:
         if access.project and call.method.is_cluster_wide:
             access = replace(access, project=None)
         elif call.method.project:
