@@ -432,14 +432,24 @@ def test_a_moved_payment_counts_for_its_card_throughout_the_erasure_of_its_forme
         {"payment": it, "shop": 1000, "amount": 1, "event_time": "2026-01-01"} for it in range(1000, 1200)
     ]
     client.push("full", [{**row, "card": 1001, "created_time": "2026-01-02"} for row in rows])
-    client.push("full", [{**row, "card": 1002, "created_time": "2026-01-04"} for row in rows])
+    client.push("full", [{**row, "card": 1003, "amount": 2, "created_time": "2026-01-04"} for row in rows])
+    client.push("full", [{**row, "card": 1002, "amount": 3, "created_time": "2026-01-06"} for row in rows])
+    client.push("full", [{**row, "card": 1002, "created_time": "2026-01-08"} for row in rows])
+
+    def earlier(kind: str, key: int, days: list[int]) -> list[int]:
+        keys = {kind: [key] * len(days), "at": [f"2026-01-0{day}" for day in days]}
+        read = client.features(f"full_{kind}", keys, time="at", consistency="linearizable")
+        return read[f"full_{kind}__total"].to_pylist()
+
     with ThreadPoolExecutor() as pool:
         erasure = pool.submit(client.erase, {"card": [1001]})
         while not erasure.done():
             assert (total_of(scenario, "card", 1002), total_of(scenario, "shop", 1000)) == (200, 200)
+            assert earlier("card", 1003, [5, 7]) == [400, 0]
+            assert earlier("card", 1002, [5, 7]) == [0, 600]
+            assert earlier("shop", 1000, [5, 7]) == [400, 600]
         erasure.result()
-    earlier = client.features("full_shop", {"shop": [1000]}, time="2026-01-03", consistency="linearizable")
-    assert earlier["full_shop__total"].to_pylist() == [0]
+    assert earlier("shop", 1000, [3, 5, 7, 9]) == [0, 400, 600, 200]
 
 
 def test_an_erasure_during_an_outage_keeps_what_only_the_erased_card_knew(scenario: Scenario) -> None:

@@ -254,7 +254,7 @@ async fn fence(run: &Run<'_>, stream: &InstalledView) -> Result<Arc<ControlState
     Ok(latest)
 }
 
-/// Like [`erase_in_views`], but a surviving event stays in the current reads of its entities.
+/// Like [`erase_in_views`], but the rows that the stream keeps stay in the reads of their entities.
 async fn erase_withheld(
     run: &Run<'_>,
     catalog: &ControlState,

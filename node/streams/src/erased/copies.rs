@@ -1,7 +1,7 @@
 //! Decides which of a view's copies an erasure removes, where it cannot remove them all. Since cluster version 5.
 //!
-//! For example, payment 7 was corrected from card 1 to card 2, and card 1 is erased. Card 2 keeps its row throughout, because reads of that
-//! card go on. Only the copy's replaced rows are erased, and the next derivation brings back those that the stream still has.
+//! For example, payment 7 was corrected from card 1 to card 2, and card 1 is erased. Reads go on meanwhile, at any point in time. So a copy
+//! keeps each row that the stream keeps, and loses only the others. A copy that lags behind the stream is erased whole, and derived again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,23 +22,35 @@ pub type GroupFilter<'a> = &'a (dyn Fn(GroupId) -> bool + Sync);
 #[derive(Debug, Default)]
 pub struct ViewErasure {
     pub whole: Events,
-    /// The replaced versions of the copies that keep their current row.
+    /// The replaced versions of the copies that keep other rows.
     pub replaced: BTreeMap<(EntityKey, EntityKey), BTreeSet<RowVersion>>,
 }
 
 impl ViewErasure {
-    /// Adds a copy. It keeps its current row if that is the row with which its event survives, whose write has the log index `survivor`.
-    fn add(&mut self, copy: (EntityKey, EntityKey), record: Option<&Event>, survivor: Option<u64>) {
-        let up_to_date = record.filter(|it| survivor.is_some_and(|write| state(it) >= write));
-        match up_to_date.and_then(|it| it.versions().split_last()) {
-            Some((current, replaced)) if !current.deleted => {
-                let rows = replaced.iter().filter(|it| !it.deleted);
-                let rows: BTreeSet<RowVersion> = rows.map(|it| it.row).collect();
-                if !rows.is_empty() {
-                    self.replaced.insert(copy, rows);
-                }
+    /// Adds a copy of the event with this ID.
+    ///
+    /// In a copy that is up to date, the last version at each created time is what the stream shows at that time.
+    fn add(&mut self, copy: (EntityKey, EntityKey), record: &Event, found: &Found, id: &EntityKey) {
+        let is_up_to_date = found.last_write(id).is_some_and(|write| state(record) >= write);
+        let versions = record.versions();
+        let mut erased = BTreeSet::new();
+        let mut keeps_row = false;
+        for (index, version) in versions.iter().enumerate().filter(|(_, it)| !it.deleted) {
+            let at = version.row.created_time;
+            let is_hidden = versions
+                .get(index + 1)
+                .is_some_and(|it| it.row.created_time == at);
+            if is_up_to_date && !is_hidden && found.keeps_row_at(id, at) {
+                keeps_row = true;
+            } else {
+                erased.insert(version.row);
             }
-            Some(_) | None => drop(self.whole.insert(copy)),
+        }
+        let erases_current = record.current().is_some_and(|it| erased.contains(&it.row));
+        if erases_current || !keeps_row {
+            self.whole.insert(copy);
+        } else if !erased.is_empty() {
+            self.replaced.insert(copy, erased);
         }
     }
 }
@@ -53,12 +65,13 @@ pub async fn plan(
     let mut erasure = ViewErasure::default();
     for copy in found.events_in(stream, view)? {
         let id = stream.event_id(view, &copy.0, &copy.1);
-        let survivor = id.and_then(|id| found.surviving_write(&id));
-        let record = match survivor {
-            Some(_) => read(groups, view, &copy, is_available).await?,
-            None => None,
-        };
-        erasure.add(copy, record.as_ref(), survivor);
+        if let Some(id) = id.filter(|it| !found.whole.contains(it))
+            && let Some(record) = read(groups, view, &copy, is_available).await?
+        {
+            erasure.add(copy, &record, found, &id);
+        } else {
+            erasure.whole.insert(copy);
+        }
     }
     Ok(erasure)
 }
@@ -79,7 +92,7 @@ pub async fn erase_outdated(
         let record = read(groups, view, &copy, is_recovered).await?;
         if let Some(record) = record.filter(|it| Some(state(it)) <= found.last_write(&id)) {
             let erasure = outdated.entry(group_of(groups, view, &copy.0)).or_default();
-            erasure.add(copy, Some(&record), found.surviving_write(&id));
+            erasure.add(copy, &record, found, &id);
         }
     }
     let mut positions = Vec::new();

@@ -9,7 +9,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::row::{Row, RowVersion};
-use covey_state::rows::event::Event;
+use covey_state::rows::event::{Event, EventVersion};
 use covey_state::{Timestamp, Value};
 
 use crate::{Error, Projection, StreamEvent};
@@ -33,10 +33,19 @@ pub struct Found {
     named: BTreeSet<EntityKey>,
     /// See [`Self::new`].
     departures: Departures,
-    /// The log index of each event's last write when it was decided, unless the stream has lost versions of it.
-    last_writes: BTreeMap<EntityKey, u64>,
+    /// Each event as it was when it was decided, unless the stream has lost versions of it.
+    decided: BTreeMap<EntityKey, Decided>,
     /// All rows of these events, each with its ID.
     rows: Vec<(EntityKey, Vec<Value>)>,
+}
+
+/// An event's record in the stream.
+#[derive(Debug, Clone)]
+struct Decided {
+    /// The log index of its last write.
+    last_write: u64,
+    /// Oldest first.
+    versions: Vec<EventVersion>,
 }
 
 /// What an entity's own view links to it, of one event.
@@ -115,7 +124,11 @@ impl Found {
         self.add_rows(event);
         let id = &event.id;
         if event.lost.is_none() {
-            self.last_writes.insert(id.clone(), event.last_write());
+            let decided = Decided {
+                last_write: event.last_write(),
+                versions: event.versions.iter().map(|(version, _)| *version).collect(),
+            };
+            self.decided.insert(id.clone(), decided);
         }
         let Some(erased) = self.versions.get(id).filter(|_| !self.named.contains(id)) else {
             return;
@@ -128,7 +141,7 @@ impl Found {
                 .departures
                 .get(id)
                 .is_some_and(|it| *it >= event.last_write());
-            last = event.kept_row().filter(|_| has_left);
+            last = if has_left { event.kept_row() } else { None };
         }
         if last_lost_row_with(event, fields)
             .or(last)
@@ -154,12 +167,20 @@ impl Found {
     }
 
     pub(super) fn last_write(&self, id: &EntityKey) -> Option<u64> {
-        self.last_writes.get(id).copied()
+        self.decided.get(id).map(|it| it.last_write)
     }
 
-    /// Like [`Self::last_write`], if the event survives.
-    pub(super) fn surviving_write(&self, id: &EntityKey) -> Option<u64> {
-        self.last_write(id).filter(|_| self.survivors.contains(id))
+    /// Whether the stream keeps the row that reads of an event see as of a created time.
+    pub(super) fn keeps_row_at(&self, id: &EntityKey, at: Timestamp) -> bool {
+        if self.whole.contains(id) {
+            return false;
+        }
+        let mut versions = self.decided.get(id).into_iter().flat_map(|it| &it.versions);
+        let Some(visible) = versions.rfind(|it| it.row.created_time <= at) else {
+            return false;
+        };
+        let is_erased = self.versions.get(id).is_some_and(|it| it.contains(&visible.row));
+        !visible.deleted && !is_erased
     }
 
     /// Notes the entities that may have an event now.
