@@ -13,7 +13,7 @@ mod results;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Output, print_notice};
+use covey_cli_core::output::{Output, print_notice, warn};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
@@ -245,6 +245,7 @@ impl Predict {
                 reply.ignored_parameters.join("`, `")
             ));
         }
+        reply.record_warnings.iter().for_each(|it| warn(it));
         let predictions = add_output_values(&reply.predictions, reply.output_values, &mut columns)?;
         columns.extend(cell::columns_of(reply.features.unwrap_or_default())?);
         let mut columns = results::cells_of(columns);

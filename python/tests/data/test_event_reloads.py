@@ -169,6 +169,16 @@ def test_events_without_an_id_are_scored_and_labeled(client, payments):
     assert events.history().to_pylist()[-1]["fraud"] is True
 
 
+def test_recording_a_removed_event_again_warns_that_it_stays_removed(client, payments):
+    rows = payments.assign(fraud=payments.amount > 30)
+    events = store(client, "recorded_again", rows, known={"fraud": "1d"})
+    endpoint = events.training_set([events["amount"]], label="fraud").train().deploy()
+    events.remove(payments[4:5])
+    with pytest.warns(UserWarning, match=r"not recorded again.*\(rows: 1, for example row 0\)"):
+        assert len(endpoint.score(payments[4:5].drop(columns="fraud"), record=True)) == 1
+    assert set(payments.id) - set(events.history()["id"].to_pylist()) == {payments.id[4]}
+
+
 def test_a_reload_counts_the_events_that_it_leaves_out(client, payments):
     store(client, "partial", payments[:200])
     assert counts(store(client, "partial", payments[50:250])) == (50, 0, 150, 0, 50)

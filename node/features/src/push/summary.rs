@@ -86,6 +86,21 @@ impl PushSummary {
             .map_or(0, |rows| rows.count)
     }
 
+    /// For recorded events, the warnings about those whose values are not in effect.
+    pub fn unrecorded(&self) -> Vec<String> {
+        let causes = [
+            (warnings::SUPERSEDED, warnings::NOT_RECORDED_AGAIN),
+            (warnings::SUPPRESSED, warnings::SUPPRESSED),
+        ];
+        let mut messages = Vec::new();
+        for (cause, message) in causes {
+            if let Some(AffectedRows { count, first }) = self.warnings.get(cause) {
+                messages.push(format!("{message} (rows: {count}, for example row {first})"));
+            }
+        }
+        messages
+    }
+
     /// Adds a warning about these rows, which are in ascending order, if there are any.
     pub(crate) fn warn(&mut self, message: &str, mut rows: impl Iterator<Item = usize>) {
         if let Some(first) = rows.next() {

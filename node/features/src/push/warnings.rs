@@ -12,6 +12,9 @@ use covey_state::machine::output::RowWarning;
 pub(super) const SUPERSEDED: &str = "already stored, but a later correction remains in effect, which may be a later row of the same \
                                      input; to make these values current again, \
                                      push them with a newer `created_time`, or replace the view's rows";
+/// The same for recorded events.
+pub(super) const NOT_RECORDED_AGAIN: &str = "not recorded again: the event was stored with these values, and has since been changed or \
+                                             deleted, which remains in effect";
 /// The message for skipped rows in other views, where a correction cannot be distinguished from a tied event.
 pub(super) const TIED: &str = "already stored, and followed by another row with the same event time; this is harmless for distinct \
                                events. If that row is a later correction that you want to undo, replace the view's rows: windows \

@@ -123,6 +123,7 @@ pub(crate) async fn predict(
     };
     Ok(v1::PredictReply {
         ids: query.ids,
+        record_warnings: written.unrecorded(),
         recorded: log_positions(context, written),
         key_digests: Vec::new(),
         ..reply

@@ -46,6 +46,8 @@ def send(
     if not reply.ids:
         raise InvalidError("the node scored the events but cannot record them", "upgrade it to 0.3 or later")
     yield from record_writes(by_group(reply.recorded))
+    for warning in reply.record_warnings:
+        warn(warning)
     # A retry is scored again, and has no read point if the stored result replaces a different one.
     if reply.replayed and not reply.HasField("read_point"):
         warn(
