@@ -96,6 +96,19 @@ def test_a_workbook_and_a_codec_that_nodes_lack_are_read(client, payments, tmp_p
         assert events.history().to_pylist() == payments.to_dict("records")
 
 
+def test_a_source_reads_local_times_in_the_zone_of_the_first_file(cluster, client, payments, tmp_path):
+    local = payments.assign(event_time=payments.event_time.dt.tz_convert("Asia/Tokyo").dt.tz_localize(None))
+    local[:10].to_csv(tmp_path / "first.csv", index=False)
+    client.events("local", tmp_path / "first.csv", file_options={"timezone": "Asia/Tokyo"}, **OPTIONS)
+    (cluster.files / "local").mkdir()
+    local.to_csv(cluster.files / "local/all.csv", index=False)
+    events = client.events("local")
+    events.follow(str(cluster.files / "local"), every="1s")
+    history = launcher.wait_for(events.history, lambda it: len(it) == len(payments))
+    assert history.to_pylist() == payments.to_dict("records")
+    events.unfollow()
+
+
 # The cells of a column, their values, and the warning.
 COLUMNS = {
     "integers": (["1", "NA", "-3"], [1, None, -3], None),

@@ -125,6 +125,8 @@ class Events(Source):
             next_step += "" if unique else "; if none identifies an event, pass generate_id=True"
             raise InvalidError(f"`{'time' if unique else 'id'}` is missing", next_step)
         self._define(found, None if generate_id else parts, known or {}, types or {}, replace=replace)
+        if stored is None or replace:
+            self._keep_time_zone(file_options or {})
         pages = self._checked(found.pages)
         self.report = self._store(pages, stored, listed("pii", pii), replace=replace)
         self._float_keys = float_keys.Candidates.of(self, pages)
@@ -291,7 +293,7 @@ class Events(Source):
                 reason, "store the events under another name, with the columns that are their `id`"
             )
         options["rename"] = self._renames(options.get("rename", {}))
-        self.client.apply(definitions.Source(self.name, self.name, address, **options))
+        self.client.apply(definitions.Source(self.name, self.name, address, **self._with_time_zone(options)))
 
     def arrival_times(self, rows: pa.Table, time: Timestamp | None) -> versions.Times:
         """Resolves a `time` argument to microseconds for each row. No value arrives later than now."""

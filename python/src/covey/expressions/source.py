@@ -78,6 +78,17 @@ class Source(Guided):
         """Reads rows or a file into an Arrow table, without storing them."""
         return files.read(self.client, rows, files.Layout(self._declared(types or {}))).pages.table()
 
+    def _keep_time_zone(self, file_options: Mapping[str, str]) -> None:
+        if "timezone" in file_options:
+            self.settings["timezone"] = str(file_options["timezone"])
+
+    def _with_time_zone(self, options: Mapping[str, Any]) -> dict[str, Any]:
+        """The options of a source that reads local times like the first files. In UTC, it would move them."""
+        if "timezone" not in self.settings:
+            return dict(options)
+        file_options = {"timezone": self.settings["timezone"], **options.get("file_options", {})}
+        return {**options, "file_options": file_options}
+
     def _renames(self, given: Mapping[str, str]) -> dict[str, str]:
         """The `rename` of a source, which also maps the user's column names to those that are stored."""
         stored = {it: stored_name(it) for it in self.columns if stored_name(it) != it}

@@ -75,6 +75,8 @@ class Table(Source):
         next_step = "drop the duplicates, or pass a `time` column that distinguishes the versions of a row"
         reading.require_unique("key", pages.sample.select([*keys, *times]), next_step)
         self.settings |= {"key": keys, "time": self.time}
+        if not earlier:
+            self._keep_time_zone(file_options or {})
         self._declare(listed("pii", pii), is_stream=False)
         if changed := sum(self._store(it, earlier) for it in pages):
             warn(
@@ -102,7 +104,7 @@ class Table(Source):
             reason = f"`{time}` cannot be read from a database both as a column and as the time of its row"
             next_step = "pass a `query` that also returns it under another name, and that name as `time`"
             raise InvalidError(reason, next_step)
-        self.client.apply(definitions.Source(self.name, self.name, address, **options))
+        self.client.apply(definitions.Source(self.name, self.name, address, **self._with_time_zone(options)))
         if time in self.columns:
             warn(
                 f"`{time}` is the time of the followed rows, and null as their column; to use it as a "
