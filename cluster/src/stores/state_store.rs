@@ -178,7 +178,7 @@ impl StateStore {
         let is_small = batch.entries.len() <= SMALL_BATCH_ENTRIES && batch.bytes <= SMALL_BATCH_BYTES;
         // Every request depends on the control group.
         let is_bulk = batch.entry_bytes_max > SMALL_BATCH_BYTES && self.group != GroupId::CONTROL;
-        let bulk = self.config.bulk.as_ref().filter(|_| is_bulk);
+        let bulk = if is_bulk { self.config.bulk.as_ref() } else { None };
         let entries = batch.entries;
         let apply = move || work.apply(&entries).map_err(|error| corruption.io_error(&error));
         let applied = if is_small {

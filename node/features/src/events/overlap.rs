@@ -88,7 +88,9 @@ impl Overlap {
                 }
             })
             .await?;
-        if let Some(columns) = compared.as_ref().filter(|_| !suspects.is_empty()) {
+        if let Some(columns) = &compared
+            && !suspects.is_empty()
+        {
             let mut stored = BTreeSet::new();
             let mut add = |_, versions: &[StoredVersion]| {
                 if let Some((version, Some(values))) = versions.last() {

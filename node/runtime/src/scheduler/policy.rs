@@ -234,7 +234,7 @@ impl<W> Policy<W> {
         }
         let may_start = |id: &&LaneId| {
             let lane = &self.lanes[*id];
-            let window = self.windows.get(&id.object).filter(|_| lane.is_measured());
+            let window = if lane.is_measured() { self.windows.get(&id.object) } else { None };
             (has_turn || lane.turns == 0) && window.is_none_or(|it| it.is_open(now))
         };
         let ready = self.backlogged.iter().filter(may_start);

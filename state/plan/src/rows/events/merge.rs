@@ -41,7 +41,7 @@ impl EventUpdate {
         let before = given.as_ref().and_then(|_| self.late_columns(timing));
         // A corrected time also corrects the arrival, if the row has one.
         let has_arrival = timing.rules.arrived.is_some_and(|it| !row.value(it).is_null());
-        let arrived = current.as_ref().filter(|_| !(is_moved && has_arrival));
+        let arrived = if is_moved && has_arrival { None } else { current.as_ref() };
         let schedule = timing.schedule(&mut row, arrived, timing.now);
         row.created_time = row.event_time.max(schedule.arrival);
         if is_moved {
