@@ -13,10 +13,11 @@ use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
 use crate::groups::propose;
 use crate::{Error, Groups, Scan, stored};
 
-/// How often a node checks for groups that are due.
-pub const INTERVAL: Duration = Duration::from_secs(60);
-/// A group is scanned this many times within the shortest retention, and at least every [`SCAN_MICROS_MAX`].
+/// How often a node checks for groups that are due, such as those that it has begun to lead.
+pub const INTERVAL: Duration = Duration::from_secs(5);
+/// A group is scanned this many times within the shortest retention, at intervals from [`SCAN_MICROS_MIN`] to [`SCAN_MICROS_MAX`].
 const SCANS_PER_RETENTION: i64 = 4;
+const SCAN_MICROS_MIN: i64 = 60 * covey_state::time_span::SECOND;
 const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
 
 /// The progress of one node.
@@ -39,7 +40,7 @@ impl Expiry {
             let Some(retention) = stream.definition.retention_micros else {
                 continue;
             };
-            pause = pause.min(retention / SCANS_PER_RETENTION);
+            pause = (retention / SCANS_PER_RETENTION).clamp(SCAN_MICROS_MIN, pause);
             for group in catalog.slots().groups(stream.span) {
                 if groups.leads(group) {
                     due.entry(group)
