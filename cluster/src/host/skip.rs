@@ -61,6 +61,20 @@ impl Host {
         self.inner.stops.get(group)
     }
 
+    /// The encoded request of an entry that the replica here has in its log, but has not applied.
+    pub fn unapplied_entry(&self, group: GroupId, index: u64) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            groups::status(&self.inner, group)?;
+            match progress(&self.inner, group, index).await.ok()? {
+                Progress::Before {
+                    entry: Some((_, Request::Entry(bytes) | Request::Held(bytes))),
+                    ..
+                } => Some(bytes),
+                Progress::Before { .. } | Progress::Past { .. } => None,
+            }
+        })
+    }
+
     /// Asks all nodes what their replicas have done with an entry.
     pub fn survey_entry(&self, group: GroupId, index: u64) -> BoxFuture<'_, EntrySurvey> {
         let request = wire::SurveyEntryRequest {

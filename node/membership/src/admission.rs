@@ -188,7 +188,8 @@ impl Absence {
             names.push("…".to_owned());
         }
         let state = format!("not replaced while groups have no quorum ({})", names.join(", "));
-        let hint = "start the nodes that are only down; if the data is lost, run `covey recover groups`, and then start this node again";
+        let hint = "start the nodes that are only down, and skip a log entry that `covey status` names; if the data is lost, run \
+                    `covey recover groups`; then start this node again";
         Err(wrong_state("node", &self.node.to_string(), state, hint))
     }
 }

@@ -24,7 +24,7 @@ use covey_state::rows::derivation::StreamCommand;
 use covey_state::topology::skip::{SKIPPER, SkipCommand, SkippedEntry, entry_name, summarize};
 use covey_state::{ClusterFeature, Command, GroupId, Key, NodeId, Record, Rejection, Request};
 use futures::future::{BoxFuture, try_join_all};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// How often a node checks whether its stopped replicas can resume.
 const RESUME_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,8 +48,12 @@ pub fn skip<'a>(
         let survey = host.survey_entry(group, index).await;
         let name = entry_name(group, index);
         survey.check().map_err(|obstacle| reject(&name, &obstacle))?;
+        let mut reply = describe(&survey);
+        if let Some(contents) = host.unapplied_entry(group, index).await {
+            reply.summary = summary(&context.control.current(), &contents);
+        }
         if request.dry_run {
-            return Ok(describe(&survey));
+            return Ok(reply);
         }
         if let Some(witness) = survey.witness()
             && !survey.is_decided()
@@ -62,8 +66,20 @@ pub fn skip<'a>(
                 )));
             }
         }
-        confirm(context, caller, group, index).await?;
-        Ok(describe(&survey))
+        let confirmed = tokio::select! {
+            result = confirm(context, caller, group, index) => Some(result),
+            () = stopped_after(context, group, index) => None,
+        };
+        if !matches!(confirmed, Some(Ok(()))) {
+            tokio::spawn(confirm_later(
+                context.clone(),
+                caller.restart(caller.deadline),
+                group,
+                index,
+            ));
+        }
+        confirmed.transpose()?;
+        Ok(reply)
     })
 }
 
@@ -135,9 +151,9 @@ pub async fn delete(
 }
 
 /// The view whose rows an entry writes, if it is a push or a derivation and the view still exists.
-pub fn written_view<'a>(catalog: &'a ControlState, entry: &SkippedEntry) -> Option<&'a InstalledView> {
+pub fn written_view<'a>(catalog: &'a ControlState, contents: &[u8]) -> Option<&'a InstalledView> {
     // Decoding may be what has stopped the group.
-    let request = catch_unwind(|| Request::decode(&entry.contents)).ok()?.ok()?;
+    let request = catch_unwind(|| Request::decode(contents)).ok()?.ok()?;
     catalog.view_by_id(match request.command {
         Command::PushRows { view, .. } => view,
         Command::PushColumns(push) => push.view,
@@ -175,6 +191,29 @@ async fn resume(context: &Context, unconfirmed: &mut BTreeSet<(GroupId, u64)>) -
         }
     }
     result
+}
+
+/// Completes once the replica here has stopped at a later entry. It has then skipped this one, and cannot confirm that.
+async fn stopped_after(context: &Context, group: GroupId, index: u64) {
+    while context
+        .groups
+        .host()
+        .stopped_at(group)
+        .is_none_or(|at| at <= index)
+    {
+        sleep(RESUME_INTERVAL).await;
+    }
+}
+
+/// Confirms a skip in the operator's name once the group runs again, so that the audit log has the order.
+async fn confirm_later(context: Context, operator: Caller, group: GroupId, index: u64) {
+    let attempt = || operator.restart(Instant::now() + CONFIRM_TIMEOUT);
+    while let Err(failure) = confirm_kept(&context, &attempt(), group, index).await {
+        if !failure.is_transient() {
+            return tracing::warn!(%group, index, reason = chain(&failure), "a skip is not confirmed");
+        }
+        sleep(RESUME_INTERVAL).await;
+    }
 }
 
 /// Confirms a skip, unless the group has been recovered from a state before it.
@@ -222,8 +261,10 @@ fn reject(name: &str, obstacle: &Obstacle) -> Rejection {
     let (state, hint) = match obstacle {
         Obstacle::Applied(node) => (
             format!("applied on {node}"),
-            "only an entry that no replica can apply is skipped; restart the node of a stopped replica"
-                .to_owned(),
+            format!(
+                "only an entry that no replica can apply is skipped; restart the nodes of the stopped replicas with the release and \
+                 options of {node}"
+            ),
         ),
         Obstacle::NotStopped => (
             "not where a reachable replica has stopped".to_owned(),
@@ -262,12 +303,18 @@ fn describe(survey: &EntrySurvey) -> v1::SkipEntryReply {
     }
 }
 
+/// What an entry does, and the view that it writes.
+fn summary(catalog: &ControlState, contents: &[u8]) -> String {
+    let operation = summarize(contents);
+    match written_view(catalog, contents) {
+        Some(view) => format!("{operation}, for view {}", view.definition.name),
+        None => operation,
+    }
+}
+
 fn to_wire(catalog: &ControlState, (group, index, entry): &Kept) -> v1::SkippedEntry {
     let deleted = entry.contents.is_empty();
-    let mut summary = if deleted { String::new() } else { summarize(&entry.contents) };
-    if let Some(view) = written_view(catalog, entry) {
-        summary = format!("{summary}, for view {}", view.definition.name);
-    }
+    let summary = if deleted { String::new() } else { summary(catalog, &entry.contents) };
     v1::SkippedEntry {
         group: group.get(),
         index: *index,

@@ -121,7 +121,8 @@ pub fn examine_with<'a>(
             facts.groups.retain(|group| group.id.get() != entry.group);
             found.push(groups::stopped_entry(&entry));
         }
-        if is_local_state {
+        // A stopped entry explains the missing quorum, and needs no recovery.
+        if is_local_state && (found.is_empty() || !reports.unreachable(&catalog).is_empty()) {
             found.push(quorum::examine(node, is_isolated));
         }
         found.extend(fence::examine(&catalog));

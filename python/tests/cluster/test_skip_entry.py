@@ -64,13 +64,17 @@ def test_three_nodes_skip_a_push_and_a_definition(tmp_path: Path, monkeypatch: p
         push(first, 1, "ada")
         push(first, 2, MARKER, timeout="5s", code=None)
         group, index = stopped_entry(first)
-        assert "nothing has changed" in run("group", "skip-entry", group, index, on=first.endpoint).stderr
+        dry_run = run("group", "skip-entry", group, index, on=first.endpoint)
+        assert "nothing has changed" in dry_run.stderr
+        assert "for view cards" in dry_run.stdout
+        assert "covey recover" not in run("doctor", on=first.endpoint, code=None).stdout
         wrong = run("group", "skip-entry", group, int(index) - 1, "--accept-loss", on=first.endpoint, code=1)
         assert "is applied on" in wrong.stderr
 
         third.kill()
         for _ in range(2):
             run("group", "skip-entry", group, index, "--accept-loss", on=first.endpoint)
+        assert "already skipped" in run("group", "skip-entry", group, index, on=first.endpoint).stderr
         push(second, 3, "cy")
         assert f"`{index} of group g1` is skipped" in push(second, 2, MARKER, code=1)
         # It has the original entry, and returns with a fix, so it applies that entry and must be rebuilt.

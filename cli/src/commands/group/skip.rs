@@ -75,6 +75,10 @@ impl SkipEntry {
             ));
             return Ok(());
         }
+        if reply.replicas.iter().any(|it| it.state == "skipped") {
+            print_notice(&format!("entry {} is already skipped", entry_name(group, index)));
+            return Ok(());
+        }
         print_notice(
             "nothing has changed. A skip rejects this entry's request, and applies all other entries",
         );

@@ -17,7 +17,7 @@ use super::{Report, Run};
 /// Erases the entries of all data groups, except for rows of other projects.
 pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
     for (group, index, entry) in with_contents(run.ctx, run.caller, run.catalog).await? {
-        let view = written_view(run.catalog, &entry).map(|view| view.definition.name.as_str());
+        let view = written_view(run.catalog, &entry.contents).map(|view| view.definition.name.as_str());
         if view.is_some_and(|view| !run.target.has_project(project_of(view))) {
             continue;
         }
