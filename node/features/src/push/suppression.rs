@@ -12,9 +12,30 @@ use covey_state::rows::suppression::{SuppressionLevel, SuppressionList, suppress
 use covey_state::topology::split::Fragment;
 use covey_state::{ClusterVersion, Fault, GroupId, StateReader};
 
-use super::fragments;
 use super::routing::Part;
 use super::warnings::AffectedRows;
+use super::{Prepared, fragments};
+
+impl Prepared {
+    /// The numbers of the rows that the list suppresses in one of the views.
+    pub async fn suppressed_rows(&self, ctx: &Context, caller: &Caller) -> BTreeSet<usize> {
+        let mut numbers = BTreeSet::new();
+        for write in self.writes.iter().filter(|it| it.may_be_suppressed) {
+            let found = Box::pin(confirmed(
+                ctx,
+                caller,
+                &write.view,
+                &write.metadata.entity_keys,
+                &write.parts,
+            ))
+            .await;
+            for (part, positions) in write.parts.iter().zip(found.unwrap_or_default()) {
+                numbers.extend(positions.iter().map(|it| part.origins[*it as usize]));
+            }
+        }
+        numbers
+    }
+}
 
 /// Removes the suppressed rows from the parts, which keep their numbers, and returns them if there are any.
 pub(super) async fn filter(
@@ -24,17 +45,9 @@ pub(super) async fn filter(
     entity_keys: &[Vec<String>],
     parts: &mut [Part],
 ) -> Option<AffectedRows> {
-    if !has_any(ctx, view, entity_keys, parts) {
-        return None;
-    }
-    // This node's replica may still have an entry that was removed, so confirm with the current list. If that fails, the groups decide.
-    let fresh = ctx
-        .groups
-        .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
-    let (control, _) = fresh.await.ok()?;
+    let found = confirmed(ctx, caller, view, entity_keys, parts).await?;
     let mut removed = Vec::new();
-    for part in parts {
-        let suppressed = find(&control, view, entity_keys, part).unwrap_or_default();
+    for (part, suppressed) in parts.iter_mut().zip(found) {
         if !suppressed.is_empty() {
             removed.extend(remove(part, &suppressed));
         }
@@ -43,6 +56,26 @@ pub(super) async fn filter(
         count: removed.len() as u64,
         first: *removed.iter().min()? as u64,
     })
+}
+
+/// The positions of each part's suppressed rows; `None` if no part is known to have any.
+async fn confirmed(
+    ctx: &Context,
+    caller: &Caller,
+    view: &InstalledView,
+    entity_keys: &[Vec<String>],
+    parts: &[Part],
+) -> Option<Vec<BTreeSet<u32>>> {
+    if !has_any(ctx, view, entity_keys, parts) {
+        return None;
+    }
+    // This node's replica may still have an entry that was removed, so confirm with the current list. If that fails, the groups decide.
+    let fresh = ctx
+        .groups
+        .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+    let (control, _) = fresh.await.ok()?;
+    let positions = |part| find(&control, view, entity_keys, part).unwrap_or_default();
+    Some(parts.iter().map(positions).collect())
 }
 
 /// Whether this node's replica of the list suppresses a row.

@@ -38,7 +38,7 @@ pub(super) struct ViewWrite {
     /// partial push does not concern. Used for [`fanout::warn_about_missed_corrections`].
     pub(super) lacks_key: Option<Vec<bool>>,
     /// Whether the cluster has a suppression list.
-    may_be_suppressed: bool,
+    pub(super) may_be_suppressed: bool,
     /// The warnings that are reported unless their rows are rejected.
     warnings: PendingWarnings,
     /// The notes of the conversion. They are reported even if all rows are rejected, because they may concern earlier batches.

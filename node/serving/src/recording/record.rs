@@ -7,7 +7,7 @@
 //! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. Only
 //! the attempt that committed the receipt logs its predictions, so a retry cannot restore erased ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushSummary, RecordedEvents};
@@ -56,6 +56,8 @@ struct Attempt {
     events: u128,
     /// The entities whose events are recorded; see [`Receipt::key_digests`].
     key_digests: Vec<u64>,
+    /// The prediction IDs of the events that the suppression list covers. Logging them would restore erased values.
+    suppressed: BTreeSet<String>,
 }
 
 /// Scores the rows of a request as events, and writes them to `destination`, a stream or a view.
@@ -90,6 +92,7 @@ pub(crate) async fn predict(
     };
     let prepared = push::prepare(context, caller, Push::Recorded(events)).await?;
     prepared.reject_invalid_rows(context.clock.now())?;
+    let suppressed = prepared.suppressed_rows(context, caller).await;
     let columns: BTreeMap<&String, &Vec<Value>> =
         query.rows.names().iter().zip(query.rows.columns()).collect();
     let attempt = Attempt {
@@ -105,6 +108,10 @@ pub(crate) async fn predict(
         request_id,
         events: digest(&(columns, &query.ids, &query.deployment)),
         key_digests: receipt_keys::written_by(&catalog, destination, &query.rows),
+        suppressed: suppressed
+            .into_iter()
+            .filter_map(|row| query.ids.get(row).cloned())
+            .collect(),
     };
     let scores_first = is_simultaneous && !is_late_correction(context, caller, &query, &prepared).await?;
     if !scores_first {
@@ -449,7 +456,11 @@ impl Attempt {
         }
         let deferred = ServedRows::decode_all(&deferred);
         let deferred = deferred.map_err(|error| Failure::internal("logging predictions", error))?;
-        for rows in deferred {
+        for mut rows in deferred {
+            // A row without an ID is not logged.
+            for id in rows.ids.iter_mut().filter(|id| self.suppressed.contains(*id)) {
+                id.clear();
+            }
             let tally = self.replica_table.tally(&self.deployment);
             log_entry::write(&self.context, &self.deployment, &tally, rows);
         }

@@ -71,9 +71,13 @@ def record(
             storing.store(events, rows)
     else:
         # A read as of an event's time excludes the event, so storing first yields the same features.
-        storing.store(events, rows)
+        options = options | {"consistency": "linearizable"}
+        if any(suppressed := _store(events, rows)):
+            # A prediction with an empty ID is not logged, which would restore erased values.
+            ids = zip(rows[events.id].to_pylist(), suppressed, strict=True)
+            options["ids"] = ["" if is_suppressed else str(it) for it, is_suppressed in ids]
         rows = reading.with_column(rows, events.time, pc.coalesce(stored, rows[events.time]))
-        result = _predict(events, endpoint, rows, options | {"consistency": "linearizable"})
+        result = _predict(events, endpoint, rows, options)
     return presented(events, result, _ids(events, rows))
 
 
@@ -109,6 +113,17 @@ def _explanations(events: Events, contributions: pa.Table) -> pa.Table:
     return table
 
 
+def _store(events: Events, rows: pa.Table) -> list[bool]:
+    """Stores events. Returns whether the suppression list has dropped each."""
+    report = storing.store(events, rows)
+    kept = len(rows) if report is None else report.added + report.changed + report.unchanged
+    if kept in (0, len(rows)):
+        return [kept == 0] * len(rows)
+    # Nodes only count the dropped rows. Storing the others again changes nothing.
+    half = len(rows) // 2
+    return _store(events, rows[:half]) + _store(events, rows[half:])
+
+
 def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, Any]) -> Predictions:
     sent = versions.as_stored(rows)
     if events.time in rows.column_names:
@@ -116,7 +131,7 @@ def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, A
         sent = sent.append_column(EVENT_TIME, rows[events.time])
     ids = stored_name(events.id) if events.id in rows.column_names else None
     time = None if events.time in rows.column_names else "now"
-    return events.client.predict(endpoint, sent, ids=ids, time=time, **options)
+    return events.client.predict(endpoint, sent, time=time, **{"ids": ids} | options)
 
 
 def _ids(events: Events, rows: pa.Table) -> pa.Table:
