@@ -112,6 +112,14 @@ def test_an_ambiguous_id_needs_its_entity(cluster: Cluster) -> None:
     assert [ids(client, it) for it in views] == [*[[1, 2, 3]] * 4, [1, 3]]
 
 
+def test_the_report_of_a_prefixed_id_omits_the_views_of_other_streams(cluster: Cluster) -> None:
+    columns, options = [Column("id", "int64")], {"stream": "clicks", "event_key": "id"}
+    cluster.client.apply(*stream("clicks"), FeatureView("shop_clicks", "shop", columns, **options))
+    cluster.client.push("clicks", [event(1, "c")])
+    assert [it for it in cluster.client.erase({"payments.id": [1]}).left if "click" in it] == []
+    assert ids(cluster.client, "shop_clicks") == [1]
+
+
 def test_imports_and_restores_spare_other_streams(cluster: Cluster, tmp_path: Path) -> None:
     with covey.start(tmp_path / "other", timeout=60) as other:
         declare(other)

@@ -79,6 +79,12 @@ fn report_entities(run: &Run<'_>, report: &mut Report) {
     }
 }
 
+/// Whether a view belongs to a stored stream whose events are not erased.
+fn is_of_other_stream(run: &Run<'_>, view: &InstalledView) -> bool {
+    let stream = view.definition.stream.as_ref();
+    stream.is_some_and(|name| run.catalog.views.contains_key(name)) && !streams::covers(run, view)
+}
+
 /// Whether the report lists a view that has the entities' join keys in a column.
 pub(super) fn reports_views(run: &Run<'_>) -> bool {
     run.catalog
@@ -136,6 +142,10 @@ fn key_columns<'a>(run: &Run<'_>, view: &'a InstalledView) -> Vec<&'a str> {
                 names.insert(alias.as_str());
             }
         }
+    }
+    // The request has said that the IDs of other streams are unrelated, although they have the same name.
+    if run.target.is_exclusive() && is_of_other_stream(run, view) {
+        names.retain(|name| view.definition.event_key.iter().all(|key| key != name));
     }
     let mut found = Vec::new();
     for column in &view.stored().columns {
