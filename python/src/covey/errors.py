@@ -114,7 +114,7 @@ _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
         UnauthenticatedError,
         "pass a token with covey.connect(..., token=...) or COVEY_TOKEN, or log in with `covey login`",
     ),
-    grpc.StatusCode.PERMISSION_DENIED: (PermissionDeniedError, "ask an admin for one of these roles"),
+    grpc.StatusCode.PERMISSION_DENIED: (PermissionDeniedError, "ask an admin for this permission"),
     grpc.StatusCode.UNAVAILABLE: (UnavailableError, "see `Client.doctor` or `covey status`, and retry"),
     grpc.StatusCode.RESOURCE_EXHAUSTED: (UnavailableError, "retry shortly, or send smaller requests"),
     grpc.StatusCode.DEADLINE_EXCEEDED: (
@@ -181,6 +181,8 @@ def from_status(status: grpc.StatusCode, details: str, code: str) -> Error:
         next_step = "have the view shared again, or remove the dependency"
     elif status == grpc.StatusCode.PERMISSION_DENIED and "owner `" in (details or ""):
         next_step = "the owner needs this access, not the caller; see `Client.list_owners`"
+    elif status == grpc.StatusCode.PERMISSION_DENIED and "; these would" in (details or ""):
+        next_step = "ask an admin for one of these roles"
     if status == grpc.StatusCode.UNAVAILABLE and "it was garbage-collected" in (details or ""):
         next_step = "attach the new upload to a run or a model version to keep it"
     reason = _FIELD.sub(_python_field, details or status.name.lower().replace("_", " "))

@@ -82,6 +82,15 @@ def test_the_readme_runs_twice_and_stays_in_its_project(admin, join, readme):
         assert default.list("view").to_pylist() == []
 
 
+def test_an_endpoint_can_be_exported_and_deleted(join, readme):
+    join(MODELER + further_grants("| Delete "))
+    script = readme()
+    assert "kind: Deployment" in script.endpoint.to_yaml()
+    script.endpoint.delete()
+    script.payments.delete()
+    assert script.client.list("view").to_pylist() == []
+
+
 @pytest.mark.parametrize("omitted", MODELER, ids=" ".join)
 def test_the_readme_needs_each_grant(join, readme, omitted):
     join([it for it in MODELER if it != omitted])
