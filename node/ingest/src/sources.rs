@@ -36,6 +36,7 @@ use covey_state::rows::source::{Mark, Source, SourceCommand, SourceRecord, Table
 use covey_state::{ClusterFeature, Command, Key, Record, Rejection};
 
 pub use self::findings::findings;
+pub(crate) use self::owner::masked_columns;
 pub use self::owner::{check_owner, permissions};
 pub use self::reader::run_readers;
 pub use self::status::{Measurements, SourceMeasurement, get, list, measure};

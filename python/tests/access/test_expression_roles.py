@@ -20,8 +20,13 @@ ROLES = {
 
 
 @pytest.fixture(scope="module")
-def callers(tmp_path_factory):
-    with launcher.Cluster(tmp_path_factory.mktemp("roles"), nodes=1, groups=1) as cluster:
+def directory(tmp_path_factory):
+    return tmp_path_factory.mktemp("roles")
+
+
+@pytest.fixture(scope="module")
+def callers(directory):
+    with launcher.Cluster(directory, nodes=1, groups=1) as cluster:
         cluster.client.apply(
             [covey.Role(name, [covey.Grant(**it) for it in each]) for name, each in ROLES.items()]
         )
@@ -133,6 +138,42 @@ def test_a_masked_writer_cannot_clear_values_and_can_undo_a_change(clients):
     users = admin.history("users", latest=True).to_pandas().sort_values("attempt")
     assert list(users.email) == list(rows.email)
     assert list(users.tries) == [0] * 4
+
+
+def test_a_source_of_a_masked_owner_clears_only_the_values_that_it_has_sent(clients, callers, directory):
+    rows, exports = logins()[:3], directory / "files" / "exports"
+    exports.mkdir()
+    clients["admin"].apply(covey.Project("feeds", locations=[str(exports)]))
+    member = callers["admin"].create_token("feeder", "engineer", project="feeds")
+    admin = covey.connect(member.endpoint, token=callers["admin"].token, project="feeds")
+    with member.connect() as engineer, admin:
+        stored = admin.events("visits", rows, id="attempt", time="ts", pii=["email"])
+        events = engineer.events("visits")
+        export = events.history().to_pandas()
+        events.follow(str(exports), every="1s")
+
+        def deliver(tries, frame):
+            frame.assign(tries=tries).to_csv(directory / "partial", index=False)
+            (directory / "partial").rename(exports / f"{tries}.csv")
+            history = launcher.wait_for(stored.history, lambda it: it["tries"].to_pylist() == [tries] * 3)
+            return history["email"].to_pylist()
+
+        assert deliver(20, export) == list(rows.email)
+        assert deliver(30, export.assign(email=["new", None, None])) == ["new", *rows.email[1:]]
+        assert deliver(40, export) == [None, *rows.email[1:]]
+        events.unfollow()
+
+
+@pytest.mark.filterwarnings("ignore:.*is masked for you")
+def test_masked_values_cannot_generate_ids(clients):
+    rows = logins()[:4]
+    events = clients["admin"].events("calls", rows, time="ts", generate_id=True, pii=["email"])
+    export = clients["engineer"].events("calls").history().to_pandas()[rows.columns]
+    with pytest.raises(covey.PermissionDeniedError, match="`email` is masked for you and has only nulls"):
+        clients["engineer"].events("calls", export)
+    assert clients["engineer"].events("calls", rows).report.unchanged == 4
+    assert len(events.history()) == 4
+    assert clients["admin"].events("calls", logins()[4:5].assign(email=None)).report.added == 1
 
 
 def test_a_masked_key_cannot_be_reached_by_a_search_or_a_changed_description(clients):

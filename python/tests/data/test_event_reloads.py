@@ -169,6 +169,43 @@ def test_events_without_an_id_are_scored_and_labeled(client, payments):
     assert events.history().to_pylist()[-1]["fraud"] is True
 
 
+def test_a_suppressed_event_is_not_logged(cluster, payments):
+    cluster.client.apply(covey.Project("suppressing"))
+    with covey.connect(cluster.nodes[0].endpoint, project="suppressing") as client:
+        events = store(client, "paid", payments.assign(fraud=payments.amount > 30))
+        endpoint = events.training_set([events.by("card").count("1d")], label="fraud").train().deploy()
+        client.erase({"card": [3]}, suppress_pushes=True)
+        simultaneous = payments[100:140].assign(id=range(9000, 9040), ts=payments.ts[100])
+        for rows in (payments[:40], simultaneous):
+            assert 0 < (rows.card == 3).sum() < len(rows)
+            with pytest.warns(UserWarning, match="suppressed"):
+                assert len(endpoint.score(rows.drop(columns="fraud"), record=True)) == len(rows)
+        scored = pd.concat([payments[:40], simultaneous])
+        logged = client.prediction_log(endpoint.name, flush=True)["id"].to_pylist()
+        assert sorted(map(int, logged)) == sorted(scored.id[scored.card != 3])
+
+
+def test_a_source_reports_a_file_that_repeats_a_corrected_version(cluster, client, payments):
+    directory = cluster.files / "undone"
+    directory.mkdir()
+    events = store(client, "undone", payments[:1], known={"fraud": "1d"})
+    events.follow(str(directory), every="1s")
+
+    def deliver(number, **values):
+        payments[:1].assign(**values).to_csv(cluster.files / "partial", index=False)
+        (cluster.files / "partial").rename(directory / f"{number}.csv")
+        status = launcher.wait_for(lambda: client.source_status("undone"), lambda it: it["rows"] == number)
+        return events.history()["amount"].to_pylist(), status["warnings"]
+
+    assert deliver(1, amount=1.0) == ([1.0], [])
+    assert deliver(2, amount=2.0) == ([2.0], [])
+    amounts, (warning,) = deliver(3, amount=1.0)
+    assert amounts == [2.0]
+    assert "3.csv` has rows that repeat an earlier version" in warning
+    assert deliver(4, amount=1.0, created_time=pd.Timestamp.now("UTC"))[0] == [1.0]
+    events.unfollow()
+
+
 def test_recording_a_removed_event_again_warns_that_it_stays_removed(client, payments):
     rows = payments.assign(fraud=payments.amount > 30)
     events = store(client, "recorded_again", rows, known={"fraud": "1d"})

@@ -105,6 +105,8 @@ pub struct ReplayedLetters {
     pub partial: bool,
     /// [`Writer::Source`] if a source has decoded the rows again, and otherwise [`Writer::Push`].
     pub writer: Writer,
+    /// See [`SourceRows::masked`].
+    pub masked: BTreeSet<String>,
 }
 
 /// One batch of a source.
@@ -125,6 +127,8 @@ pub struct SourceRows<'a> {
     pub redelivery: Redelivery,
     /// Where each row was read. `None` before cluster version 3, whose dead letters do not record that.
     pub trace: Option<SourceTrace<'a>>,
+    /// The columns that the source's owner may not read.
+    pub masked: BTreeSet<String>,
 }
 
 /// How the groups recognize rows that a source reads a second time. `bulk` is as in [`ClientPush::bulk`].

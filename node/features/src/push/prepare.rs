@@ -180,6 +180,7 @@ async fn from_replay(ctx: &Context, caller: &Caller, replay: ReplayedLetters) ->
         copies: &replay.copies,
         partial: replay.partial,
         writer: replay.writer,
+        masked: &replay.masked,
         ..ViewRows::new(&replay.rows)
     };
     let write = ViewWrite::new(ctx, view, input, Some(Trace::Replay(replay.letters)))?;
@@ -197,6 +198,7 @@ fn from_source(ctx: &Context, batch: SourceBatch<'_>) -> Result<Prepared, Failur
             timed: &table.timed,
             skipped: table.skipped.as_deref(),
             writer: Writer::Source,
+            masked: &table.masked,
             ..ViewRows::new(&table.rows)
         };
         match &table.redelivery {

@@ -20,7 +20,7 @@ use covey_state::record::DeadLetter;
 use covey_state::row::DELETED;
 use covey_state::rows::dead_letter::{LetterDetail, RawContent, RawMessage, ReplayedRow};
 use covey_state::rows::event_rules::Writer;
-use covey_state::rows::source::{Source, TableMode};
+use covey_state::rows::source::{SourceRecord, TableMode};
 use uuid::Uuid;
 
 use super::paging::{Page, Selection};
@@ -78,21 +78,23 @@ pub async fn replay(
         superseded: 0,
     };
     for (&(source, partition), (letters, messages)) in &inputs.messages {
-        let batch = sources::decode_messages(ctx, &declared[source], &page.view, partition, messages).await?;
+        let record = &declared[source];
+        let batch = sources::decode_messages(ctx, &record.source, &page.view, partition, messages).await?;
         let decoded = replay.accept(batch, letters);
-        replay.push(decoded, Writer::Source).await?;
+        replay.push(decoded, Some(record)).await?;
     }
     for (&source, (letters, rows)) in &inputs.file_rows {
-        let batch = sources::decode_rows(ctx, &declared[source], &page.view, rows)?;
+        let record = &declared[source];
+        let batch = sources::decode_rows(ctx, &record.source, &page.view, rows)?;
         let mut decoded = replay.accept(batch, letters);
         decoded.restore_reader_columns(&page);
-        replay.push(decoded, Writer::Source).await?;
+        replay.push(decoded, Some(record)).await?;
     }
     // All rows of a push write the same columns.
     let is_alike = |one: &usize, next: &usize| written(&page, *one) == written(&page, *next);
     for letters in inputs.rows.chunk_by(is_alike) {
         replay
-            .push(Decoded::from_rows(&page, letters.to_vec()), Writer::Push)
+            .push(Decoded::from_rows(&page, letters.to_vec()), None)
             .await?;
     }
     let tried = replay.outcomes.len() as u64;
@@ -121,18 +123,16 @@ async fn current_sources(
     ctx: &Context,
     caller: &Caller,
     page: &Page,
-) -> Result<BTreeMap<String, Source>, Failure> {
+) -> Result<BTreeMap<String, SourceRecord>, Failure> {
     let mut names = BTreeSet::new();
     for entry in &page.letters {
         names.extend(entry.letter.origin().map(|origin| origin.unit.source.clone()));
     }
     let mut declared = BTreeMap::new();
     for name in names {
-        let source = sources::find(ctx, caller, &name)
-            .await?
-            .map(|record| record.source);
-        if let Some(source) = source.filter(|source| page.view.definition.is_fed_by(&source.view)) {
-            declared.insert(name, source);
+        let record = sources::find(ctx, caller, &name).await?;
+        if let Some(record) = record.filter(|it| page.view.definition.is_fed_by(&it.source.view)) {
+            declared.insert(name, record);
         }
     }
     Ok(declared)
@@ -141,14 +141,14 @@ async fn current_sources(
 impl<'a> Inputs<'a> {
     /// Prefers the raw content. A dead letter with neither that nor a complete row is left out. So are those of a source that
     /// follows a table: it writes fixed rows itself, and the table may have deleted them since.
-    fn of(page: &'a Page, declared: &BTreeMap<String, Source>) -> Self {
+    fn of(page: &'a Page, declared: &BTreeMap<String, SourceRecord>) -> Self {
         let mut inputs = Self::default();
         for (position, entry) in page.letters.iter().enumerate() {
-            let source = entry
+            let record = entry
                 .letter
                 .origin()
                 .and_then(|origin| declared.get(&origin.unit.source));
-            if source.is_some_and(|source| source.options.mode == Some(TableMode::Follow)) {
+            if record.is_some_and(|it| it.source.options.mode == Some(TableMode::Follow)) {
                 continue;
             }
             let is_complete = entry
@@ -168,12 +168,12 @@ impl<'a> Inputs<'a> {
         &mut self,
         position: usize,
         letter: &'a DeadLetter,
-        declared: &BTreeMap<String, Source>,
+        declared: &BTreeMap<String, SourceRecord>,
     ) -> Option<()> {
         let origin = letter.origin()?;
         let raw = origin.raw.as_ref().filter(|raw| !raw.is_truncated)?;
         let source = origin.unit.source.as_str();
-        match (&raw.content, declared.get(source)?.is_topic()) {
+        match (&raw.content, declared.get(source)?.source.is_topic()) {
             (RawContent::Message(message), true) => {
                 let partition: i32 = origin.unit.name.parse().ok()?;
                 let (letters, messages) = self.messages.entry((source, partition)).or_default();
@@ -277,7 +277,9 @@ impl Replay<'_> {
     }
 
     /// Pushes the rows that no group has accepted yet, and records the outcomes of their dead letters.
-    async fn push(&mut self, mut decoded: Decoded, writer: Writer) -> Result<(), Failure> {
+    ///
+    /// `source` is the one that has decoded the rows again, if any.
+    async fn push(&mut self, mut decoded: Decoded, source: Option<&SourceRecord>) -> Result<(), Failure> {
         if decoded.letters.is_empty() {
             return Ok(());
         }
@@ -306,7 +308,10 @@ impl Replay<'_> {
             rows: decoded.columns.into_table()?,
             letters: replayed,
             partial,
-            writer,
+            writer: if source.is_some() { Writer::Source } else { Writer::Push },
+            masked: source.map_or_else(BTreeSet::new, |it| {
+                sources::masked_columns(self.ctx, it, &page.view)
+            }),
         };
         let prepared = push::prepare(self.ctx, self.caller, Push::Replay(letters)).await?;
         let summary = PushSummary::total(push::commit(self.ctx, self.caller, prepared).await?);

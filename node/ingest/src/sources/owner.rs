@@ -1,10 +1,14 @@
 //! The permissions that a source needs from its owner. They are those needed to declare it.
 
+use std::collections::BTreeSet;
+
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::Address;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::catalog::InstalledView;
+use covey_state::governance::lineage::Owner;
 use covey_state::rows::source::{Source, SourceRecord};
 
 /// The permissions that running a source requires.
@@ -28,6 +32,36 @@ pub fn check_owner(context: &Context, record: &SourceRecord) -> Result<(), Failu
         Some(owner) => context.check_owner(Some(owner), &permissions(context, &record.source)),
         None => Ok(()),
     }
+}
+
+/// The columns of a stored stream that a source's owner reads as null.
+pub(crate) fn masked_columns(
+    context: &Context,
+    record: &SourceRecord,
+    view: &InstalledView,
+) -> BTreeSet<String> {
+    let definition = &view.definition;
+    let Some(owner) = &record.owner else {
+        return BTreeSet::new();
+    };
+    if !context.checks_owners() || !definition.stores_stream() {
+        return BTreeSet::new();
+    }
+    let control = context.control.current();
+    let principal = owner.principal();
+    let mut masked = BTreeSet::new();
+    for column in &definition.columns {
+        let sources = control
+            .lineage()
+            .pii_sources(Owner::View(&definition.name), &column.name);
+        let mut objects = sources
+            .iter()
+            .map(|it| Object::named(ObjectKind::Column, it.to_string()));
+        if objects.any(|it| !control.access.rules.allows(&principal, Action::Read, &it)) {
+            masked.insert(column.name.clone());
+        }
+    }
+    masked
 }
 
 /// Rejects a change of a source's addresses that its owner could not make.

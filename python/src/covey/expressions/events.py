@@ -394,6 +394,8 @@ class Events(Source):
         """Converts the rows, and rejects them unless all can be stored."""
         pages = rows.map(lambda it: storing.prepare(self, it))
         if generated_ids.is_used(self):
+            personal = [it.name for it in self._view.columns if it.pii] if self._view else []
+            generated_ids.check_unmasked(self, pages, personal)
             pages = generated_ids.added(self, pages)
         # A node has checked the IDs of the rows that are not in memory.
         storing.check_ids(self, pages.sample)

@@ -14,8 +14,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..errors import InvalidError
-from .names import find_column
+from ..errors import InvalidError, PermissionDeniedError
+from ..transport import api, effects
+from ..wire import access_pb2
+from .declaring import run
+from .names import find_column, stored_name
 
 if TYPE_CHECKING:
     from .events import Events
@@ -54,6 +57,21 @@ def hashed_columns(events: Events, excluded: Collection[str]) -> list[str]:
         raise InvalidError(reason, f"rename or drop it, or pass id={ID!r} if that identifies an event")
     scalars = (it for it, kind in events.columns.items() if not kind.startswith(("bytes", "list", "vector")))
     return sorted(it for it in scalars if it not in excluded)
+
+
+def check_unmasked(events: Events, rows: Pages, personal: Collection[str]) -> None:
+    """Rejects rows that look like the caller's own reads. Their IDs would differ from the stored ones."""
+    if ID in rows.column_names or not rows.num_rows:
+        return
+    marked = [it for it in events.settings["hashed"] if stored_name(it) in personal]
+    empty = rows.empty_columns() if marked else ()
+    for name in (it for it in marked if it in empty):
+        request = access_pb2.CanIRequest(action="read", object=f"column/{events.name}__{stored_name(name)}")
+        if not run(events.client, effects.call(api.CAN_I, request)).allowed:
+            reason = (
+                f"`{name}` is masked for you and has only nulls, so the rows cannot identify their events"
+            )
+            raise PermissionDeniedError(reason, "pass its values, or get permission to read it")
 
 
 def added(events: Events, rows: Pages) -> Pages:

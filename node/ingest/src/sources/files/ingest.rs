@@ -385,6 +385,13 @@ async fn read_file(
         let written = session
             .write(Origin::File { path, version }, batch, delivery)
             .await?;
+        if written.superseded > 0 && !session.view.definition.event_key.is_empty() {
+            session.warnings.add(&format!(
+                "file `{}` has rows that repeat an earlier version of their event, so its later correction remains in effect; \
+                 to undo that correction, give them a newer `created_time`",
+                file.name()
+            ));
+        }
         counts.merge(&written.counts);
         present += written.present;
         for conclusion in written.conclusions {

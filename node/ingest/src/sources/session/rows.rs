@@ -54,6 +54,8 @@ pub(in crate::sources) struct Written {
     pub(in crate::sources) accepted: u64,
     /// The stored rows that the view already had.
     pub(in crate::sources) present: u64,
+    /// The present rows that a later version of their event has replaced.
+    pub(in crate::sources) superseded: u64,
     /// The rows that the suppression list dropped.
     pub(in crate::sources) suppressed: u64,
     /// The rows that became dead letters.
@@ -225,6 +227,7 @@ impl IngestSession {
             .has_details()
             .then(|| trace(self.unit(origin), origin, inputs, batch));
         let table = SourceRows {
+            masked: crate::sources::masked_columns(&self.context, &self.record, &view),
             view,
             rows,
             timed,
@@ -247,6 +250,7 @@ impl IngestSession {
         }
         written.accepted += summary.accepted;
         written.present += summary.present;
+        written.superseded += summary.superseded();
         written.counts.deleted += sent.deletions.len() as u64;
         let skipped = summary.views.values().map(|counts| counts.skipped).sum();
         written.counts.skip("null key", skipped);

@@ -173,16 +173,23 @@ impl SourceWrite<'_> {
         verdict
     }
 
-    /// Makes a row of a live event partial, without the unchanged columns that another writer has changed.
+    /// Makes a row of a live event partial, without the unchanged columns that another writer has changed, and without masked nulls.
     fn keep_overridden(&self, update: &EventUpdate, row: &mut Row) {
         let Some(current) = update.current_row() else {
             return;
         };
         let is_overridden = |position: &usize| {
-            !row.value(*position).same_bits(current.value(*position)) && update.has_received(*position, row)
+            !row.value(*position).same_bits(current.value(*position))
+                && (update.has_received(*position, row) || self.is_masked_null(update, row, *position))
         };
         let written = self.supplied.iter().copied().filter(|it| !is_overridden(it));
         row.partial = Some(writing(written.collect()));
+    }
+
+    /// Whether a null may come from an export of the source's owner, who cannot read the column. After a source's own value, it is real.
+    fn is_masked_null(&self, update: &EventUpdate, row: &Row, position: usize) -> bool {
+        let sent = update.event.source_row.as_ref().and_then(|it| it.hash(position));
+        self.timing.rules.masked.contains(&position) && row.value(position).is_null() && sent.is_none()
     }
 
     /// The event's hashes after a row. Those of the columns that other rows supply remain.
