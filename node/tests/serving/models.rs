@@ -253,6 +253,7 @@ async fn a_version_rolled_back_while_loading_never_serves() {
         check_meaning: false,
     };
     cluster.registry(0).set_alias(rollback).await.unwrap();
+    assert_eq!(loaded(), Some(2.0), "the rollback does not wait for the trial");
     let predict_request = || request(inputs(&trips(0..1, 0.0)[..1]), true);
     while loaded() > Some(1.0) {
         let served = cluster

@@ -1,6 +1,6 @@
 //! Makes a stored version ready to score.
 
-use covey_runtime::context::Context;
+use covey_runtime::context::{Background, Context};
 use covey_runtime::error::{Failure, chain};
 use covey_state::registry::{ModelVersion, VersionSpec};
 use futures::future::BoxFuture;
@@ -76,6 +76,17 @@ pub(super) async fn read_unmasked(
     model: &str,
     spec: &VersionSpec,
 ) -> Result<Scorer, Failure> {
+    read_in(context, &context.background, name, model, spec).await
+}
+
+/// Like [`read_unmasked`], in these slots.
+pub(super) async fn read_in(
+    context: &Context,
+    background: &Background,
+    name: &str,
+    model: &str,
+    spec: &VersionSpec,
+) -> Result<Scorer, Failure> {
     let file = spec
         .artifacts
         .first()
@@ -85,7 +96,7 @@ pub(super) async fn read_unmasked(
     let algorithm = spec.algorithm.clone();
     let read = move || Scorer::read(&algorithm, &bytes);
     let what = format!("reading {name}");
-    let scorer = context.background.run(&what, READ_TIMEOUT, read).await??;
+    let scorer = background.run(&what, READ_TIMEOUT, read).await??;
     Ok(scorer.with_signature(spec.typed.as_deref()))
 }
 

@@ -208,7 +208,8 @@ async fn score(context: &Context, model: &str, spec: &VersionSpec) -> Result<Opt
         return Ok(None);
     };
     let name = format!("the score of model file {}", file.digest);
-    match load::read_unmasked(context, &name, model, spec).await {
+    // A rollback must not wait for the loading of the version that it withdraws.
+    match load::read_in(context, &context.background.reserved(), &name, model, spec).await {
         Ok(scorer) => Ok(Some(scorer.score())),
         Err(Failure::Invalid { .. }) => Ok(None),
         Err(failure) => Err(failure),

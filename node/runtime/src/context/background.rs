@@ -23,6 +23,8 @@ use crate::scheduler::lower_priority;
 #[derive(Debug, Clone)]
 pub struct Background {
     slots: Arc<Semaphore>,
+    /// The slot of [`Self::reserved`].
+    reserved_slot: Arc<Semaphore>,
     overdue: Arc<Mutex<BTreeMap<String, Overdue>>>,
 }
 
@@ -31,7 +33,17 @@ impl Background {
     pub fn new(slots: usize) -> Self {
         Self {
             slots: Arc::new(Semaphore::new(slots.max(1))),
+            reserved_slot: Arc::new(Semaphore::new(1)),
             overdue: Arc::default(),
+        }
+    }
+
+    /// Runs tasks in one further slot, for those that must not wait behind slow ones.
+    #[must_use]
+    pub fn reserved(&self) -> Self {
+        Self {
+            slots: Arc::clone(&self.reserved_slot),
+            ..self.clone()
         }
     }
 
