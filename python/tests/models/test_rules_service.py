@@ -206,6 +206,8 @@ def test_the_features_and_lookup_keys_of_a_rule_are_in_use(client: covey.Client)
     views = [Selection("homes"), Selection(project.shops, keys={"shop": "homes__usual"})]
     client.apply(FeatureView("homes", "card", {"usual": str}), FeatureService(project.shops, views=views))
     project.block()
+    # A model's features count once a replica has loaded it.
+    wait_for(client.usage, lambda usage: any(it["view"] == "used" and it["deployments"] for it in usage))
     used = {(it["view"], it["feature"]) for it in client.usage() if "used" in it["deployments"]}
     assert used == {("used", "spend"), ("homes", "usual"), (project.shops, "blocked")}
     assert [it["feature"] for it in client.usage(project.shops, unused=True)] == ["note"]
