@@ -201,6 +201,7 @@ async fn stopped_after(context: &Context, group: GroupId, index: u64) {
         .stopped_at(group)
         .is_none_or(|at| at <= index)
     {
+        // sleep: no event signals that a replica has stopped.
         sleep(RESUME_INTERVAL).await;
     }
 }
@@ -212,6 +213,7 @@ async fn confirm_later(context: Context, operator: Caller, group: GroupId, index
         if !failure.is_transient() {
             return tracing::warn!(%group, index, reason = chain(&failure), "a skip is not confirmed");
         }
+        // sleep: no event signals that the group runs again.
         sleep(RESUME_INTERVAL).await;
     }
 }

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
@@ -107,6 +109,44 @@ def test_three_nodes_skip_a_push_and_a_definition(tmp_path: Path, monkeypatch: p
         assert {each["token"] for each in output("token", "list", on=third.endpoint)} == {"root", "eve"}
         assert {("skip entry", "root"), ("keep skipped entry", "covey")} <= audited(first)
         eventually(lambda: run("verify", on=first.endpoint))
+
+
+def test_each_skip_of_a_repeated_step_is_audited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stream = {"stream": "notes", "event_key": "id"}
+    text = covey.Column("text", "string")
+    notes = covey.FeatureView("notes", "note", [covey.Column("card_id", "int64"), text], **stream)
+    derived = covey.FeatureView("card_notes", "card", [covey.Column("id", "int64"), text], **stream)
+    monkeypatch.delenv("FAILPOINTS")
+    with Cluster(tmp_path, nodes=1, groups=1) as cluster, ThreadPoolExecutor() as pool:
+        (node,) = cluster.nodes
+        cluster.client.apply(DEFINITIONS[0], covey.Entity("note", {"id": "int64"}), notes)
+        cluster.client.push("notes", {"id": [1], "card_id": 1, "text": MARKER, "event_time": "2026-01-01"})
+        monkeypatch.setenv("FAILPOINTS", f"apply::entry=return({MARKER})")
+        node.restart()
+        with covey.connect(node.endpoint, timeout="2s") as client, suppress(covey.Error):
+            client.apply(derived)
+        skipped = [stopped_entry(node)]
+        assert "for view card_notes" in run("group", "skip-entry", *skipped[0], on=node.endpoint).stdout
+        run("group", "skip-entry", *skipped[0], "--accept-loss", on=node.endpoint)
+        delete = ("delete", "view", "card_notes", "--timeout=2s")
+        deletion = pool.submit(eventually, lambda: run(*delete, on=node.endpoint))
+
+        def skip_next() -> bool:
+            was_deleted = deletion.done()
+            stopped = ADVICE.findall(run("status", "--timeout=2s", on=node.endpoint, code=None).stderr)
+            for entry in stopped:
+                run("group", "skip-entry", *entry, "--accept-loss", on=node.endpoint)
+            skipped.extend(stopped)
+            return was_deleted and not stopped
+
+        def operators() -> list[str]:
+            return [each["skipped_by"] for each in output("group", "skipped", "list", on=node.endpoint)]
+
+        wait_for(skip_next, bool)
+        deletion.result()
+        assert len(wait_for(operators, all)) == len(set(skipped))
+        with node.connect() as client:
+            assert client.history("notes")["text"].to_pylist() == [MARKER]
 
 
 def test_single_node_skips_an_entry_and_a_point_in_time_restore_replays_the_skip(tmp_path: Path) -> None:

@@ -46,6 +46,7 @@ SKIPPED = {
     r"^(systemctl|sysctl) ": "it changes the machine",
     r"^covey backup schedule ": "`test_scheduled_backups.py` runs it",
     r"^covey recover groups|--catalog-only": "`test_recovery.py` runs it",
+    r"^covey group skip": "`test_skip_entry.py` runs it",
     r"^covey reclaim|^covey restore .* --only ": "`test_partial_restore.py` runs it",
     r"^docker |--image ": "it needs containers: `make containers` and `node/tests/clients`",
     r"^(for pod|helm|kubectl) ": "it needs Kubernetes: see `make kubernetes-test`",
