@@ -178,8 +178,9 @@ def test_a_suppressed_event_is_not_logged(cluster, payments):
         simultaneous = payments[100:140].assign(id=range(9000, 9040), ts=payments.ts[100])
         for rows in (payments[:40], simultaneous):
             assert 0 < (rows.card == 3).sum() < len(rows)
-            with pytest.warns(UserWarning, match="suppressed"):
+            with pytest.warns(UserWarning, match="suppressed") as caught:
                 assert len(endpoint.score(rows.drop(columns="fraud"), record=True)) == len(rows)
+            assert len(caught) == 1
         scored = pd.concat([payments[:40], simultaneous])
         logged = client.prediction_log(endpoint.name, flush=True)["id"].to_pylist()
         assert sorted(map(int, logged)) == sorted(scored.id[scored.card != 3])
@@ -204,6 +205,26 @@ def test_a_source_reports_a_file_that_repeats_a_corrected_version(cluster, clien
     assert "3.csv` has rows that repeat an earlier version" in warning
     assert deliver(4, amount=1.0, created_time=pd.Timestamp.now("UTC"))[0] == [1.0]
     events.unfollow()
+
+
+def test_a_followed_table_reports_a_file_that_repeats_a_corrected_row(cluster, client):
+    directory = cluster.files / "fleets"
+    directory.mkdir()
+    table = client.table(
+        "fleets",
+        {"carrier": ["UA"], "valid": "2026-01-01", "size": 0},
+        key="carrier",
+        time="valid",
+        types={"valid": "timestamp"},
+    )
+    for number, size in enumerate([1, 2, 1]):
+        (directory / f"{number}.csv").write_text(f"carrier,valid,size\nUA,2026-02-01,{size}\n")
+    with pytest.warns(UserWarning, match="is the time of the followed rows"):
+        table.follow(str(directory), every="1s")
+    status = launcher.wait_for(lambda: client.source_status("fleets"), lambda it: it["rows"] == 3)
+    (warning,) = status["warnings"]
+    assert "2.csv` has rows that repeat an earlier version" in warning
+    table.unfollow()
 
 
 def test_recording_a_removed_event_again_warns_that_it_stays_removed(client, payments):

@@ -75,6 +75,18 @@ def merge(events: Events, pages: Iterable[pa.Table], *, restores_deleted: bool =
     return Report(added, changed, unchanged)
 
 
+def suppressed(events: Events, rows: pa.Table, kept: int) -> list[bool]:
+    """Whether the suppression list has dropped each of some merged rows, of which it has `kept` this many."""
+    if not 0 < kept < len(rows):
+        return [kept <= 0] * len(rows)
+    # Nodes only count the dropped rows. Merging the others again changes nothing.
+    first, second = rows[: len(rows) // 2], rows[len(rows) // 2 :]
+    plan = store.merge(events.name, _as_pushed(events, first), restores_deleted=False, is_repeat=True)
+    result = run(events.client, plan)
+    kept_first = result.accepted + result.present
+    return suppressed(events, first, kept_first) + suppressed(events, second, kept - kept_first)
+
+
 def replace(events: Events, pages: Pages) -> Report:
     """Makes the rows the only events. Nothing is deleted until the others are stored."""
     stored = identities(events)

@@ -12,7 +12,7 @@ from ..deployments.serving import Predictions
 from ..errors import InvalidError, PermissionDeniedError, warn
 from ..frame import Frame
 from ..values.columns import TIMESTAMP
-from . import reading, storing, timing, versions
+from . import merging, reading, storing, timing, versions
 from .declaring import Catalog, run
 from .names import find_column, stored_name, user_name
 from .user_names import UserNames
@@ -117,11 +117,7 @@ def _store(events: Events, rows: pa.Table) -> list[bool]:
     """Stores events. Returns whether the suppression list has dropped each."""
     report = storing.store(events, rows)
     kept = len(rows) if report is None else report.added + report.changed + report.unchanged
-    if kept in (0, len(rows)):
-        return [kept == 0] * len(rows)
-    # Nodes only count the dropped rows. Storing the others again changes nothing.
-    half = len(rows) // 2
-    return _store(events, rows[:half]) + _store(events, rows[half:])
+    return merging.suppressed(events, rows, kept)
 
 
 def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, Any]) -> Predictions:

@@ -209,15 +209,18 @@ def push(
     return totals.result(view, strict=strict)
 
 
-def merge(stream: str, table: pa.Table, *, restores_deleted: bool) -> Plan[Merged]:
-    """Merges rows into a stream of `Client.events`. Raises `InvalidError` if any is rejected."""
+def merge(stream: str, table: pa.Table, *, restores_deleted: bool, is_repeat: bool = False) -> Plan[Merged]:
+    """Merges rows into a stream of `Client.events`. Raises `InvalidError` if any is rejected.
+
+    A repeat of merged rows does not warn again.
+    """
     types, _ = yield from destination_columns(stream, table.column_names)
     types = {EVENT_TIME: TIMESTAMP} | types
     table = yield from conversion.prepare(table, types)
     template = features.PushRequest(view=stream, merge=True, restores_deleted=restores_deleted)
     totals = yield from _send(template, table, types, deduplicate=False)
     yield from record_writes(totals.positions)
-    pushed = totals.result(stream, strict=True)
+    pushed = totals.result(stream, strict=True, warns=not is_repeat)
     return Merged(pushed.accepted, totals.corrected, pushed.present, totals.notes)
 
 
@@ -537,9 +540,9 @@ class _PushTotals:
         row = min(self._rejected)
         return f"{len(self._rejected)} rows were rejected, the first is row {row}: {self._rejected[row]}"
 
-    def result(self, view: str, *, strict: bool = False) -> Pushed:
+    def result(self, view: str, *, strict: bool = False, warns: bool = True) -> Pushed:
         """Returns the totals. Warns about rejected rows, or raises if all were rejected or if `strict`."""
-        for message, (count, first) in self._warnings.items():
+        for message, (count, first) in self._warnings.items() if warns else ():
             warn(f"{message} (rows: {count}, {self._example} row {first})")
         if rejection := self.rejection():
             view = next((name for name, counts in self._views.items() if counts["refused"]), view)

@@ -371,6 +371,9 @@ async fn read_file(
     let mut present = 0_u64;
     let mut conclusions = Vec::new();
     let upload = Upload::new(Uuid::new_v4().as_u64_pair().1);
+    // In a view with windows and no event key, rows with equal times are distinct events.
+    let definition = &session.view.definition;
+    let has_corrections = !definition.event_key.is_empty() || definition.aggregates.is_empty();
     while let Some(batch) = rows.next().await? {
         // With an event key, a group recognizes a repeated row by itself.
         let delivery = if session.view.definition.event_key.is_empty() {
@@ -385,9 +388,9 @@ async fn read_file(
         let written = session
             .write(Origin::File { path, version }, batch, delivery)
             .await?;
-        if written.superseded > 0 && !session.view.definition.event_key.is_empty() {
+        if written.superseded > 0 && has_corrections {
             session.warnings.add(&format!(
-                "file `{}` has rows that repeat an earlier version of their event, so its later correction remains in effect; \
+                "file `{}` has rows that repeat an earlier version, so its later correction remains in effect; \
                  to undo that correction, give them a newer `created_time`",
                 file.name()
             ));
