@@ -127,7 +127,8 @@ def _predict(events: Events, endpoint: str, rows: pa.Table, options: dict[str, A
         sent = sent.append_column(EVENT_TIME, rows[events.time])
     ids = stored_name(events.id) if events.id in rows.column_names else None
     time = None if events.time in rows.column_names else "now"
-    return events.client.predict(endpoint, sent, time=time, **{"ids": ids} | options)
+    options = {"ids": ids, **options}
+    return events.client.predict(endpoint, sent, time=time, **options)
 
 
 def _ids(events: Events, rows: pa.Table) -> pa.Table:
