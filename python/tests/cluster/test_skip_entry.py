@@ -18,6 +18,7 @@ pytestmark = pytest.mark.long
 
 MARKER = "poisonous"
 ADVICE = re.compile(r"`covey group skip-entry (g\d+) (\d+)`")
+MISSING = re.compile(r"`card_notes` (not found|does not exist)")
 DEFINITIONS = (
     covey.Entity(name="card", join_keys={"card_id": "int64"}),
     covey.FeatureView(name="cards", entity="card", columns=[covey.Column("holder", "string", pii=True)]),
@@ -128,8 +129,13 @@ def test_each_skip_of_a_repeated_step_is_audited(tmp_path: Path, monkeypatch: py
         skipped = [stopped_entry(node)]
         assert "for view card_notes" in run("group", "skip-entry", *skipped[0], on=node.endpoint).stdout
         run("group", "skip-entry", *skipped[0], "--accept-loss", on=node.endpoint)
-        delete = ("delete", "view", "card_notes", "--timeout=2s")
-        deletion = pool.submit(eventually, lambda: run(*delete, on=node.endpoint))
+
+        def is_deleted() -> bool:
+            """An attempt that has timed out can still take effect."""
+            attempt = run("delete", "view", "card_notes", "--timeout=2s", on=node.endpoint, code=None)
+            return attempt.returncode == 0 or MISSING.search(attempt.stderr) is not None
+
+        deletion = pool.submit(wait_for, is_deleted, bool, poll=0.1)
 
         def skip_next() -> bool:
             was_deleted = deletion.done()
@@ -145,6 +151,7 @@ def test_each_skip_of_a_repeated_step_is_audited(tmp_path: Path, monkeypatch: py
         wait_for(skip_next, bool)
         deletion.result()
         assert len(wait_for(operators, all)) == len(set(skipped))
+        assert MISSING.search(run("delete", "view", "card_notes", on=node.endpoint, code=1).stderr)
         with node.connect() as client:
             assert client.history("notes")["text"].to_pylist() == [MARKER]
 
