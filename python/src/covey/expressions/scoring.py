@@ -73,7 +73,7 @@ def record(
         # A read as of an event's time excludes the event, so storing first yields the same features.
         options = options | {"consistency": "linearizable"}
         if any(suppressed := _store(events, rows)):
-            # A prediction with an empty ID is not logged, which would restore erased values.
+            # Logging these predictions would restore erased values. One with an empty ID is not logged.
             ids = zip(rows[events.id].to_pylist(), suppressed, strict=True)
             options["ids"] = ["" if is_suppressed else str(it) for it, is_suppressed in ids]
         rows = reading.with_column(rows, events.time, pc.coalesce(stored, rows[events.time]))
