@@ -117,6 +117,9 @@ fn report(failure: &CliError) -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<(), CliError> {
+    if matches!(cli.subcommand, NodeCommand::Start(_)) {
+        covey_runtime::scheduler::prefer_low_latency();
+    }
     let cores = std::thread::available_parallelism().map_or(WORKERS_MIN, std::num::NonZero::get);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores.max(WORKERS_MIN))

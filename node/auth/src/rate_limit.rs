@@ -134,8 +134,7 @@ impl RateLimiter {
         } else {
             (Method::Claimed, requester.source.clone())
         };
-        let describe: Describe = |name, limit, max| format!("`{name}`, whose limit `{limit}` is {max},");
-        self.admit(key, describe, limits, free.into(), now)
+        self.admit(key, describe_caller, limits, free.into(), now)
     }
 
     /// Also admits the request of `permit` within its project's quota. A limiter serves either callers or projects.
@@ -174,8 +173,7 @@ impl RateLimiter {
             accounts.retain(|_, account| account.in_flight > 0);
         }
         let account = accounts.entry(key.clone()).or_default();
-        // A caller without a slot may take the last one.
-        let fair = FREE_SLOT_MULTIPLIER.saturating_mul(free.count as u64).max(1);
+        let fair = fair_share(free.count);
         let is_read = free.are_for_reads;
         let in_pool = if is_read { account.reads } else { account.in_flight - account.reads };
         let max = limits.in_flight.unwrap_or(u64::MAX);
@@ -214,7 +212,35 @@ impl RateLimiter {
     }
 }
 
+fn describe_caller(name: &str, limit: &str, max: u64) -> String {
+    format!("`{name}`, whose limit `{limit}` is {max},")
+}
+
+/// How many slots of a pool one caller may hold. A caller without a slot may take the last one.
+fn fair_share(free: usize) -> u64 {
+    FREE_SLOT_MULTIPLIER.saturating_mul(free as u64).max(1)
+}
+
 impl RatePermit {
+    /// Counts a read against its caller's share of the other pool instead, which has this many free slots.
+    pub fn leave_reads(&mut self, free: usize) -> Result<(), Failure> {
+        let mut accounts = self.limiter.accounts();
+        let Some(account) = accounts.get_mut(&self.key).filter(|_| self.is_read) else {
+            return Ok(());
+        };
+        let fair = fair_share(free);
+        if account.in_flight - account.reads >= fair {
+            return Err(Failure::Busy {
+                what: describe_caller(&self.key.1, "in_flight", fair),
+                retry_after: IN_FLIGHT_RETRY_DELAY,
+            });
+        }
+        account.reads -= 1;
+        drop(accounts);
+        self.is_read = false;
+        Ok(())
+    }
+
     /// The byte meter for this request, or `None` if neither the caller nor the project has a byte limit.
     pub fn meter(&self) -> Option<ByteMeter> {
         let project = self.project.as_ref().and_then(|permit| permit.meter());
@@ -323,6 +349,24 @@ mod tests {
         let writes: Vec<RatePermit> = std::iter::from_fn(|| take(false)).collect();
         let reads: Vec<RatePermit> = std::iter::from_fn(|| take(true)).collect();
         assert_eq!((writes.len(), reads.len()), (8, 8));
+    }
+
+    #[test]
+    fn predictions_that_record_events_count_as_writes() {
+        let limiter = RateLimiter::default();
+        let read = || {
+            let free = FreeSlots {
+                count: 1,
+                are_for_reads: true,
+            };
+            limiter.acquire(&sender("till"), Limits::default(), free).ok()
+        };
+        let record = || read().and_then(|mut it| it.leave_reads(1).is_ok().then_some(it));
+        let recorded: Vec<RatePermit> = std::iter::from_fn(record).collect();
+        let reads: Vec<RatePermit> = std::iter::from_fn(read).collect();
+        assert_eq!((recorded.len(), reads.len()), (8, 8));
+        drop((recorded, reads));
+        assert!(limiter.accounts().is_empty());
     }
 
     #[test]

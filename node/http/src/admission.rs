@@ -38,7 +38,7 @@ use tonic::Status;
 use tracing::{Instrument, Span};
 use uuid::Uuid;
 
-use crate::connection::Delivery;
+use crate::connection::{Delivery, ReadPause};
 use crate::idle::{BodyLimits, PUBLIC_REQUEST_BYTES_MAX, bounded};
 use crate::inflate::Encoding;
 use crate::online::{self, ReadFeatures};
@@ -247,16 +247,29 @@ pub(crate) async fn admit_to(
             let slot = Arc::new(slot);
             caller.set_slot(Arc::<RequestSlot>::downgrade(&slot));
             request = slot.receive(request.map(|body| bounded(body, bounds(&call))), streams);
-            let handled = pin!(handle(
-                &admission, &caller, &call, guard, request, handler, started
-            ));
-            let handled = timeout_at(deadline, handled).instrument(span.clone()).await;
+            let admitted = Admitted {
+                context: &admission.context,
+                caller: &caller,
+                call: &call,
+                guard: guard.as_ref(),
+                slot: &slot,
+                arrived: started,
+            };
+            let handled = {
+                let handled = pin!(handle(&admission, admitted, request, handler));
+                timeout_at(deadline, handled).instrument(span.clone()).await
+            };
             handled.map(|response| slot.send(response, caller.clone(), delivery, streams))
         }
     };
     let response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
     let mut response = audit::observe(authorizer, &call, &caller, presented.as_deref(), response);
     annotate(&admission, &caller, id, response.headers_mut());
+    if caller.has_met_overload()
+        && let Some(pause) = ReadPause::after_shedding(Instant::now(), deadline - started)
+    {
+        response.extensions_mut().insert(pause);
+    }
     let code = code_of(&response);
     let seconds = started.elapsed().as_secs_f64();
     let metrics = &admission.context.metrics;
@@ -300,13 +313,13 @@ fn request_span(call: &Call, id: &str, by: &str) -> Span {
 /// Receives a request body, subject to the memory budget and authorization, and calls the service.
 async fn handle(
     admission: &Arc<AdmissionControl>,
-    caller: &Caller,
-    call: &Call,
-    guard: Option<Arc<Guard>>,
+    admitted: Admitted<'_>,
     mut request: Request,
     handler: Handler,
-    arrived: Instant,
 ) -> Response {
+    let Admitted {
+        caller, call, guard, ..
+    } = admitted;
     if call.is_limited
         && let Err(failure) = admission.context.groups.check_serving().await
     {
@@ -322,7 +335,7 @@ async fn handle(
             None => response,
         };
     }
-    if let Some(charge) = guard.as_deref().and_then(Guard::charge) {
+    if let Some(charge) = guard.and_then(|it| it.charge()) {
         request = request.map(|body| slot::charged(body, charge, call.streams.request));
     }
     let is_read = guard.as_ref().is_some_and(|guard| guard.reads_messages());
@@ -342,7 +355,7 @@ async fn handle(
     if call.is_limited || is_read {
         let (mut head, body) = request.into_parts();
         let framing = (call.method.as_str(), take_encoding(&mut head.headers));
-        let body = match intake::receive(budget, caller, guard.clone(), framing, body).await {
+        let body = match intake::receive(budget, caller, guard.cloned(), framing, body).await {
             Ok(body) => body,
             Err((failure, rest)) => {
                 discard(rest).await;
@@ -357,13 +370,6 @@ async fn handle(
         discard(request.into_body()).await;
         return error_response(admission, call, failure);
     }
-    let admitted = Admitted {
-        context: &admission.context,
-        caller,
-        call,
-        guard: guard.as_ref(),
-        arrived,
-    };
     let mut response = match admitted.run(request, handler).await {
         Ok(response) => response,
         Err(failure) => return error_response(admission, call, failure),
@@ -377,7 +383,7 @@ async fn handle(
     if let Some(connect_format) = &call.connect_format {
         response = Box::pin(connect_format.convert_response(resources, caller, response)).await;
     }
-    slot::charge_response(response, guard.as_deref(), call.streams)
+    slot::charge_response(response, guard.map(Arc::as_ref), call.streams)
 }
 
 /// The limits on a call's request body.

@@ -6,6 +6,7 @@
 mod delivery;
 mod driver;
 mod limiter;
+mod pacing;
 mod path;
 mod socket;
 
@@ -19,7 +20,7 @@ use axum::http::{Extensions, Request, Version};
 use covey_proto::online;
 use covey_proto::retry::RetryPolicy;
 use covey_runtime::error::{BoxError, chain};
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryFutureExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -37,6 +38,7 @@ use delivery::DeliveryTracker;
 pub(crate) use delivery::{Delivery, STALL_TIMEOUT};
 use driver::{ConnectionDriver, RequestQueue};
 pub(crate) use limiter::ConnectionLimiter;
+pub(crate) use pacing::ReadPause;
 use socket::Socket;
 
 /// The delay after a failed accept, usually caused by the open file limit.
@@ -122,7 +124,12 @@ where
         if request.uri().path() == online::STREAM_PATH {
             request.extensions_mut().insert(stop_signal.clone());
         }
-        routes.dispatch(request)
+        let input = output.clone();
+        routes.dispatch(request).inspect_ok(move |response| {
+            if let Some(pause) = response.extensions().get::<ReadPause>() {
+                input.pause_reads(pause.until);
+            }
+        })
     });
     let http = http(deliveries.clone());
     let mut connection = pin!(http.serve_connection(TokioIo::new(socket.clone()), service));

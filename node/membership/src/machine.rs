@@ -7,6 +7,9 @@ use covey_runtime::memory::{open_file_count, open_file_limit, resident_memory, t
 /// The machine of this node.
 pub(super) fn describe_local(context: &Context) -> node_v1::Machine {
     let (volume, disk_full) = context.disks.local();
+    let catalog = context.control.current();
+    let mut overloads = context.metrics.scheduler.overloads();
+    overloads.retain(|it| it.deployment.is_empty() || catalog.deployments.contains_key(&it.deployment));
     node_v1::Machine {
         held_chunks: context.artifacts.ledger().held_chunks(),
         reclaimable_bytes: crate::reclaim::reclaimable_bytes(context),
@@ -14,7 +17,7 @@ pub(super) fn describe_local(context: &Context) -> node_v1::Machine {
         disk_free_bytes: volume.free,
         disk_full,
         failing_tasks: context.tasks.failing(),
-        overloads: context.metrics.scheduler.overloads(),
+        overloads,
         open_files: open_file_count(),
         open_files_max: open_file_limit().into(),
         memory_bytes: context.config.memory.0,

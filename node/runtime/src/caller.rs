@@ -55,6 +55,7 @@ struct Progress {
     has_fallen_back: AtomicBool,
     has_fallback_prediction: AtomicBool,
     is_overloaded: AtomicBool,
+    has_unknown_leader: AtomicBool,
     /// The first rejection by a security rule.
     rule_denial: OnceLock<Box<RuleDenial>>,
 }
@@ -82,6 +83,9 @@ pub struct Caller {
     /// The request's slot in admission control, and the same slot if this clone keeps it taken.
     slot: Option<Weak<dyn Any + Send + Sync>>,
     _kept_slot: Option<Arc<dyn Any + Send + Sync>>,
+    /// The same for a write's place in the scheduler.
+    place: Option<Weak<dyn Any + Send + Sync>>,
+    _kept_place: Option<Arc<dyn Any + Send + Sync>>,
     /// The sender; `None` for the internal drivers.
     sender: Option<Arc<Sender>>,
     /// The request's action and object: the first permission that it needs.
@@ -123,6 +127,7 @@ impl Caller {
                 has_fallen_back: AtomicBool::new(false),
                 has_fallback_prediction: AtomicBool::new(false),
                 is_overloaded: AtomicBool::new(false),
+                has_unknown_leader: AtomicBool::new(false),
                 rule_denial: OnceLock::new(),
             }),
             allows_stale: false,
@@ -131,6 +136,8 @@ impl Caller {
             is_for_fallback: false,
             slot: None,
             _kept_slot: None,
+            place: None,
+            _kept_place: None,
             sender: None,
             operation: Arc::default(),
             object: None,
@@ -309,11 +316,16 @@ impl Caller {
         self.slot = Some(slot);
     }
 
+    pub(crate) fn set_place(&mut self, place: Weak<dyn Any + Send + Sync>) {
+        self.place = Some(place);
+    }
+
     /// The same caller for work that may outlive the request. The request counts against its limits until that work ends.
     #[must_use]
     pub fn keeping_slot(&self) -> Self {
         Self {
             _kept_slot: self.slot.as_ref().and_then(Weak::upgrade),
+            _kept_place: self.place.as_ref().and_then(Weak::upgrade),
             ..self.clone()
         }
     }
@@ -321,6 +333,15 @@ impl Caller {
     /// Records that the request was shed, for the response headers.
     pub fn record_overload(&self) {
         self.progress.is_overloaded.store(true, Ordering::Relaxed);
+    }
+
+    /// Records a write to a group whose leader this node does not know. If it times out, the cause may be an outage instead of load.
+    pub(crate) fn record_unknown_leader(&self) {
+        self.progress.has_unknown_leader.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_met_unknown_leader(&self) -> bool {
+        self.progress.has_unknown_leader.load(Ordering::Relaxed)
     }
 
     /// Whether a node has shed the request.

@@ -187,10 +187,11 @@ impl GroupClient {
             request.replace_newer_objects();
             let entry = Bytes::from(request.encode());
             let id = format!("{:032x}", caller.request_id);
-            let _trace_guard = caller
-                .trace
-                .as_ref()
-                .map(|trace| trace.commit(group, self.leader(group)));
+            let leader = self.leader(group);
+            if leader.is_none() {
+                caller.record_unknown_leader();
+            }
+            let _trace_guard = caller.trace.as_ref().map(|trace| trace.commit(group, leader));
             let committed = self
                 .parts
                 .host

@@ -8,6 +8,7 @@
 mod admission;
 mod bulk;
 mod policy;
+mod priority;
 mod turn;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -21,9 +22,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 pub use admission::{Arrival, admit, overloaded};
-pub use bulk::{Bulk, BulkRuntime, lower_priority};
+pub use bulk::{Bulk, BulkRuntime};
 pub use policy::Backlog;
 use policy::{Decision, Policy, Request, Shed};
+pub use priority::{lower_priority, prefer_low_latency};
 pub(crate) use turn::CpuUse;
 pub use turn::Turn;
 
@@ -85,12 +87,13 @@ impl Scheduler {
         if !self.0.is_ticking.load(Ordering::Relaxed) {
             return Backlog::default();
         }
-        let object = self.object_key(Class::Read, Some((ObjectKind::Deployment, deployment)));
+        let object = self.object_key(Some((ObjectKind::Deployment, deployment)), false);
         self.0.policy.lock().backlog(object)
     }
 
-    fn object_key(&self, class: Class, object: Option<(ObjectKind, &str)>) -> u64 {
-        self.0.hasher.hash_one((class, object))
+    /// An object's writes queue apart from its reads, so that a slow log delays no read.
+    fn object_key(&self, object: Option<(ObjectKind, &str)>, writes: bool) -> u64 {
+        self.0.hasher.hash_one((object, writes))
     }
 
     /// Waits for a request's turn. Also returns whether it had to wait.

@@ -106,7 +106,7 @@ impl InferenceApi {
     /// Predicts for one message of a stream, unless it is shed.
     async fn infer_in_turn(
         &self,
-        mut caller: Caller,
+        caller: Caller,
         pii_policy: &PiiPolicy,
         message: ModelInferRequest,
     ) -> Result<InferResponse, Status> {
@@ -114,14 +114,13 @@ impl InferenceApi {
         let arrival = Arrival {
             class: Class::Read,
             object: Some(&deployment),
+            writes: false,
             at: Instant::now(),
             bytes: estimate_elements(&message) * ELEMENT_BYTES,
             may_fall_back: true,
         };
         let turn = scheduler::admit(&self.context, &caller, arrival).await?;
-        if turn.is_for_fallback() {
-            caller = caller.for_fallback();
-        }
+        let caller = turn.caller(&caller);
         turn.run(pin!(self.infer_message(&caller, pii_policy, message)))
             .await
     }

@@ -1,14 +1,15 @@
 //! The scheduler's class of each call.
 
-use covey_proto::access;
+use covey_proto::access::{AccessRequirement, RequiredPermission};
 use covey_runtime::scheduler::Class;
+use covey_state::access::Action;
 
 use super::call::Call;
 
 /// A prediction that another node has forwarded.
 pub(super) const FORWARDED_PREDICTION: &str = "covey.node.v1.NodePeer/Predict";
 
-/// Besides these, online reads and all calls that only need `predict` are reads.
+/// Besides these, online reads and predictions are reads.
 const READS: [&str; 3] = [
     FORWARDED_PREDICTION,
     "covey.v1.Features/FindNearest",
@@ -49,8 +50,7 @@ const BULK: [&str; 17] = [
 pub(super) fn of(call: &Call) -> Class {
     let method = call.method.as_str();
     let is_stream = call.streams.request || call.streams.reply;
-    let predicts = call.is_limited && call.rule.is_some_and(access::Call::only_predicts);
-    if call.is_online_read || predicts || READS.contains(&method) {
+    if call.is_online_read || predicts(call) || READS.contains(&method) {
         Class::Read
     } else if WRITES.contains(&method) {
         Class::Write
@@ -61,10 +61,39 @@ pub(super) fn of(call: &Call) -> Class {
     }
 }
 
+/// Whether every request of the call needs `predict`, whatever else some of them need.
+fn predicts(call: &Call) -> bool {
+    let Some(AccessRequirement::Permissions(permissions)) = call.rule.map(|it| it.requirement) else {
+        return false;
+    };
+    let is_prediction = |it: &RequiredPermission| it.action == Action::Predict && it.when.is_empty();
+    call.is_limited && permissions.iter().any(is_prediction)
+}
+
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
+    use axum::http::Request;
+    use axum::http::header::CONTENT_TYPE;
+    use covey_proto::access;
+
     use super::super::call::METHODS;
     use super::*;
+
+    #[test]
+    fn every_prediction_and_online_read_is_scheduled_as_a_read() {
+        for method in [
+            "covey.v1.Features/GetOnlineFeatures",
+            "covey.v1.Serving/Predict",
+            "covey.v1.Serving/Recommend",
+            "inference.GRPCInferenceService/ModelInfer",
+            "inference.GRPCInferenceService/ModelStreamInfer",
+        ] {
+            let request = Request::post(format!("/{method}")).header(CONTENT_TYPE, "application/grpc");
+            let call = Call::from_request(&request.body(Body::empty()).unwrap()).unwrap();
+            assert_eq!(call.class, Class::Read, "{method}");
+        }
+    }
 
     #[test]
     fn every_listed_call_exists() {

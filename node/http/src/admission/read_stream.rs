@@ -36,7 +36,7 @@ use uuid::Uuid;
 
 use super::call::{Call, Streams};
 use super::outcomes::SUCCESS;
-use super::scheduling::named_object;
+use super::scheduling::Subject;
 use super::{AdmissionControl, ENCODING, Guard, connection_info, deadline_error, take_encoding};
 use crate::intake::{self, HEADER_BYTES, StreamMessage};
 use crate::online::ReadFeatures;
@@ -176,10 +176,11 @@ impl Session {
             charge.count(message.wire_bytes());
         }
         let encoded = message.open(guard, caller)?;
-        let object = call.rule.and_then(|rule| named_object(rule, &encoded));
+        let object = Subject::of_message(call.rule, &encoded).object;
         let arrival = Arrival {
             class: Class::Read,
             object: object.as_ref(),
+            writes: false,
             at: Instant::now(),
             bytes: encoded.len(),
             may_fall_back: false,

@@ -13,13 +13,14 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, Purpose};
 use covey_runtime::scheduler::{self, Arrival, Class};
-use covey_state::access::Object;
+use covey_state::access::{Action, Object};
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use tokio::time::Instant;
 
 use super::call::Call;
 use super::class::FORWARDED_PREDICTION;
+use super::slot::RequestSlot;
 use super::{Guard, Handler};
 use crate::intake::HEADER_BYTES;
 
@@ -39,7 +40,32 @@ pub(super) struct Admitted<'a> {
     pub(super) caller: &'a Caller,
     pub(super) call: &'a Call,
     pub(super) guard: Option<&'a Arc<Guard>>,
+    pub(super) slot: &'a RequestSlot,
     pub(super) arrived: Instant,
+}
+
+/// What a request concerns, according to the permissions that it needs.
+pub(super) struct Subject {
+    /// The deployment of a prediction, and otherwise the first object.
+    pub(super) object: Option<Object>,
+    writes: bool,
+}
+
+impl Subject {
+    fn of_permissions(permissions: Vec<(Action, Object)>) -> Self {
+        let writes = permissions.iter().any(|(action, _)| *action == Action::Write);
+        let main = permissions
+            .into_iter()
+            .min_by_key(|(action, _)| *action != Action::Predict);
+        let object = main.map(|(_, object)| object);
+        Self { object, writes }
+    }
+
+    /// Reads the names in an encoded message, and skips its other fields.
+    pub(super) fn of_message(rule: Option<&access::Call>, message: &[u8]) -> Self {
+        let permissions = rule.and_then(|it| it.permissions(message).ok());
+        Self::of_permissions(permissions.unwrap_or_default())
+    }
 }
 
 /// The start of a request's body.
@@ -75,19 +101,27 @@ impl Admitted<'_> {
             drop((received, memory));
             return Ok(self.in_bulk(request, handler).await);
         }
-        let object = self.object(&mut request, &received.first).await;
+        let subject = self.subject(&mut request, &received.first).await;
+        let is_recorded = subject.writes && !is_write;
+        if is_recorded {
+            self.slot.leave_reads(context)?;
+        }
         let arrival = Arrival {
             class: call.class,
-            object: object.as_ref(),
+            object: subject.object.as_ref(),
+            writes: is_write || is_recorded,
             at: self.arrived,
             bytes: received.bytes,
             may_fall_back: call.is_limited,
         };
         let turn = scheduler::admit(context, self.caller, arrival).await?;
         drop((received, memory));
-        let shed = turn.is_for_fallback().then(|| self.caller.for_fallback());
-        let caller = shed.as_ref().unwrap_or(self.caller);
-        let work = pin!(handler.run(context, caller, self.guard, request));
+        let mut caller = turn.caller(self.caller);
+        if is_recorded {
+            // It may wait for a quorum, so it must not use the memory of reads either.
+            caller.to_mut().set_class(Class::Write);
+        }
+        let work = pin!(handler.run(context, &caller, self.guard, request));
         Ok(turn.run(work).await)
     }
 
@@ -118,16 +152,13 @@ impl Admitted<'_> {
         budget.reserve(self.caller.holder(), QUEUEING, 0)
     }
 
-    /// The first object that the request's permissions name.
-    async fn object(&self, request: &mut Request, frame: &[u8]) -> Option<Object> {
+    async fn subject(&self, request: &mut Request, frame: &[u8]) -> Subject {
         if self.call.is_http {
-            let parameters = request.extract_parts::<RawPathParams>().await.ok()?;
-            let named = |wanted: &str| parameters.iter().find(|it| it.0 == wanted).map(|it| it.1);
-            let permissions = self
-                .call
-                .rule?
-                .route_permissions(Some(self.caller.scope()), named);
-            return permissions.into_iter().next().map(|(_, object)| object);
+            let parameters = request.extract_parts::<RawPathParams>().await.ok();
+            let named = |wanted: &str| Some(parameters.as_ref()?.iter().find(|it| it.0 == wanted)?.1);
+            let scope = Some(self.caller.scope());
+            let permissions = self.call.rule.map(|it| it.route_permissions(scope, named));
+            return Subject::of_permissions(permissions.unwrap_or_default());
         }
         let is_forwarded = self.call.method == FORWARDED_PREDICTION;
         let rule = if is_forwarded {
@@ -135,14 +166,8 @@ impl Admitted<'_> {
         } else {
             self.call.rule
         };
-        named_object(rule?, frame.get(HEADER_BYTES..)?)
+        Subject::of_message(rule, frame.get(HEADER_BYTES..).unwrap_or_default())
     }
-}
-
-/// The first object that an encoded message names. This skips its other fields.
-pub(super) fn named_object(rule: &access::Call, message: &[u8]) -> Option<Object> {
-    let permissions = rule.permissions(message).ok()?;
-    permissions.into_iter().next().map(|(_, object)| object)
 }
 
 /// Receives a body until it ends or exceeds `limit`, so that a slow client holds no turn. The returned body has the same parts and errors.
@@ -179,9 +204,27 @@ async fn receive(body: Body, limit: usize, memory: Option<&Lease>) -> Result<(Bo
 mod tests {
     use std::io;
 
+    use covey_proto::v1;
+    use covey_state::access::ObjectKind;
     use futures::TryStreamExt as _;
+    use prost::Message as _;
 
     use super::*;
+
+    #[test]
+    fn a_prediction_concerns_its_deployment_and_writes_if_it_records() {
+        for (record, writes) in [("", false), ("payments", true)] {
+            let request = v1::PredictRequest {
+                deployment: "fraud".to_owned(),
+                record: record.to_owned(),
+                ..v1::PredictRequest::default()
+            };
+            let rule = access::call("covey.v1.Serving/Predict");
+            let subject = Subject::of_message(rule, &request.encode_to_vec());
+            let deployment = Object::named(ObjectKind::Deployment, "fraud");
+            assert_eq!((subject.object, subject.writes), (Some(deployment), writes));
+        }
+    }
 
     #[tokio::test]
     async fn a_received_body_keeps_its_parts() {

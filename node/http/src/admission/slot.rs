@@ -8,11 +8,13 @@ use axum::extract::Request;
 use axum::response::Response;
 use covey_auth::{ByteMeter, FreeSlots, OwnerCharge, RatePermit};
 use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::scheduler::Class;
 use covey_state::Rejection;
 use futures::StreamExt as _;
 use http_body_util::{BodyStream, StreamBody};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
@@ -54,6 +56,13 @@ impl Default for RequestSlots {
 
 /// The permits that a request holds until its response is sent. They are released on drop.
 pub(super) struct RequestSlot {
+    permits: Mutex<Permits>,
+    /// The pool that it moves to if it is a read's, and the request turns out to write.
+    writes: Option<Arc<Semaphore>>,
+}
+
+#[derive(Default)]
+struct Permits {
     /// `None` if the limits for clients do not apply.
     permit: Option<OwnedSemaphorePermit>,
     /// The caller's rate limit permit, once the caller is identified.
@@ -73,22 +82,19 @@ impl AdmissionControl {
             (false, true) => (&self.slots.public_streams, PUBLIC_STREAMS_MAX),
             (false, false) => {
                 return Ok(RequestSlot {
-                    permit: None,
-                    rate_permit: None,
+                    permits: Mutex::default(),
+                    writes: None,
                 });
             }
         };
-        let permit = Arc::clone(slots).try_acquire_owned().map_err(|_| {
-            self.context.metrics.scheduler.record_shed(call.class, "");
-            let node = self.context.groups.node();
-            Failure::Busy {
-                what: format!("{node}, which is serving {limit} other requests,"),
-                retry_after: RETRY_DELAY,
-            }
-        })?;
-        Ok(RequestSlot {
-            permit: Some(permit),
+        let permits = Permits {
+            permit: Some(take_permit(&self.context, slots, limit, call.class)?),
             rate_permit: None,
+        };
+        let is_read = Arc::ptr_eq(slots, &self.slots.reads);
+        Ok(RequestSlot {
+            permits: Mutex::new(permits),
+            writes: is_read.then(|| Arc::clone(&self.slots.requests)),
         })
     }
 
@@ -100,7 +106,8 @@ impl AdmissionControl {
         guard: Option<&Guard>,
     ) -> Result<RequestSlot, Failure> {
         if let Some(guard) = guard {
-            let permit = slot.permit.as_ref();
+            let permits = slot.permits.get_mut();
+            let permit = permits.permit.as_ref();
             let free = permit.map_or(usize::MAX, |permit| permit.semaphore().available_permits());
             let slots = FreeSlots {
                 count: free,
@@ -108,7 +115,7 @@ impl AdmissionControl {
             };
             let authorizer = &self.authorizer;
             let requester = guard.requester();
-            slot.rate_permit = Some(match (call.only_carries_requests(), call.is_limited) {
+            permits.rate_permit = Some(match (call.only_carries_requests(), call.is_limited) {
                 (true, _) => authorizer.acquire_stream_permit(requester, free)?,
                 (false, false) => authorizer.acquire_permit(requester, slots)?,
                 (false, true) => {
@@ -121,7 +128,38 @@ impl AdmissionControl {
     }
 }
 
+fn take_permit(
+    context: &Context,
+    slots: &Arc<Semaphore>,
+    limit: usize,
+    class: Class,
+) -> Result<OwnedSemaphorePermit, Failure> {
+    Arc::clone(slots).try_acquire_owned().map_err(|_| {
+        context.metrics.scheduler.record_shed(class, "");
+        let node = context.groups.node();
+        Failure::Busy {
+            what: format!("{node}, which is serving {limit} other requests,"),
+            retry_after: RETRY_DELAY,
+        }
+    })
+}
+
 impl RequestSlot {
+    /// Exchanges the slot of a read for that of a write, which may wait for a quorum.
+    pub(super) fn leave_reads(&self, context: &Context) -> Result<(), Failure> {
+        let Some(writes) = &self.writes else {
+            return Ok(());
+        };
+        let permit = take_permit(context, writes, IN_FLIGHT_MAX, Class::Write)?;
+        let mut permits = self.permits.lock();
+        if let Some(rate_permit) = &mut permits.rate_permit {
+            rate_permit.leave_reads(writes.available_permits())?;
+        }
+        permits.permit = Some(permit);
+        drop(permits);
+        Ok(())
+    }
+
     /// Meters the request body if the caller has a byte limit.
     pub(super) fn receive(&self, request: Request, streams: Streams) -> Request {
         match self.meter() {
@@ -151,7 +189,8 @@ impl RequestSlot {
 
     /// The byte meter, if the caller has a byte limit.
     pub(super) fn meter(&self) -> Option<ByteMeter> {
-        self.rate_permit.as_ref().and_then(RatePermit::meter)
+        let permits = self.permits.lock();
+        permits.rate_permit.as_ref().and_then(RatePermit::meter)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sends what an HTTP/2 connection writes in one poll with one system call.
+//! Batches a connection's system calls. It sends what an HTTP/2 connection writes in one poll with one call, and can pause its reads.
 //!
 //! The HTTP/2 library flushes after each data frame of 256 bytes or more, so the trailers of a gRPC response would take a second
 //! write, packet and wakeup of the client.
@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// The most bytes that are held. A larger write is passed on without a copy.
 const HELD_BYTES_MAX: usize = 16 << 10;
@@ -24,6 +25,7 @@ struct State<C> {
     is_coalescing: bool,
     held: Vec<u8>,
     needs_flush: bool,
+    read_pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl<C> Clone for Socket<C> {
@@ -39,12 +41,20 @@ impl<C> Socket<C> {
             is_coalescing: false,
             held: Vec::new(),
             needs_flush: false,
+            read_pause: None,
         })))
     }
 
     /// From now on, defers small writes and flushes until [`Self::poll_send`].
     pub(super) fn coalesce(&self) {
         self.lock().is_coalescing = true;
+    }
+
+    /// Reads nothing before this time, unless reads are already paused. Writes continue.
+    pub(super) fn pause_reads(&self, until: Instant) {
+        self.lock()
+            .read_pause
+            .get_or_insert_with(|| Box::pin(sleep_until(until)));
     }
 
     /// Performs the deferred writes and flush.
@@ -85,7 +95,12 @@ impl<C: AsyncRead + Unpin> AsyncRead for Socket<C> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_read(context, buffer)
+        let mut state = self.lock();
+        if let Some(pause) = &mut state.read_pause {
+            ready!(pause.as_mut().poll(context));
+            state.read_pause = None;
+        }
+        Pin::new(&mut state.stream).poll_read(context, buffer)
     }
 }
 
@@ -135,10 +150,27 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for Socket<C> {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
+    use std::time::Duration;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_delays_reads_once_and_no_writes() {
+        let (mut client, node) = duplex(64);
+        let mut socket = Socket::new(node);
+        let start = Instant::now();
+        let end = start + Duration::from_millis(4);
+        socket.pause_reads(end);
+        socket.pause_reads(end + Duration::from_secs(1));
+        socket.write_u8(1).await.unwrap();
+        assert_eq!((client.read_u8().await.unwrap(), Instant::now()), (1, start));
+        client.write_all(&[2, 3]).await.unwrap();
+        for byte in [2, 3] {
+            assert_eq!((socket.read_u8().await.unwrap(), Instant::now()), (byte, end));
+        }
+    }
 
     #[tokio::test]
     async fn flushed_writes_are_held_until_they_are_sent() {

@@ -24,6 +24,8 @@ pub struct Arrival<'a> {
     pub class: Class,
     /// The deployment, service or view that it names, if that is known.
     pub object: Option<&'a Object>,
+    /// Whether it stores rows, as a prediction that records its events also does.
+    pub writes: bool,
     /// When its deadline began.
     pub at: Instant,
     /// Its encoded size.
@@ -34,6 +36,11 @@ pub struct Arrival<'a> {
 
 /// Waits for a request's turn, or fails with [`Failure::Busy`] if it cannot finish in time.
 pub async fn admit(context: &Context, caller: &Caller, arrival: Arrival<'_>) -> Result<Turn, Failure> {
+    let turn = wait_for_turn(context, caller, arrival).await?;
+    Ok(if arrival.writes { turn.for_write(caller) } else { turn })
+}
+
+async fn wait_for_turn(context: &Context, caller: &Caller, arrival: Arrival<'_>) -> Result<Turn, Failure> {
     let mut request = request(context, caller, &arrival);
     let queued_at = Instant::now();
     let (decided, has_waited) = context.scheduler.take_turn(request).await;
@@ -86,13 +93,13 @@ fn request(context: &Context, caller: &Caller, arrival: &Arrival<'_>) -> Request
     Request {
         lane: LaneId {
             caller: scheduler.0.hasher.hash_one((&*caller.by, source, is_large)),
-            object: scheduler.object_key(arrival.class, object),
+            object: scheduler.object_key(object, arrival.writes),
         },
         arrived: arrival.at,
         deadline: caller.deadline,
         cost_factor: if is_read { 1 } else { WRITE_COST_FACTOR },
         // The time that a request waits for a quorum says nothing about load.
-        is_measured: is_read && context.groups.degraded().is_none(),
+        is_measured: context.groups.degraded().is_none(),
     }
 }
 

@@ -12,9 +12,8 @@ use futures::future::RemoteHandle;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::Instrument as _;
 
-/// The nice value of these threads, relative to that of the process.
-#[cfg(target_os = "linux")]
-const NICENESS: i32 = 10;
+use super::lower_priority;
+
 /// A task that blocks its thread must not stop all others.
 const WORKERS_MIN: usize = 2;
 /// How long shutdown waits for blocking work.
@@ -90,23 +89,10 @@ impl Bulk {
     }
 }
 
-/// Gives this thread, and those that it starts, the priority of bulk work. On failure it keeps its priority.
-pub fn lower_priority() {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::process::{getpid, getpriority_process, setpriority_process};
-
-        // On Linux, the process ID names the main thread, and no ID names this one.
-        let normal = getpriority_process(Some(getpid()));
-        if let Err(error) = normal.and_then(|it| setpriority_process(None, it + NICENESS)) {
-            tracing::debug!(%error, "failed to lower the priority of a thread");
-        }
-    }
-}
-
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
+    use super::super::priority::linux::NICENESS;
     use super::*;
 
     fn niceness() -> i32 {

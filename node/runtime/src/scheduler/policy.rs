@@ -55,9 +55,17 @@ pub(super) struct Started {
     pub(super) lane: LaneId,
     /// The average CPU time of its lane's requests, without that in the compute pool.
     pub(super) usual_cost: Duration,
-    at: Instant,
-    /// The number of requests in its window, including itself; `None` if it does not count there.
-    concurrency: Option<u32>,
+    /// `None` if it does not count in a window, or has handed its place to work that may outlive it.
+    pub(super) place: Option<Place>,
+}
+
+/// A started request's place in the window of its object.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Place {
+    object: u64,
+    since: Instant,
+    /// The number of requests in the window at that time, including itself.
+    concurrency: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -204,10 +212,22 @@ impl<W> Policy<W> {
         if let Some(lane) = self.lanes.get_mut(&started.lane) {
             lane.record_cost(cost);
         }
-        if let Some(concurrency) = started.concurrency
-            && let Some(window) = self.windows.get_mut(&started.lane.object)
-        {
-            window.finish(now, now.saturating_duration_since(started.at), concurrency);
+        if let Some(place) = started.place {
+            self.leave(now, place);
+        }
+    }
+
+    /// Frees a place, and records how long it was held.
+    pub(super) fn leave(&mut self, now: Instant, place: Place) {
+        if let Some(window) = self.windows.get_mut(&place.object) {
+            window.finish(now, now.saturating_duration_since(place.since), place.concurrency);
+        }
+    }
+
+    /// Frees a place whose duration says nothing about load.
+    pub(super) fn leave_unmeasured(&mut self, place: Place) {
+        if let Some(window) = self.windows.get_mut(&place.object) {
+            window.finish_unmeasured();
         }
     }
 
@@ -255,8 +275,11 @@ impl<W> Policy<W> {
         Started {
             lane: request.lane,
             usual_cost: lane.usual_cost(),
-            at: now,
-            concurrency: request.is_measured.then(|| window.start()),
+            place: request.is_measured.then(|| Place {
+                object: request.lane.object,
+                since: now,
+                concurrency: window.start(),
+            }),
         }
     }
 

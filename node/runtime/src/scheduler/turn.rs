@@ -3,16 +3,19 @@
 //! Invariant: a request holds its turn only while it is ready to use a CPU: until it first waits, and while the compute pool has work of it.
 //! One that waits for a quorum, a peer or a Python worker therefore delays no other.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Scheduler;
-use super::policy::{LaneId, Started};
+use super::policy::{LaneId, Place, Started};
+use crate::caller::Caller;
 
 /// After this much work for requests, a thread first serves its sockets and its other tasks. New requests then reach the queues instead of
 /// waiting unseen in socket buffers, and heartbeats are not delayed.
@@ -39,6 +42,28 @@ pub struct Turn {
     cost: Duration,
     charged: Duration,
     is_for_fallback: bool,
+    write: Option<Arc<RunningWrite>>,
+}
+
+/// A write's place in its window. Work that outlives the request keeps it.
+struct RunningWrite {
+    scheduler: Scheduler,
+    place: Place,
+    caller: Caller,
+}
+
+impl Drop for RunningWrite {
+    fn drop(&mut self) {
+        let has_unknown_leader = self.caller.has_met_unknown_leader();
+        self.scheduler.update(|policy, now| {
+            // A lost group must not throttle the writes to the other groups of a view.
+            if has_unknown_leader && now >= self.caller.deadline {
+                policy.leave_unmeasured(self.place);
+            } else {
+                policy.leave(now, self.place);
+            }
+        });
+    }
 }
 
 impl Turn {
@@ -50,6 +75,7 @@ impl Turn {
             cost: Duration::ZERO,
             charged: Duration::ZERO,
             is_for_fallback: false,
+            write: None,
         }
     }
 
@@ -58,9 +84,27 @@ impl Turn {
         self
     }
 
-    /// Whether the request was shed, and may only get the fallback of its deployment.
-    pub const fn is_for_fallback(&self) -> bool {
-        self.is_for_fallback
+    /// Lets work that outlives this caller's request keep its place in the window.
+    pub(super) fn for_write(mut self, caller: &Caller) -> Self {
+        let running = self.started.place.take().map(|place| RunningWrite {
+            scheduler: self.scheduler.clone(),
+            place,
+            caller: caller.clone(),
+        });
+        self.write = running.map(Arc::new);
+        self
+    }
+
+    /// The caller with which the request must be served.
+    pub fn caller<'a>(&self, caller: &'a Caller) -> Cow<'a, Caller> {
+        let mut caller = Cow::Borrowed(caller);
+        if self.is_for_fallback {
+            caller = Cow::Owned(caller.for_fallback());
+        }
+        if let Some(write) = &self.write {
+            caller.to_mut().set_place(Arc::<RunningWrite>::downgrade(write));
+        }
+        caller
     }
 
     /// Serves the request.

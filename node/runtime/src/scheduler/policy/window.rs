@@ -1,4 +1,4 @@
-//! Limits the started requests of one object if they queue where turns do not show it: at a model replica, a Python worker or a peer.
+//! Limits the started requests of one object if they queue where turns do not show it: at a model replica, a Python worker, a peer or a log.
 //!
 //! As in TCP Vegas, queueing is the latency above that without load. For example, a model takes 10 ms, and requests have 250 ms. Once they
 //! queue for half of the difference, only as many start as queue for a third of it. The others wait in their lanes, where they are ordered
@@ -83,6 +83,10 @@ impl Window {
     pub(super) const fn start(&mut self) -> u32 {
         self.running += 1;
         self.running
+    }
+
+    pub(super) const fn finish_unmeasured(&mut self) {
+        self.running -= 1;
     }
 
     /// Ends a request that was started with this concurrency.
