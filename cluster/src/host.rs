@@ -16,6 +16,7 @@ mod split;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use covey_proto::peer::v1::peer_service_server::PeerServiceServer;
@@ -218,6 +219,11 @@ impl Host {
         self.inner
             .replica(group)
             .is_some_and(|replica| replica.is_member())
+    }
+
+    /// If the replica here leads the group, the time since a quorum last confirmed that.
+    pub fn quorum_age(&self, group: GroupId) -> Option<Duration> {
+        self.inner.replica(group)?.freshness.quorum_age()
     }
 
     /// The leader of a group, as far as the running replica here knows. Much cheaper than [`Self::group`].

@@ -56,7 +56,7 @@ impl Freshness {
     }
 
     /// On a leader: the age of its last confirmation by a quorum.
-    fn quorum_age(&self) -> Option<Duration> {
+    pub(crate) fn quorum_age(&self) -> Option<Duration> {
         self.quorum_age_with(None)
     }
 

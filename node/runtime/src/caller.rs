@@ -55,7 +55,7 @@ struct Progress {
     has_fallen_back: AtomicBool,
     has_fallback_prediction: AtomicBool,
     is_overloaded: AtomicBool,
-    has_unknown_leader: AtomicBool,
+    may_be_outage: AtomicBool,
     /// The first rejection by a security rule.
     rule_denial: OnceLock<Box<RuleDenial>>,
 }
@@ -127,7 +127,7 @@ impl Caller {
                 has_fallen_back: AtomicBool::new(false),
                 has_fallback_prediction: AtomicBool::new(false),
                 is_overloaded: AtomicBool::new(false),
-                has_unknown_leader: AtomicBool::new(false),
+                may_be_outage: AtomicBool::new(false),
                 rule_denial: OnceLock::new(),
             }),
             allows_stale: false,
@@ -335,13 +335,13 @@ impl Caller {
         self.progress.is_overloaded.store(true, Ordering::Relaxed);
     }
 
-    /// Records a write to a group whose leader this node does not know. If it times out, the cause may be an outage instead of load.
-    pub(crate) fn record_unknown_leader(&self) {
-        self.progress.has_unknown_leader.store(true, Ordering::Relaxed);
+    /// Records a write to a group that may have no quorum. If it times out, the cause need not be load.
+    pub(crate) fn record_possible_outage(&self) {
+        self.progress.may_be_outage.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn has_met_unknown_leader(&self) -> bool {
-        self.progress.has_unknown_leader.load(Ordering::Relaxed)
+    pub(crate) fn may_have_met_outage(&self) -> bool {
+        self.progress.may_be_outage.load(Ordering::Relaxed)
     }
 
     /// Whether a node has shed the request.

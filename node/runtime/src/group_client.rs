@@ -188,8 +188,8 @@ impl GroupClient {
             let entry = Bytes::from(request.encode());
             let id = format!("{:032x}", caller.request_id);
             let leader = self.leader(group);
-            if leader.is_none() {
-                caller.record_unknown_leader();
+            if self.may_be_unavailable(group, leader) {
+                caller.record_possible_outage();
             }
             let _trace_guard = caller.trace.as_ref().map(|trace| trace.commit(group, leader));
             let committed = self

@@ -1,21 +1,15 @@
-"""Shed requests as clients and operators see them. The policy itself is tested in simulated time."""
+"""Shed predictions as clients and operators see them. The policy itself is tested in simulated time."""
 
-import contextlib
-import json
-import threading
 import time
-import urllib.error
-import urllib.request
-from concurrent.futures import ThreadPoolExecutor
 
 import pandas as pd
 import pytest
+from support.floods import CALLERS, flood, post, served, shed, shed_count
 from support.launcher import cli, wait_until
 from support.zoo.runner import predict
 
 import covey
 
-CALLERS = 60
 ROWS = pd.DataFrame({"x": [1.0, 2.0, 3.0, 4.0, 5.0]})
 DOUBLED = [2.0, 4.0, 6.0, 8.0, 10.0]
 
@@ -32,66 +26,47 @@ def client(tmp_path_factory):
         yield client
 
 
-def post(client, deployment):
-    request = urllib.request.Request(
-        f"http://{client.node.endpoint}/v1/models/{deployment}:predict",
-        json.dumps({"instances": ROWS.to_dict("records")}).encode(),
-        {"Content-Type": "application/json", "Connect-Timeout-Ms": "1000"},
-    )
-    try:
-        with urllib.request.urlopen(request, timeout=60) as reply:  # noqa: S310 (a local node)
-            return reply.status, reply.headers, json.load(reply)["predictions"]
-    except urllib.error.HTTPError as error:
-        return error.code, error.headers, None
+def kserve(deployment):
+    return f"/v1/models/{deployment}:predict", {"instances": ROWS.to_dict("records")}
 
 
-@contextlib.contextmanager
-def flood(client, deployment):
-    """Sends more requests than the model can serve within their deadlines, and collects the replies."""
-    replies, stop = [], threading.Event()
-
-    def call():
-        while not stop.wait(0.1):
-            replies.append(post(client, deployment))
-
-    with ThreadPoolExecutor(CALLERS) as pool:
-        callers = [pool.submit(call) for _ in range(CALLERS)]
-        try:
-            yield replies
-        finally:
-            stop.set()
-    for caller in callers:
-        caller.result()
+def native(deployment):
+    column = {"name": "x", "values": [{"float64Value": it} for it in ROWS["x"]]}
+    return "/covey.v1.Serving/Predict", {"deployment": deployment, "raw": True, "rows": {"columns": [column]}}
 
 
-def shed_count(client, deployment):
-    with urllib.request.urlopen(f"http://{client.node.endpoint}/metrics") as reply:
-        lines = reply.read().decode().splitlines()
-    counters = [line for line in lines if line.startswith("covey_shed_requests_total{")]
-    return sum(float(line.rpartition(" ")[2]) for line in counters if f'deployment="{deployment}"' in line)
+@pytest.mark.parametrize(("route", "status"), [(kserve, 503), (native, 429)])
+def test_a_shed_request_says_when_to_retry_and_operators_see_it(client, route, status):
+    name = f"plain_{route.__name__}"
+    path, body = route(name)
+    client.apply(covey.Deployment(name=name, model="double", alias="live"))
+    predict(client, name, ROWS)
+    with flood(client, path, lambda _: body) as replies:
+        wait_until(lambda: shed(replies))
+        before = len(served(replies))
+        wait_until(lambda: len(served(replies)) > before + 10)
+        wait_until(lambda: any("shed" in it and name in it for it in findings(client)))
+    assert all(it.status == status and int(it.headers["retry-after"]) >= 1 for it in shed(replies))
+    assert all(it.body["predictions"] == DOUBLED for it in served(replies))
+    wait_until(lambda: shed_count(client, f'deployment="{name}"') == len(shed(replies)))
+    wait_until(lambda: post(client, path, body).status == 200)
+    cli(client, "deploy", "remove", name)
+    wait_until(lambda: not any(name in it for it in findings(client)))
 
 
-def test_a_shed_request_says_when_to_retry_and_operators_see_it(client):
-    client.apply(covey.Deployment(name="plain", model="double", alias="live"))
-    predict(client, "plain", ROWS)
-    with flood(client, "plain") as replies:
-        wait_until(lambda: any("covey-overloaded" in headers for _, headers, _ in replies))
-        served = sum(status == 200 for status, _, _ in replies)
-        wait_until(lambda: sum(status == 200 for status, _, _ in replies) > served + 10)
-        wait_until(lambda: "shed" in str(cli(client, "doctor")))
-    shed = [(status, headers) for status, headers, _ in replies if "covey-overloaded" in headers]
-    assert all(status == 503 and int(headers["retry-after"]) >= 1 for status, headers in shed)
-    assert all(values == DOUBLED for status, _, values in replies if status == 200)
-    wait_until(lambda: shed_count(client, "plain") == len(shed))
-    wait_until(lambda: post(client, "plain")[2] == DOUBLED)
+def findings(client):
+    return [str(it) for it in cli(client, "doctor")]
 
 
-def test_a_shed_request_gets_the_fallback(client):
+@pytest.mark.parametrize("route", [kserve, native])
+def test_a_shed_request_gets_the_fallback(client, route):
+    name = f"guarded_{route.__name__}"
+    path, body = route(name)
     fallback = covey.Fallback(value=-1.0)
-    client.apply(covey.Deployment(name="guarded", model="double", alias="live", fallback=fallback))
-    wait_until(lambda: not client.predict("guarded", ROWS).fallback)
-    with flood(client, "guarded") as replies:
-        wait_until(lambda: shed_count(client, "guarded") > CALLERS)
-    assert {status for status, _, _ in replies} == {200}
-    assert {tuple(values) for _, _, values in replies} == {tuple(DOUBLED), (-1.0,) * 5}
-    assert all(values != DOUBLED for _, headers, values in replies if "covey-overloaded" in headers)
+    client.apply(covey.Deployment(name=name, model="double", alias="live", fallback=fallback))
+    wait_until(lambda: not client.predict(name, ROWS).fallback)
+    with flood(client, path, lambda _: body) as replies:
+        wait_until(lambda: shed_count(client, f'deployment="{name}"') > CALLERS)
+    assert {it.status for it in replies} == {200}
+    assert {tuple(it.body["predictions"]) for it in replies} == {tuple(DOUBLED), (-1.0,) * 5}
+    assert all(it.body["predictions"] != DOUBLED for it in shed(replies))

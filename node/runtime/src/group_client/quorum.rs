@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use covey_cluster::{Lease, ReadPoint};
 use covey_state::topology::NodeState;
-use covey_state::{ClusterFeature, ClusterVersion, GroupId, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, NodeId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -185,6 +185,15 @@ impl GroupClient {
                 return;
             }
         }
+    }
+
+    /// Whether this node has no evidence that a group with this leader commits entries. A replica that is only slow to apply them is stale too.
+    pub(super) fn may_be_unavailable(&self, group: GroupId, leader: Option<NodeId>) -> bool {
+        let has_lost_quorum = || {
+            let age = self.parts.host.quorum_age(group);
+            age.is_none_or(|it| it > STALE_AFTER)
+        };
+        leader.is_none_or(|it| it == self.parts.node && self.is_stale(group) && has_lost_quorum())
     }
 
     /// Whether the local replica of a group is known to be stale.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use lane::Lane;
-use window::Window;
+use window::{Sample, Window};
 
 /// If no request has started for this long, a lane without a turn may exceed the limit. Long requests then do not block short ones.
 const STALL: Duration = Duration::from_millis(5);
@@ -64,6 +64,7 @@ pub(super) struct Started {
 pub(super) struct Place {
     object: u64,
     since: Instant,
+    deadline: Instant,
     /// The number of requests in the window at that time, including itself.
     concurrency: u32,
 }
@@ -220,7 +221,12 @@ impl<W> Policy<W> {
     /// Frees a place, and records how long it was held.
     pub(super) fn leave(&mut self, now: Instant, place: Place) {
         if let Some(window) = self.windows.get_mut(&place.object) {
-            window.finish(now, now.saturating_duration_since(place.since), place.concurrency);
+            let sample = Sample {
+                latency: now.saturating_duration_since(place.since),
+                concurrency: place.concurrency,
+                is_late: now >= place.deadline,
+            };
+            window.finish(now, sample);
         }
     }
 
@@ -278,6 +284,7 @@ impl<W> Policy<W> {
             place: request.is_measured.then(|| Place {
                 object: request.lane.object,
                 since: now,
+                deadline: request.deadline,
                 concurrency: window.start(),
             }),
         }

@@ -54,10 +54,10 @@ struct RunningWrite {
 
 impl Drop for RunningWrite {
     fn drop(&mut self) {
-        let has_unknown_leader = self.caller.has_met_unknown_leader();
+        let may_be_outage = self.caller.may_have_met_outage();
         self.scheduler.update(|policy, now| {
             // A lost group must not throttle the writes to the other groups of a view.
-            if has_unknown_leader && now >= self.caller.deadline {
+            if may_be_outage && now >= self.caller.deadline {
                 policy.leave_unmeasured(self.place);
             } else {
                 policy.leave(now, self.place);

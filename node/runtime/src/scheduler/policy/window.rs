@@ -24,6 +24,19 @@ const PLATEAU_DIVISOR: u32 = 8;
 const SLACK_MIN: Duration = Duration::from_millis(30);
 /// The weight of the newest sample in an average is one in this.
 const SAMPLES: u32 = 8;
+/// If a larger share of the requests is late, the latency without load is in doubt.
+const LATE_SHARE_MAX: f64 = 0.5;
+/// It is then assumed to be at most the average latency divided by this.
+const DOUBTED_BASE_DIVISOR: u32 = 4;
+
+/// A finished request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sample {
+    pub(super) latency: Duration,
+    /// The number of requests that were running at its start, including itself.
+    pub(super) concurrency: u32,
+    pub(super) is_late: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -31,6 +44,10 @@ pub(super) struct Window {
     /// The averages of the finished requests' latency, and of the number that was running at their start.
     latency: Duration,
     concurrency: f64,
+    /// The recent share of requests that missed their deadlines.
+    late_share: f64,
+    /// The number of finished requests, up to `SAMPLES`.
+    samples: u32,
     /// The latency without load.
     base: Duration,
     /// The latency of the last request that ran without load, as long as later ones have taken about as long. It shows at once that the
@@ -89,21 +106,39 @@ impl Window {
         self.running -= 1;
     }
 
-    /// Ends a request that was started with this concurrency.
-    pub(super) fn finish(&mut self, now: Instant, latency: Duration, concurrency: u32) {
+    pub(super) fn finish(&mut self, now: Instant, sample: Sample) {
+        let Sample {
+            latency, concurrency, ..
+        } = sample;
         self.running -= 1;
         let weight = if self.latency.is_zero() { 1.0 } else { 1.0 / f64::from(SAMPLES) };
         self.concurrency += (f64::from(concurrency) - self.concurrency) * weight;
         self.latency = average(self.latency, latency, SAMPLES);
-        if concurrency <= LIMIT_MIN || self.base.is_zero() {
-            self.base = average(self.base, latency, SAMPLES);
-        }
-        self.base = self.base.min(self.latency);
+        self.late_share += (f64::from(sample.is_late) - self.late_share) / f64::from(SAMPLES);
+        self.update_base(sample);
         self.plateau = if concurrency <= LIMIT_MIN { latency } else { self.plateau.min(latency) };
         if self.latency > self.plateau + self.plateau / PLATEAU_DIVISOR {
             self.plateau = Duration::ZERO;
         }
         self.limit = self.next_limit(now);
+    }
+
+    /// A base that is too low corrects itself, because the limit then falls until requests run without load. One that is too high would
+    /// hide all queueing.
+    fn update_base(&mut self, sample: Sample) {
+        let is_unloaded = sample.concurrency <= LIMIT_MIN;
+        if is_unloaded || self.base.is_zero() {
+            self.base = average(self.base, sample.latency, SAMPLES);
+        }
+        self.base = self.base.min(self.latency);
+        // The first requests may have waited for a model to load.
+        if self.samples < SAMPLES {
+            self.samples += 1;
+            self.base = self.base.min(sample.latency);
+        }
+        if !is_unloaded && self.late_share > LATE_SHARE_MAX {
+            self.base = self.base.min(self.latency / DOUBTED_BASE_DIVISOR);
+        }
     }
 
     #[allow(
@@ -143,4 +178,48 @@ impl Window {
 /// Whether less load could help a request with this timeout, given the latency without load.
 fn can_meet(budget: Duration, base: Duration) -> bool {
     budget > base + base / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    /// Whether a window limits 60 clients after requests with these latencies in milliseconds: first alone, and then under that load.
+    fn is_limited(alone: &[u64], loaded: &[u64]) -> bool {
+        let now = Instant::now();
+        let mut window = Window::default();
+        for (latencies, concurrency) in [(alone, 1), (loaded, 60)] {
+            for latency in latencies.iter().copied().map(Duration::from_millis) {
+                window.observe(now, TIMEOUT);
+                window.start();
+                let sample = Sample {
+                    latency,
+                    concurrency,
+                    is_late: concurrency > 1 && latency >= TIMEOUT,
+                };
+                window.finish(now, sample);
+            }
+        }
+        window.limit.is_some_and(|it| it.requests < 40)
+    }
+
+    #[test]
+    fn a_slow_first_request_does_not_hide_queueing() {
+        let loaded = [[100, 300, 600].as_slice(), &[900; 40]].concat();
+        assert!(is_limited(&[3_000], &loaded));
+    }
+
+    #[test]
+    fn a_stall_without_load_does_not_hide_later_timeouts() {
+        let alone = [[100; 20].as_slice(), &[30_000]].concat();
+        assert!(is_limited(&alone, &[1_000; 60]));
+    }
+
+    #[test]
+    fn a_distant_object_with_a_few_timeouts_is_not_limited() {
+        let loaded = [700, 700, 700, 700, 700, 700, 700, 700, 700, 1_000].repeat(20);
+        assert!(!is_limited(&[700; 20], &loaded));
+    }
 }
