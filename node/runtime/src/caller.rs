@@ -335,7 +335,7 @@ impl Caller {
         self.progress.is_overloaded.store(true, Ordering::Relaxed);
     }
 
-    /// Records a write to a group that may have no quorum. If it times out, the cause need not be load.
+    /// Records a write to a group whose leader this node does not know. If it times out, the cause need not be load.
     pub(crate) fn record_possible_outage(&self) {
         self.progress.may_be_outage.store(true, Ordering::Relaxed);
     }

@@ -188,7 +188,7 @@ impl GroupClient {
             let entry = Bytes::from(request.encode());
             let id = format!("{:032x}", caller.request_id);
             let leader = self.leader(group);
-            if self.may_be_unavailable(group, leader) {
+            if leader.is_none() {
                 caller.record_possible_outage();
             }
             let _trace_guard = caller.trace.as_ref().map(|trace| trace.commit(group, leader));

@@ -7,6 +7,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import closing, suppress
 from dataclasses import replace
 from http.client import HTTPConnection
@@ -16,7 +17,7 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pytest
 from pyarrow import flight
-from support.launcher import Cluster, Node, enable_auth, eventually, run
+from support.launcher import Cluster, Node, cli, enable_auth, eventually, run, wait_until
 from support.lifecycle.checks import Invariant, require
 from support.scenarios.risk_model import CAPS, LIVE, SERVICE, deploy_first_version
 
@@ -200,6 +201,30 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
     cluster.nodes[1].start()
     wait_for(survivor, f"{READY}?writes=true", (200, ""))
     wait_for(survivor, "/v1/models/strict:predict", (200, "predictions"), INSTANCES, token)
+
+
+def test_predictions_that_wait_for_a_quorum_leave_room_for_the_others(cluster: Cluster) -> None:
+    survivor, path = cluster.nodes[0], "/v1/models/risk:predict"
+    deploy_first_version(cluster.client)
+    cluster.client.apply(replace(LIVE, replicas=3, queue_limit=2))
+    wait_until(lambda: cli(survivor.endpoint, "deploy", "list")[0]["ready"] == 3)
+    healthy = wait_for(survivor, path, (200, "predictions"), INSTANCES)
+    for node in cluster.nodes[1:]:
+        node.kill()
+    wait_for(survivor, READY, (200, "no_quorum"))
+
+    values = {"id": {"int64Value": 1}, "amount": {"float64Value": 500}}
+    rows = {"columns": [{"name": name, "values": [value]} for name, value in values.items()]}
+    body = {"deployment": "risk", "rows": rows, "consistency": {"linearizable": {}}}
+    with ThreadPoolExecutor(3) as pool:
+        waiting = [pool.submit(send, survivor, "/covey.v1.Serving/Predict", body) for _ in range(3)]
+        excess = next(as_completed(waiting)).result()
+        plain = send(survivor, path, INSTANCES)
+        still_waiting = sum(not it.done() for it in waiting)
+        survivor.kill()
+    assert (excess.status, still_waiting) == (429, 2), excess
+    assert plain.status == 200, plain
+    assert json.loads(plain.text)["predictions"] == json.loads(healthy.text)["predictions"]
 
 
 def test_isolated_and_fenced_nodes_are_not_ready(cluster: Cluster) -> None:

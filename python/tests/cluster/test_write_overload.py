@@ -51,7 +51,8 @@ def test_some_writes_are_shed_without_effect_and_the_others_are_stored(client, v
         wait_until(lambda: shed(replies))
         before = len(served(replies))
         wait_until(lambda: len(served(replies)) > before + 30)
-        assert client.predict("double", AMOUNTS).to_pandas()["prediction"].tolist() == pytest.approx([2.0, 4.0])
+        plain = client.predict("double", AMOUNTS).to_pandas()
+    assert plain["prediction"].tolist() == pytest.approx([2.0, 4.0])
     stored = set(client.history(view).to_pandas()["amount"])
     assert {it.number for it in served(replies)} <= stored
     assert not {it.number for it in shed(replies)} & stored

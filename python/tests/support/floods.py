@@ -36,7 +36,7 @@ def post(client: covey.Client, path: str, body: object, number: int = 0) -> Repl
     assert client.node
     headers = {"Content-Type": "application/json", "Connect-Timeout-Ms": "1000"}
     url = f"http://{client.node.endpoint}{path}"
-    request = urllib.request.Request(url, json.dumps(body).encode(), headers)  # noqa: S310 (a local node)
+    request = urllib.request.Request(url, json.dumps(body).encode(), headers)
     try:
         with urllib.request.urlopen(request, timeout=60) as reply:  # noqa: S310 (a local node)
             return Reply(number, reply.status, reply.headers, json.load(reply))

@@ -52,9 +52,9 @@ impl<C> Socket<C> {
 
     /// Reads nothing before this time, unless reads are already paused. Writes continue.
     pub(super) fn pause_reads(&self, until: Instant) {
-        self.lock()
-            .read_pause
-            .get_or_insert_with(|| Box::pin(sleep_until(until)));
+        // sleep: requests accumulate, so that they are read together.
+        let pause = || Box::pin(sleep_until(until));
+        self.lock().read_pause.get_or_insert_with(pause);
     }
 
     /// Performs the deferred writes and flush.

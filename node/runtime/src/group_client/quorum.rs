@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use covey_cluster::{Lease, ReadPoint};
 use covey_state::topology::NodeState;
-use covey_state::{ClusterFeature, ClusterVersion, GroupId, NodeId, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -187,13 +187,17 @@ impl GroupClient {
         }
     }
 
-    /// Whether this node has no evidence that a group with this leader commits entries. A replica that is only slow to apply them is stale too.
-    pub(super) fn may_be_unavailable(&self, group: GroupId, leader: Option<NodeId>) -> bool {
-        let has_lost_quorum = || {
-            let age = self.parts.host.quorum_age(group);
-            age.is_none_or(|it| it > STALE_AFTER)
+    /// Whether a group of this node has lost its quorum. A replica that is only slow to apply its entries is stale too, but has a leader.
+    pub(crate) fn has_outage(&self) -> bool {
+        let is_lost = |group: &GroupId| match self.leader(*group) {
+            None => true,
+            Some(leader) if leader == self.parts.node => {
+                let age = self.parts.host.quorum_age(*group);
+                age.is_none_or(|it| it > STALE_AFTER)
+            }
+            Some(_) => false,
         };
-        leader.is_none_or(|it| it == self.parts.node && self.is_stale(group) && has_lost_quorum())
+        self.degraded().is_some_and(|it| it.groups.iter().any(is_lost))
     }
 
     /// Whether the local replica of a group is known to be stale.

@@ -98,8 +98,8 @@ fn request(context: &Context, caller: &Caller, arrival: &Arrival<'_>) -> Request
         arrived: arrival.at,
         deadline: caller.deadline,
         cost_factor: if is_read { 1 } else { WRITE_COST_FACTOR },
-        // The time that a request waits for a quorum says nothing about load. A write tells whether it did.
-        is_measured: arrival.writes || context.groups.degraded().is_none(),
+        // The time that a request waits for a quorum says nothing about load.
+        is_measured: !context.groups.has_outage(),
     }
 }
 

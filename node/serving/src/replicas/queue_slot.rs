@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_features::consistency::Freshness;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -56,7 +57,11 @@ impl<'a> QueueSlot<'a> {
         query: &PredictQuery,
     ) -> Result<Self, Failure> {
         let (name, local) = entry;
-        match local.try_acquire(|limit| query.queue_limit(limit)) {
+        // Requests that wait for a quorum may fill the queue, so those that need none get as much room again.
+        let is_degraded = context.groups.degraded().is_some();
+        let has_reserve = is_degraded && matches!(query.consistency, Freshness::Local);
+        let queue_limit = |limit: u32| query.queue_limit(limit) + if has_reserve { limit } else { 0 };
+        match local.try_acquire(queue_limit) {
             Ok(((loaded, meter), reservation)) => Ok(Self {
                 context,
                 entry,
