@@ -224,8 +224,11 @@ fn fair_share(free: usize) -> u64 {
 impl RatePermit {
     /// Counts a read against its caller's share of the other pool instead, which has this many free slots.
     pub fn leave_reads(&mut self, free: usize) -> Result<(), Failure> {
+        if !self.is_read {
+            return Ok(());
+        }
         let mut accounts = self.limiter.accounts();
-        let Some(account) = accounts.get_mut(&self.key).filter(|_| self.is_read) else {
+        let Some(account) = accounts.get_mut(&self.key) else {
             return Ok(());
         };
         let fair = fair_share(free);
