@@ -216,7 +216,7 @@ async fn wait_for_election(inner: &Inner, group: GroupId, until: Instant) -> Opt
     }
 }
 
-async fn call_node<C: LeaderCall>(
+pub(crate) async fn call_node<C: LeaderCall>(
     inner: &Inner,
     group: GroupId,
     call: &C,

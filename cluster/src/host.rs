@@ -221,6 +221,22 @@ impl Host {
             .is_some_and(|replica| replica.is_member())
     }
 
+    /// Whether the group has a running replica here that has not yet received its admission, or has been dismissed.
+    pub fn is_non_member(&self, group: GroupId) -> bool {
+        let replica = self.inner.replica(group);
+        replica.is_some_and(|replica| replica.is_non_member())
+    }
+
+    /// Whether the group has a running replica here that leads it.
+    pub fn leads(&self, group: GroupId) -> bool {
+        self.inner.replica(group).is_some_and(|replica| replica.leads())
+    }
+
+    /// The node whose leadership of a group a quorum confirms. It needs no replica here, and does not wait for an election.
+    pub fn find_leader(&self, group: GroupId, deadline: Instant) -> BoxFuture<'_, Option<NodeId>> {
+        Box::pin(read::find_leader(&self.inner, group, deadline))
+    }
+
     /// If the replica here leads the group, the time since a quorum last confirmed that.
     pub fn quorum_age(&self, group: GroupId) -> Option<Duration> {
         self.inner.replica(group)?.freshness.quorum_age()

@@ -10,13 +10,13 @@ use covey_proto::peer::v1 as wire;
 use covey_proto::peer::v1::envelope::Body;
 use covey_state::{GroupId, NodeId};
 use covey_storage::planted::{Bug, is_planted};
-use futures::future::{Either, select};
+use futures::future::{Either, select, select_ok};
 use tokio::time::Instant;
 
 use crate::config::HostConfig;
 use crate::confirmation::round::RoundError;
 use crate::error::Error;
-use crate::forward::{LeaderCall, Outcome, call_leader};
+use crate::forward::{LeaderCall, Outcome, call_leader, call_node};
 use crate::host::Inner;
 use crate::recovery::fence::{self, Lease};
 use crate::replica::Replica;
@@ -148,6 +148,29 @@ async fn read_index(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) ->
             }
         }
     }
+}
+
+/// Asks the last known leader to confirm its leadership, and then all nodes at once.
+pub(crate) async fn find_leader(inner: &Inner, group: GroupId, deadline: Instant) -> Option<NodeId> {
+    let until = deadline.min(Instant::now() + inner.config.election_min);
+    let confirm = |node: NodeId| {
+        Box::pin(async move {
+            let request = ReadIndex { group };
+            match tokio::time::timeout_at(until, call_node(inner, group, &request, node, until)).await {
+                Ok(Outcome::Done(_)) => Ok(node),
+                _ => Err(()),
+            }
+        })
+    };
+    if let Some(known) = inner.leader_guess(group) {
+        if confirm(known).await.is_ok() {
+            return Some(known);
+        }
+        inner.forget_leader(group);
+    }
+    let (leader, _) = select_ok(inner.all_nodes().into_iter().map(confirm)).await.ok()?;
+    inner.cache_leader(group, leader);
+    Some(leader)
 }
 
 /// Waits until the entry at `index` is applied here.

@@ -246,6 +246,12 @@ impl Replica {
         metrics.running_state.is_ok() && members.any(|(node, _)| *node == metrics.id)
     }
 
+    /// Whether it is running, but its log does not name it as a member.
+    pub(crate) fn is_non_member(&self) -> bool {
+        let is_running = self.metrics.borrow_watched().running_state.is_ok();
+        is_running && !self.is_member()
+    }
+
     /// All members of the group.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         let metrics = self.metrics.borrow_watched();

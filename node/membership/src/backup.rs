@@ -66,25 +66,21 @@ pub fn export_group<'a>(
     Box::pin(async move {
         let group = GroupId::new(request.group);
         wait_until_placed(context, caller, group).await?;
-        let mut last_error = match export_local_group(context, caller, request).await {
+        let local_error = match export_local_group(context, caller, request).await {
             Err(failure) => failure,
             exported => return exported,
         };
-        for node in context.groups.nearest(group, Consistency::Linearizable) {
-            let request = caller.request(request);
-            let response = match context.peers.transfer_peer(node) {
-                Ok(mut peer) => peer.backup_group(request).await,
-                Err(failure) => {
-                    last_error = failure;
-                    continue;
-                }
-            };
-            match response {
-                Ok(reply) => return Ok(forward(reply.into_inner())),
-                Err(status) => last_error = Failure::from_peer(node, status),
-            }
-        }
-        Err(last_error)
+        let export = |node| async move {
+            let mut peer = context.peers.transfer_peer(node)?;
+            let reply = peer.backup_group(caller.request(request)).await;
+            let reply = reply.map_err(|status| Failure::from_peer(node, status))?;
+            Ok(forward(reply.into_inner()))
+        };
+        let groups = &context.groups;
+        let nodes = groups.nearest(group, Consistency::Linearizable);
+        groups
+            .call_replicas_after(caller, group, local_error, nodes, export)
+            .await
     })
 }
 

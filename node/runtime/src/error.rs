@@ -254,6 +254,18 @@ impl Failure {
         }
     }
 
+    /// Whether another node has responded that something is unavailable. A node that cannot be reached does not count.
+    pub(crate) fn is_unavailable_at_peer(&self) -> bool {
+        let Self::Unavailable {
+            source: Some(source), ..
+        } = self
+        else {
+            return false;
+        };
+        let status = source.downcast_ref::<Status>();
+        status.is_some_and(|it| it.metadata().contains_key(metadata::CODE))
+    }
+
     /// Adds the affected object to the field name of a validation rejection.
     pub fn with_object(self, kind: &str, name: &str) -> Self {
         match self {

@@ -257,6 +257,19 @@ impl GroupClient {
         Ok((view, self.bound_staleness(point)))
     }
 
+    /// Like [`Self::view`], for another node. A replica that is still joining its group fails at once, so that the node tries the next.
+    pub async fn view_for_peer(
+        &self,
+        group: GroupId,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<(GroupView, ReadPoint), Failure> {
+        if self.parts.host.is_non_member(group) {
+            return Err(Failure::unavailable(format!("the replica of group {group}")));
+        }
+        self.view(group, consistency, deadline).await
+    }
+
     /// Checks that the replica was not deleted after its read point was determined; the view would then be empty.
     fn check_replica_exists(&self, point: &ReadPoint) -> Result<(), Failure> {
         if self.parts.host.is_read_valid(point) {

@@ -34,8 +34,12 @@ class Reply:
 def post(client: covey.Client, path: str, body: object, number: int = 0) -> Reply:
     """Posts JSON with a deadline of one second."""
     assert client.node
-    headers = {"Content-Type": "application/json", "Connect-Timeout-Ms": "1000"}
-    url = f"http://{client.node.endpoint}{path}"
+    return post_to(client.node.endpoint, path, body, number, timeout_ms=1_000)
+
+
+def post_to(endpoint: str, path: str, body: object, number: int = 0, *, timeout_ms: int) -> Reply:
+    headers = {"Content-Type": "application/json", "Connect-Timeout-Ms": str(timeout_ms)}
+    url = f"http://{endpoint}{path}"
     request = urllib.request.Request(url, json.dumps(body).encode(), headers)
     try:
         with urllib.request.urlopen(request, timeout=60) as reply:  # noqa: S310 (a local node)

@@ -62,7 +62,7 @@ async fn read_group(
     let consistency = consistency_of(group, request.consistency.as_ref());
     let query = parse_query(&request)?;
     let numbered = request.numbered;
-    let (view, point) = groups.view(group, consistency, caller.deadline).await?;
+    let (view, point) = groups.view_for_peer(group, consistency, caller.deadline).await?;
     let read = covey_runtime::blocking::spawn(move || find(&view, &query, numbered)).await;
     let (keys, records) =
         read.map_err(|error| Failure::internal("reading the state of a group", error))??;

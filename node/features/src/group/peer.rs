@@ -107,7 +107,7 @@ async fn query_local(
     }
     let (view, point) = ctx
         .groups
-        .view(group, bounds.consistency, caller.deadline)
+        .view_for_peer(group, bounds.consistency, caller.deadline)
         .await?;
     if let Query::Vectors(reads) = &mut query {
         for (index, read) in reads.iter_mut().enumerate() {
@@ -145,25 +145,19 @@ pub(super) async fn query_remote(
         schemas: query.schemas(),
         ..peer_request(group, bounds, query)
     };
-    let mut last_error = Failure::unavailable(format!("group {group}"));
+    let request = &request;
+    let read = |node| async move {
+        let started = Instant::now();
+        let mut peer = ctx.peers.node_peer(node)?;
+        let reply = peer.read_features(caller.request(request.clone())).await;
+        let reply = reply.map_err(|status| Failure::from_peer(node, status))?;
+        ctx.peers.record_latency(node, started.elapsed());
+        Ok(reply.into_inner())
+    };
     let mut nodes = ctx.groups.nearest(group, bounds.consistency);
     nodes.sort_by_key(|node| Some(*node) == failed);
-    for node in nodes {
-        let started = Instant::now();
-        let call = async {
-            let mut peer = ctx.peers.node_peer(node)?;
-            let reply = peer.read_features(caller.request(request.clone())).await;
-            reply.map_err(|status| Failure::from_peer(node, status))
-        };
-        match call.await {
-            Ok(reply) => {
-                ctx.peers.record_latency(node, started.elapsed());
-                return decode_reply(ctx, caller, group, reply.get_ref());
-            }
-            Err(failure) => last_error = failure,
-        }
-    }
-    Err(last_error)
+    let reply = ctx.groups.call_replicas(caller, group, nodes, read).await?;
+    decode_reply(ctx, caller, group, &reply)
 }
 
 /// The request for a query to a remote group, without schemas.

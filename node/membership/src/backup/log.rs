@@ -30,25 +30,21 @@ pub fn read<'a>(
     Box::pin(async move {
         let group = GroupId::new(request.group);
         wait_until_placed(context, caller, group).await?;
-        let mut last_error = match read_local(context, caller, request).await {
+        let local_error = match read_local(context, caller, request).await {
             Err(failure) => failure,
             page => return page,
         };
-        for node in context.groups.nearest(group, Consistency::Linearizable) {
-            let response = async {
-                let reply = context
-                    .peers
-                    .transfer_peer(node)?
-                    .read_log(caller.request(request))
-                    .await;
-                reply.map_err(|status| Failure::from_peer(node, status))
-            };
-            match response.await {
-                Ok(page) => return Ok(page.into_inner()),
-                Err(failure) => last_error = failure,
-            }
-        }
-        Err(last_error)
+        let read = |node| async move {
+            let mut peer = context.peers.transfer_peer(node)?;
+            let reply = peer.read_log(caller.request(request)).await;
+            let reply = reply.map_err(|status| Failure::from_peer(node, status))?;
+            Ok(reply.into_inner())
+        };
+        let groups = &context.groups;
+        let nodes = groups.nearest(group, Consistency::Linearizable);
+        groups
+            .call_replicas_after(caller, group, local_error, nodes, read)
+            .await
     })
 }
 

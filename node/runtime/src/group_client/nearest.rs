@@ -1,7 +1,7 @@
 //! Selects the replica that serves a read: the local one if eligible, otherwise the nearest.
 //!
 //! The order is: same zone, same region, and then the shortest response time. The leader comes first only for reads that have to
-//! involve it anyway.
+//! involve it anyway. The placement names the planned replicas. While none of them has the data, the leader serves.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,12 +11,60 @@ use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, NodeId};
 
 use super::GroupClient;
+use crate::caller::Caller;
+use crate::error::Failure;
 
 impl GroupClient {
     /// Whether the local replica may serve a read with this consistency. A replica that is still being initialized does not know
     /// its lag, so it does not serve reads with local consistency.
     pub fn serves(&self, group: GroupId, consistency: Consistency) -> bool {
-        self.hosts(group) && (consistency != Consistency::Local || self.parts.host.is_initialized(group))
+        // A leader that is leaving may have the only copy.
+        let is_current = self.hosts(group) || self.parts.host.leads(group);
+        is_current && (consistency != Consistency::Local || self.parts.host.is_initialized(group))
+    }
+
+    /// Calls these nodes in order until one succeeds. If one has no replica yet, or none is known, the group's leader is the last.
+    pub async fn call_replicas<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        nodes: Vec<NodeId>,
+        call: impl Fn(NodeId) -> F,
+    ) -> Result<T, Failure> {
+        let unavailable = Failure::unavailable(format!("group {group}"));
+        self.call_replicas_after(caller, group, unavailable, nodes, call)
+            .await
+    }
+
+    /// Like [`Self::call_replicas`], after this node has failed with `error`.
+    pub async fn call_replicas_after<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        mut error: Failure,
+        nodes: Vec<NodeId>,
+        call: impl Fn(NodeId) -> F,
+    ) -> Result<T, Failure> {
+        let mut may_be_moving = nodes.is_empty();
+        for node in &nodes {
+            match call(*node).await {
+                Ok(response) => return Ok(response),
+                Err(failure) => {
+                    may_be_moving |= failure.is_unavailable_at_peer();
+                    // Another node's outage must not hide that the request is wrong.
+                    if error.is_transient() || !failure.is_transient() {
+                        error = failure;
+                    }
+                }
+            }
+        }
+        if may_be_moving
+            && let Some(leader) = self.parts.host.find_leader(group, caller.deadline).await
+            && leader != self.parts.node
+        {
+            return call(leader).await;
+        }
+        Err(error)
     }
 
     /// The other nodes with a replica of the group, in the order in which a read with this consistency should try them.

@@ -6,7 +6,6 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_state::{GroupId, Key, Record};
 use tokio::time::Instant;
-use tonic::Code;
 
 use super::GroupClient;
 use super::read::Scan;
@@ -59,37 +58,24 @@ impl GroupClient {
         request: node_v1::ReadRecordsRequest,
     ) -> Result<node_v1::ReadRecordsReply, Failure> {
         let group = GroupId::new(request.group);
-        let mut last_error = Failure::unavailable(format!("group {group}"));
         let consistency = consistency_of(group, request.consistency.as_ref());
-        for node in self.nearest(group, consistency) {
-            let mut peer = match self.parts.peers.node_peer(node) {
-                Ok(peer) => peer,
-                Err(failure) => {
-                    last_error = failure;
-                    continue;
-                }
-            };
+        let request = &request;
+        let read = |node| async move {
             let started = Instant::now();
-            match peer.read_records(caller.request(request.clone())).await {
-                Ok(reply) => {
-                    self.parts.peers.record_latency(node, started.elapsed());
-                    let reply = reply.into_inner();
-                    if caller.has_fallen_back() {
-                        let micros = reply
-                            .read_point
-                            .as_ref()
-                            .map_or(u64::MAX, |it| it.staleness_micros);
-                        caller.record_staleness(std::time::Duration::from_micros(micros));
-                    }
-                    return Ok(reply);
-                }
-                Err(status) if status.code() == Code::InvalidArgument => {
-                    return Err(Failure::from_peer(node, status));
-                }
-                Err(status) => last_error = Failure::from_peer(node, status),
-            }
+            let mut peer = self.parts.peers.node_peer(node)?;
+            let reply = peer.read_records(caller.request(request.clone())).await;
+            let reply = reply.map_err(|status| Failure::from_peer(node, status))?;
+            self.parts.peers.record_latency(node, started.elapsed());
+            Ok(reply.into_inner())
+        };
+        let nodes = self.nearest(group, consistency);
+        let reply = self.call_replicas(caller, group, nodes, read).await?;
+        if caller.has_fallen_back() {
+            let point = reply.read_point.as_ref();
+            let micros = point.map_or(u64::MAX, |it| it.staleness_micros);
+            caller.record_staleness(std::time::Duration::from_micros(micros));
         }
-        Err(last_error)
+        Ok(reply)
     }
 }
 
