@@ -1,10 +1,10 @@
-"""Every node reads a group while its only replica moves."""
+"""Requests while replicas move away from a node."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from support.floods import post_to
-from support.launcher import Cluster, cli, wait_until
+from support.launcher import Cluster, cli, enable_auth, eventually, run, wait_until
 
 import covey
 
@@ -49,3 +49,23 @@ def test_no_read_fails_while_the_only_replica_moves(tmp_path):
             stop.set()
         assert [it for reader in readers for it in reader.result() if it != AMOUNTS] == []
         assert cli(endpoint, "group", "show", "g1")["voters"] == [target]
+
+
+def test_a_decommissioned_node_accepts_no_revoked_token_and_delays_no_erasure(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        staying, leaving = (it.endpoint for it in cluster.nodes)
+        name = cluster.name(cluster.nodes[1])
+        cluster.client.apply(CARD, PAYMENTS, SERVICE)
+        cluster.client.push("payments", {"id": IDS, "amount": AMOUNTS}, event_time="2026-01-01T00:00:00Z")
+        tokens = enable_auth(staying, root="admin", old="admin")
+        root, old = (("--token", tokens[it]) for it in ("root", "old"))
+        get = ("feature", "get", "last", "--entity", "id=1")
+        eventually(lambda: cli(leaving, *get, *old))
+        cli(staying, "node", "decommission", name, *root)
+        cli(staying, "token", "revoke", "old", *root)
+        for command in (get, ("token", "create", "new", "--role", "admin")):
+            assert "decommissioned" in run(*command, *old, "--timeout=1s", on=leaving, code=None).stderr
+        cli(staying, "feature", "erase", "--entity", "id=1", *root)
+        cli(staying, "node", "undrain", name, *root)
+        eventually(lambda: cli(leaving, *get, *root))
+        assert "revoked" in run(*get, *old, on=leaving, code=None).stderr

@@ -219,6 +219,12 @@ impl Call {
         self.is_read_stream() || self.is(Trait::Delegates)
     }
 
+    /// Whether it belongs to one of the services for operators.
+    pub(super) fn is_for_operators(&self) -> bool {
+        let service = self.method.split('/').next().unwrap_or_default();
+        OPERATOR_SERVICES.contains(&service)
+    }
+
     /// Whether the call is allowed without authentication.
     pub(super) fn is_public(&self) -> bool {
         self.rule

@@ -75,6 +75,10 @@ impl AdmissionControl {
         if let Some(node) = self.membership.expelled() {
             return Err(Failure::Rejected(Rejection::NodeRemoved(node)));
         }
+        // Other calls are checked later, with all reasons not to serve.
+        if !call.is_limited && call.is_for_operators() {
+            self.context.groups.check_present()?;
+        }
         let (slots, limit) = match (call.is_limited, call.is_public() && call.streams.reply) {
             (true, _) if call.only_carries_requests() => (&self.slots.read_streams, READ_STREAMS_MAX),
             (true, _) if call.class == Class::Read => (&self.slots.reads, IN_FLIGHT_MAX),

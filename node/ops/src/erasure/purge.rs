@@ -22,6 +22,8 @@ use crate::garbage;
 
 /// How often a node checks for files to purge.
 const PURGE_INTERVAL: Duration = Duration::from_secs(600);
+/// How often a purge that waits for the control group checks whether this node has left it.
+const LEFT_INTERVAL: Duration = Duration::from_millis(250);
 /// How long one pass may take.
 const PASS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
@@ -96,7 +98,13 @@ pub fn purge_local<'a>(
             if let Some(mut applied) = ctx.groups.applied(group) {
                 let wait = applied.wait_for(|applied| *applied >= index);
                 // A replica that is closed meanwhile has nothing to clean.
-                let reached = timeout_at(caller.deadline, wait).await.map(|_| ());
+                let wait = async {
+                    tokio::select! {
+                        _ = wait => {}
+                        () = wait_until_left(ctx), if group == GroupId::CONTROL => {}
+                    }
+                };
+                let reached = timeout_at(caller.deadline, wait).await;
                 reached.map_err(|_| Failure::DeadlineExceeded {
                     what: format!("waiting for entry {index} of {group}"),
                 })?;
@@ -119,6 +127,14 @@ pub fn purge_local<'a>(
         garbage::remove(ctx, caller).await?;
         Ok(result?)
     })
+}
+
+/// A decommissioned node keeps its replica of the control group, which receives no more entries.
+async fn wait_until_left(ctx: &Context) {
+    while !ctx.groups.has_left() {
+        // sleep: no single event tells that the node has left.
+        tokio::time::sleep(LEFT_INTERVAL).await;
+    }
 }
 
 /// The groups with unpurged erasures, each with the log index to purge through.

@@ -26,6 +26,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits for the renewal of the membership lease, which takes at most two polls of the peers.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
+const HAS_LEFT: &str = "it is decommissioned, and no longer learns of changes to the cluster";
+
 /// The state of a node that has stale replicas.
 #[derive(Debug, Clone)]
 pub struct Degraded {
@@ -127,6 +129,7 @@ impl GroupClient {
                 source: Some("it has not asked its peers whether it is still a member".into()),
             });
         }
+        self.check_present()?;
         match self.exclusion() {
             None => Ok(()),
             Some(reason) => Err(Failure::Unavailable {
@@ -134,6 +137,30 @@ impl GroupClient {
                 source: Some(format!("it does not serve without a quorum, because {reason}").into()),
             }),
         }
+    }
+
+    /// Whether this node is decommissioned and has left the control group. Its catalog then stays as it is, with its tokens and roles.
+    pub fn has_left(&self) -> bool {
+        let node = self.parts.node;
+        let catalog = self.parts.control.current();
+        let state = catalog.nodes.get(&node).map(|it| it.state);
+        if state != Some(NodeState::Decommissioning) {
+            return false;
+        }
+        let placement = catalog.placements.get(&GroupId::CONTROL);
+        // The group may have dismissed it before it received that placement.
+        placement.is_some_and(|it| !it.contains(node)) || self.degraded().is_some_and(|it| it.is_isolated)
+    }
+
+    /// Fails if this node [has left](Self::has_left).
+    pub fn check_present(&self) -> Result<(), Failure> {
+        if !self.has_left() {
+            return Ok(());
+        }
+        Err(Failure::Unavailable {
+            what: format!("node {}", self.parts.node),
+            source: Some(format!("{HAS_LEFT}; use another node").into()),
+        })
     }
 
     /// Lowers the staleness of a read point to that of the replica's last recorded confirmation. The Raft host knows none after a
@@ -244,6 +271,9 @@ impl GroupClient {
         // Other fenced nodes may still confirm it.
         if self.parts.host.is_lease_revoked() {
             return Some("it was removed from the cluster".to_owned());
+        }
+        if self.has_left() {
+            return Some(HAS_LEFT.to_owned());
         }
         if self.is_confirmed() {
             return None;
