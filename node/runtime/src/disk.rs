@@ -216,6 +216,7 @@ fn adds_data(command: &Command) -> bool {
                 | Command::FlushDrift { .. }
                 | Command::Log(_)
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::Derive(_))
+                | Command::Stream(covey_state::rows::derivation::StreamCommand::DeriveAll(_))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::RepairOrder(..))
                 | Command::StartPipeline { .. }
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from statistics import fmean
 
 from . import cluster, steps
 from .calls import Target
@@ -10,6 +11,8 @@ from .generator import Traffic, evenly, run
 from .settings import Settings, Variant, load_name
 from .steps import Figures
 
+# How long capacity is measured between two steps, as a share of a step.
+CAPACITY_SHARE = 0.2
 VARIANTS = (
     *(Variant(protocol, rows) for rows in (100, 1) for protocol in ("http", "grpc")),
     Variant("http", retries=True),
@@ -24,20 +27,23 @@ VARIANTS = (
 
 
 def measure(name: str, target: Target, settings: Settings, variant: Variant) -> dict[str, Figures]:
-    """Measures a server's capacity, and then offers each load to the rested server."""
-    capacity = steps.capacity(target, settings.seconds)
-    results = {"capacity": {"per_second": capacity}}
-    steps.show(f"{name} capacity", results["capacity"])
+    """Offers each load to the rested server. A shared machine's speed drifts, so each step has its own capacity."""
+    capacities = [steps.capacity(target, settings.seconds * CAPACITY_SHARE)]
+    results = {}
     for load in settings.loads:
+        rate = load * capacities[-1]
         steps.settle(target)
         cpu_before = time.thread_time()
-        (calls,) = run(Traffic(target, evenly(load * capacity, settings.seconds), variant.retries))
+        (calls,) = run(Traffic(target, evenly(rate, settings.seconds), variant.retries))
         cpu_us = 1e6 * (time.thread_time() - cpu_before) / len(calls)
         figures = steps.summary(calls) | {"generator_us_per_request": cpu_us}
         goodput = figures["in_time"] / settings.seconds
-        rates = {"goodput_share": goodput / capacity, "goodput": goodput, "rate": load * capacity}
+        capacities.append(steps.capacity(target, settings.seconds * CAPACITY_SHARE))
+        rates = {"goodput_share": goodput / fmean(capacities[-2:]), "goodput": goodput, "rate": rate}
         results[load_name(load)] = rates | figures
         steps.show(f"{name} {load:g}x", results[load_name(load)])
+    results["capacity"] = {"per_second": fmean(capacities)}
+    steps.show(f"{name} capacity", results["capacity"])
     return results
 
 

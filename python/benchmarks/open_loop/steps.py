@@ -41,7 +41,7 @@ def capacity(target: Target, seconds: float) -> float:
     """The responses in time per second that four waiting clients per node get."""
     settle(target)
     clients = CLIENTS_PER_NODE * len(target.endpoints)
-    closed_loop(target, clients, WARM_UP_SECONDS)
+    closed_loop(target, clients, min(WARM_UP_SECONDS, seconds / 2))
     rate = sum(call.outcome == "in_time" for call in closed_loop(target, clients, seconds)) / seconds
     if not rate:
         raise SystemExit(f"{target.path} responded to none of {clients} waiting clients in time")

@@ -11,10 +11,14 @@ use tokio::time::Instant;
 
 use super::{Request, Shed, average};
 
-/// How long a miss counts as overload.
-const MISS_PERIOD: Duration = Duration::from_secs(2);
+/// How long a miss counts as overload. Each end lets the queue fill again, so the period doubles if the next miss follows soon.
+const MISS_PERIOD_MIN: Duration = Duration::from_secs(2);
+const MISS_PERIOD_MAX: Duration = Duration::from_secs(16);
 /// An overloaded lane accepts a request that will wait for at most its timeout divided by this.
 const WAIT_DIVISOR: u32 = 4;
+/// A short queue stays in the CPU's caches. So a wait above `SHORT_WAIT` must also be within the timeout divided by this.
+const LONG_WAIT_DIVISOR: u32 = 16;
+const SHORT_WAIT: Duration = Duration::from_millis(15);
 
 /// Overload is sustained if the queue has grown in this many consecutive checks, and its first request has waited for `SUSTAINED_WAIT_MIN`.
 const GROWTH_CHECKS: u32 = 3;
@@ -25,7 +29,7 @@ const GROWTH_MIN: u32 = 8;
 /// How long sustained overload counts, and the longest wait that is accepted meanwhile.
 const SUSTAINED_PERIOD: Duration = Duration::from_secs(30);
 const SUSTAINED_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Any overload is over once no request has had to wait for this long.
+/// Any overload is over once no request has had to wait for this long. That after a miss also ends if none has been shed.
 const CALM: Duration = Duration::from_secs(1);
 
 /// The bounds of the delay that a rejection asks for.
@@ -51,6 +55,9 @@ pub(super) struct Lane<W> {
     cost: Duration,
     growth: Growth,
     missed_until: Instant,
+    miss_period: Duration,
+    /// When a request was last shed.
+    shed_at: Instant,
     sustained_until: Instant,
 }
 
@@ -95,6 +102,8 @@ impl<W> Lane<W> {
             cost: Duration::ZERO,
             growth: Growth::new(now),
             missed_until: now,
+            miss_period: Duration::ZERO,
+            shed_at: now,
             sustained_until: now,
         }
     }
@@ -121,13 +130,19 @@ impl<W> Lane<W> {
         self.pace * self.len()
     }
 
-    /// Whether a request that cannot start is shed without waiting.
-    pub(super) fn rejects(&self, now: Instant, request: &Request) -> bool {
+    /// Decides whether a request that cannot start is shed without waiting.
+    pub(super) fn rejects(&mut self, now: Instant, request: &Request) -> bool {
         let wait_max = request.budget() / WAIT_DIVISOR;
         if now < self.sustained_until {
             return self.expected_wait() > wait_max.min(SUSTAINED_WAIT_MAX);
         }
-        now < self.missed_until && self.expected_wait() > wait_max
+        let wait_max = wait_max.min(SHORT_WAIT.max(request.budget() / LONG_WAIT_DIVISOR));
+        let is_overloaded = now < self.missed_until.min(self.shed_at + CALM);
+        let rejects = is_overloaded && self.expected_wait() > wait_max;
+        if rejects {
+            self.shed_at = now;
+        }
+        rejects
     }
 
     pub(super) fn shed(&self) -> Shed {
@@ -140,6 +155,7 @@ impl<W> Lane<W> {
             self.growth = Growth::new(now);
             if now >= self.queued_at + CALM {
                 self.missed_until = now;
+                self.miss_period = Duration::ZERO;
                 self.sustained_until = now;
             }
         }
@@ -170,7 +186,13 @@ impl<W> Lane<W> {
     }
 
     pub(super) fn record_miss(&mut self, now: Instant) {
-        self.missed_until = now + MISS_PERIOD;
+        if now >= self.missed_until + MISS_PERIOD_MIN {
+            self.miss_period = MISS_PERIOD_MIN;
+        } else if now >= self.missed_until {
+            self.miss_period = (2 * self.miss_period).clamp(MISS_PERIOD_MIN, MISS_PERIOD_MAX);
+        }
+        self.missed_until = now + self.miss_period;
+        self.shed_at = now;
     }
 
     /// Records the start of a request that had to wait.

@@ -54,6 +54,14 @@ fn most_rejections_are_immediate() {
 }
 
 #[test]
+fn steady_overload_keeps_the_queue_short() {
+    let outcomes = &simulate(&[native(1, 1, Arrivals::Open(1_500, 0..30))])[0];
+    let settled = |it: &Outcome| it.sent >= ms(16_000) && it.is_in_time;
+    let slow = count(outcomes, |it| settled(it) && it.latency > ms(25));
+    assert!(slow * 20 <= count(outcomes, settled), "{slow}");
+}
+
+#[test]
 fn overload_of_a_backend_is_shed_before_it_gets_there() {
     for rate in [150, 300, 500] {
         let outcomes = &simulate(&[external(1, Arrivals::Open(rate, 0..10))])[0];
