@@ -134,3 +134,14 @@ def test_a_new_stream_must_have_the_columns_that_its_entity_names(client, tmp_pa
     client.apply(written(tmp_path, "later", ENTITY))
     with pytest.raises(covey.InvalidError, match="`bad` is not a column of the stream"):
         client.apply(written(tmp_path, "later", STREAM.replace("name: bad", "name: good")))
+
+
+@pytest.mark.parametrize("time", ["event_time", "ts"])
+def test_a_push_with_only_an_event_time_sets_the_time_column(client, time):
+    name = f"clock_{time}"
+    rows = orders().assign(ts=pd.date_range("2026-01-01 03:00", periods=4, freq="25h", tz="UTC"))
+    rows = rows[["id", "ts", "bad"]]
+    events = client.events(name, rows[:2].rename(columns={"ts": time}), id="id", time=time)
+    client.push(name, rows[2:].rename(columns={"ts": "event_time"}))
+    examples = events.training_set([events[time].hour().alias("hour")], label="bad")
+    assert sorted(it["hour"] for it in examples.to_pylist()) == [3, 4, 5, 6]

@@ -60,6 +60,16 @@ impl EventColumns {
         }
     }
 
+    /// Adds the time column if it is missing, as a copy of the event times.
+    pub fn add_missing_time(&self, names: &mut Vec<String>, columns: &mut Vec<Vec<Value>>) {
+        let mut table = Table { names, columns };
+        if let Some(time) = &self.time
+            && table.column(time).is_none()
+        {
+            table.fill(time, table.column(EVENT_TIME).map(<[Value]>::to_vec));
+        }
+    }
+
     /// The generated join key of each row; `None` if there is none, or the table lacks a part.
     fn keys(&self, table: &Table<'_>) -> Option<Vec<Value>> {
         let parts = self.key_parts.iter().map(|name| table.column(name));

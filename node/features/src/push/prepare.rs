@@ -117,7 +117,8 @@ async fn from_client(ctx: &Context, caller: &Caller, mut push: ClientPush) -> Re
     };
     let catalog = ctx.control.current();
     let version = catalog.version();
-    push.rows = rules::with_derived_columns(&catalog, &destination.schema, push.rows)?;
+    let is_complete = matches!(push.mode, WriteMode::Complete);
+    push.rows = rules::with_derived_columns(&catalog, &destination.schema, push.rows, is_complete)?;
     let writer = push.mode.writer();
     let input = ViewRows {
         bulk: push.bulk,
@@ -165,7 +166,8 @@ async fn from_recording(
 ) -> Result<Prepared, Failure> {
     check_size(&events.rows)?;
     let destination = schema::destination(ctx, caller, &events.destination).await?;
-    events.rows = rules::with_derived_columns(&ctx.control.current(), &destination.schema, events.rows)?;
+    events.rows =
+        rules::with_derived_columns(&ctx.control.current(), &destination.schema, events.rows, true)?;
     let input = ViewRows {
         is_recorded: true,
         ..ViewRows::new(&events.rows)

@@ -12,17 +12,22 @@ use covey_state::rows::event_rules::EventRules;
 use super::commands::ViewRows;
 use super::warnings::{PendingWarnings, masked_nulls};
 
-/// Adds the event times and the generated join key, if the rows lack them and the view says how they follow from its other columns.
+/// Adds the event times, the time column and the generated join key, if the rows lack them and the view says how they follow from its
+/// other columns. Rows that are not `complete` keep the stored time column.
 pub(super) fn with_derived_columns(
     catalog: &ControlState,
     view: &InstalledView,
     rows: TableRows,
+    complete: bool,
 ) -> Result<TableRows, Failure> {
     let is_supported = catalog.version().supports(ClusterFeature::EventRules);
     let Some(roles) = (if is_supported { catalog.event_roles(view) } else { None }) else {
         return Ok(rows);
     };
     let (mut names, mut columns) = rows.into_parts();
+    if complete {
+        roles.columns.add_missing_time(&mut names, &mut columns);
+    }
     roles.columns.add_missing(&mut names, &mut columns);
     TableRows::new("rows", names, columns)
 }
