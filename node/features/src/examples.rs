@@ -74,7 +74,10 @@ pub async fn survey(
     let rows = (request.view.as_str(), ScanScope::History, times);
     let mut scan = Scan::begin(ctx, caller, rows, |name| !is_wanted(name) || is_hidden(name)).await?;
     scan.retain_columns(is_wanted);
-    if request.checks_leaks {
+    // Versions take several times as long to read. Without late values, only a replaced event can leak.
+    let has_late_values = !roles.late.is_empty() || roles.arrived.is_some();
+    let reads_versions = request.checks_leaks && (has_late_values || scan.may_have_versions().await?);
+    if reads_versions {
         scan.add_versions().await?;
     }
     let names = scan.columns().into_iter().map(|(name, _)| name);
@@ -89,7 +92,7 @@ pub async fn survey(
     }
     let mut survey = Survey {
         hides_ids: scan.view().join_keys.iter().any(|key| is_hidden(&key.name)),
-        deleted: request.checks_leaks.then(|| scan.columns().len() - 1),
+        deleted: reads_versions.then(|| scan.columns().len() - 1),
         totals: v1::ExampleSurvey {
             is_binary: true,
             ..v1::ExampleSurvey::default()
@@ -157,7 +160,7 @@ impl Survey {
         } else {
             self.totals.unlabeled += 1;
         }
-        if !self.request.checks_leaks {
+        if self.deleted.is_none() {
             return;
         }
         let id = if self.hides_ids { None } else { current[0].key_part() };

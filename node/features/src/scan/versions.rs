@@ -51,6 +51,29 @@ impl Scan {
         self.values.push((DELETED.to_owned(), DataType::Bool));
         Ok(())
     }
+
+    /// False if this is a stored stream, and none of its events has a replaced version.
+    pub async fn may_have_versions(&self) -> Result<bool, Failure> {
+        if !self.view.definition.stores_stream() {
+            return Ok(true);
+        }
+        let (ctx, caller) = (&self.ctx, &self.caller.attempt());
+        let groups = groups_of(ctx, caller, &self.view).await?;
+        for group in &groups {
+            let first = Key::Replacement(EntityKey(Vec::new()), ViewId::new(0));
+            let fresh = Consistency::Linearizable;
+            let scan = ctx
+                .groups
+                .scan(caller, *group, first, same_kind, PAGE_RECORDS, fresh);
+            let records = scan.await?;
+            let is_own = |key: &Key| matches!(key, Key::Replacement(_, view) if *view == self.view.id);
+            if records.len() == PAGE_RECORDS || records.iter().any(|(key, _)| is_own(key)) {
+                return Ok(true);
+            }
+        }
+        // A split may have moved a replaced event out of a group before it was read.
+        Ok(groups_of(ctx, caller, &self.view).await? != groups)
+    }
 }
 
 impl VersionPages {
