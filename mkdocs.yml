@@ -209,6 +209,7 @@ nav:
           - benchmarks/feature-store.md
           - benchmarks/history.md
           - benchmarks/flights.md
+          - benchmarks/streams.md
           - benchmarks/use-cases.md
           - benchmarks/suggestions.md
           - benchmarks/python-client.md

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,12 @@ from support import launcher
 REQUEST_SECONDS = 3_600
 
 
+def process_cpu_seconds(pid: int) -> float:
+    """The CPU time that a process has used."""
+    # Linux derives the ID of a process's CPU clock from its PID.
+    return time.clock_gettime((~pid << 3) | 2)
+
+
 class Node(launcher.Node):
     """A node with a client. `running` starts one."""
 
@@ -30,8 +36,20 @@ class Node(launcher.Node):
 
     def cpu_seconds(self) -> float:
         """The CPU time that the node has used."""
-        # Linux derives the ID of a process's CPU clock from its PID.
-        return time.clock_gettime((~self.pid << 3) | 2)
+        return process_cpu_seconds(self.pid)
+
+    def threads(self) -> dict[str, float]:
+        """The CPU time of each running thread, by its ID."""
+        used = {}
+        for thread in Path(f"/proc/{self.pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                used[thread.name] = int((thread / "schedstat").read_text().split()[0]) / 1e9
+        return used
+
+    def written_bytes(self) -> int:
+        """The bytes that the node has written to files, in whole pages."""
+        counters = Path(f"/proc/{self.pid}/io").read_text()
+        return int(counters.split("\nwrite_bytes:")[1].split()[0])
 
     def peak_mib(self) -> float:
         """The node's peak RSS."""
