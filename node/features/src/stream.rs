@@ -22,6 +22,9 @@ use futures::future::BoxFuture;
 
 use self::node_groups::NodeGroups;
 
+/// A backfill holds IDs and events, each up to the memory of a job divided by this.
+const BACKFILL_MEMORY_DIVISOR: u64 = 6;
+
 /// See [`covey_streams::read_some`].
 pub async fn read_some(
     ctx: &Context,
@@ -109,7 +112,9 @@ pub fn run_backfill(ctx: Context) -> BoxFuture<'static, ()> {
     let task = ctx
         .periodic("stream backfill", backfill::TURN)
         .on_change(&ctx.control);
-    let state = (NodeGroups::internal(&ctx), Backfill::default());
+    let bytes_max = ctx.memory.jobs.caller_limit() / BACKFILL_MEMORY_DIVISOR;
+    let backfill = Backfill::new(usize::try_from(bytes_max).unwrap_or(usize::MAX));
+    let state = (NodeGroups::internal(&ctx), backfill);
     task.run(state, |(groups, backfill)| {
         Box::pin(async { Ok(backfill.take_turns(&*groups.renewed()).await?) })
     })

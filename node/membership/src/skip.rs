@@ -150,7 +150,7 @@ pub async fn delete(
     Ok(())
 }
 
-/// The view whose rows an entry writes, if it is a push or a derivation and the view still exists.
+/// The view whose rows an entry writes, if it is a push or a derivation for one view, and the view still exists.
 pub fn written_view<'a>(catalog: &'a ControlState, contents: &[u8]) -> Option<&'a InstalledView> {
     // Decoding may be what has stopped the group.
     let request = catch_unwind(|| Request::decode(contents)).ok()?.ok()?;

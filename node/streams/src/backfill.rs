@@ -3,10 +3,12 @@
 //! A new view needs a pass, and so does a view whose columns change: every event is derived again, and the view then becomes active. After
 //! a restore or a recovery, the groups may be from different times, and a pass *reconciles* the stream with all its views.
 //!
-//! Invariant: each group stores its own position in a pass, so a new leader resumes without repeating work.
+//! Invariant: each group stores its own position in a pass, so a new leader repeats at most one run of a fill, or one page.
 
 mod copies;
+mod fill;
 mod reconciliation;
+mod run;
 mod walk;
 
 use std::collections::BTreeMap;
@@ -19,31 +21,43 @@ use covey_state::{ClusterFeature, GroupId, ViewId};
 use tokio::time::Instant;
 
 pub use self::copies::return_copies;
+use self::fill::Fill;
 use self::reconciliation::Reconciliation;
 pub use self::walk::Place;
-use self::walk::Walk;
 pub(crate) use self::walk::first_place;
-use crate::derive::{Work, derive};
 use crate::{Catalog, Error, Groups, Projection};
 
 /// How long one pass runs before the next one takes its turn. Also the retry interval.
 pub const TURN: Duration = Duration::from_secs(1);
 
+/// The largest run. A new leader repeats it, and sorting it blocks a thread.
+const RUN_BYTES_MAX: usize = 128 << 20;
+
 /// The passes in progress on one node. They are forgotten when the cluster begins a new history.
-#[derive(Default)]
 pub struct Backfill {
     history: u128,
-    /// By view and schema version.
-    fills: BTreeMap<(ViewId, u32), Walk>,
+    fills: Vec<Fill>,
     /// By stream.
     reconciliations: BTreeMap<ViewId, Reconciliation>,
+    /// The memory for the IDs of all fills, and again for the events of one page.
+    bytes_max: usize,
 }
 
 impl Backfill {
+    /// Passes that hold about this many bytes of IDs, and as many of events.
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            history: 0,
+            fills: Vec::new(),
+            reconciliations: BTreeMap::new(),
+            bytes_max: bytes_max.min(RUN_BYTES_MAX),
+        }
+    }
+
     /// Gives each pass a turn. Call it every [`TURN`], and when the catalog changes.
     pub async fn take_turns(&mut self, groups: &dyn Groups) -> Result<(), Error> {
         let catalog = groups.catalog();
-        let mut previous = std::mem::take(self);
+        let mut previous = std::mem::replace(self, Self::new(self.bytes_max));
         let Some(cluster) = catalog.cluster() else {
             return Ok(());
         };
@@ -52,19 +66,18 @@ impl Backfill {
         }
         self.history = cluster.history();
         if previous.history != self.history {
-            previous = Self::default();
+            previous = Self::new(self.bytes_max);
         }
+        let bytes_max = self.bytes_max / previous.fills.len().max(1);
         let mut result = Ok(());
         for views in StreamViews::all(catalog.views().values()) {
-            for view in views.derived.iter().filter(|it| it.phase == Phase::Installing) {
-                let id = (view.id, view.schema_version);
-                let filled = fill(groups, cluster, &views, view, previous.fills.remove(&id)).await;
-                let filled = filled.map(|walk| drop(self.fills.insert(id, walk)));
-                result = result.and(logged(view, filled));
-            }
+            let id = views.stream.id;
+            let mut fills = previous.fills.extract_if(.., |it| it.stream == id).collect();
+            let filled = fill(groups, cluster, &views, &mut fills, bytes_max).await;
+            result = result.and(logged(views.stream, filled));
+            self.fills.append(&mut fills);
             // A recovered group gets its schemas and erasures first.
             if views.awaits_reconciliation(cluster) && cluster.recoveries.repairs.is_empty() {
-                let id = views.stream.id;
                 let pass = previous.reconciliations.remove(&id);
                 let pass = pass.filter(|it| it.is_current(cluster, &views));
                 let mut pass = pass.unwrap_or_else(|| Reconciliation::new(&*catalog, cluster, &views));
@@ -86,48 +99,68 @@ fn awaits_repair(catalog: &dyn Catalog, cluster: &Cluster, stream: &InstalledVie
     is_listed && cluster.version.supports(ClusterFeature::StreamRecovery)
 }
 
-/// Begins or continues the pass for a view that is being installed, and activates the view at its end.
+/// Begins or continues the passes for a stream's views that are being installed, and activates the views of those that end.
 async fn fill(
     groups: &dyn Groups,
     cluster: &Cluster,
     views: &StreamViews<'_>,
-    view: &InstalledView,
-    walk: Option<Walk>,
-) -> Result<Walk, Error> {
+    fills: &mut Vec<Fill>,
+    bytes_max: usize,
+) -> Result<(), Error> {
     let stream = views.stream;
-    let columns = Projection::new(stream, view)?.digest();
-    let mut walk = match walk {
-        Some(walk) => walk,
-        None => {
-            groups.renewed().install_schema(view).await?;
-            Walk::new(view.id, stream, cluster.history(), columns)
+    let mut result = Ok(());
+    let mut installing = Vec::new();
+    for view in views.derived.iter().filter(|it| it.phase == Phase::Installing) {
+        // A view that cannot be derived must not hold up the others.
+        match Projection::new(stream, view) {
+            Ok(_) => installing.push(*view),
+            Err(error) => result = Err(error),
         }
-    };
-    if awaits_repair(&*groups.catalog(), cluster, stream) {
-        return Ok(walk);
     }
+    fills.retain_mut(|it| it.retain(&installing));
+    if installing.is_empty() || awaits_repair(&*groups.catalog(), cluster, stream) {
+        return result;
+    }
+    let lacks_fill = |fills: &[Fill], view: &InstalledView| !fills.iter().any(|it| it.has(view));
+    if installing.iter().any(|it| lacks_fill(fills, it)) {
+        // The views of one change are declared one after another, and should share a pass.
+        fills.retain(Fill::has_derived);
+        let mut waiting = installing.clone();
+        waiting.retain(|it| lacks_fill(fills, it));
+        match Fill::begin(groups, cluster.history(), stream, &waiting, bytes_max).await {
+            Ok(begun) => fills.extend(begun),
+            Err(error) => result = Err(error),
+        }
+    }
+    for fill in fills {
+        result = result.and(take_turn(groups, cluster, views, fill).await);
+    }
+    result
+}
+
+async fn take_turn(
+    groups: &dyn Groups,
+    cluster: &Cluster,
+    views: &StreamViews<'_>,
+    fill: &mut Fill,
+) -> Result<(), Error> {
     let end = Instant::now() + TURN;
-    while !walk.is_finished() && Instant::now() < end {
-        let groups = &*groups.renewed();
-        let Some(page) = walk.next_page(groups).await? else {
-            continue;
-        };
-        let work = Work {
-            stream: stream.id,
-            ids: &page.entities(),
-            dropped: &[],
-            view: Some(view.id),
-        };
-        derive(groups, &work).await?;
-        walk.finish_page(groups, page).await?;
+    while !fill.is_finished() {
+        let has_new_views = || groups.catalog().derived_from(views.stream).len() > views.derived.len();
+        if Instant::now() >= end || (!fill.has_derived() && has_new_views()) {
+            return Ok(());
+        }
+        fill.step(&*groups.renewed()).await?;
     }
     // Reads trust the earlier version of a view in its healthy groups, but the stream may still lack values for its new columns.
     let is_recorded = cluster.version.supports(ClusterFeature::StreamRecovery);
-    let must_wait = is_recorded && view.schema_version > 1 && views.awaits_reconciliation(cluster);
-    if walk.is_finished() && !must_wait {
-        groups.renewed().activate(view).await?;
+    let is_incomplete = is_recorded && views.awaits_reconciliation(cluster);
+    for view in views.derived.iter().filter(|it| fill.has(it)) {
+        if view.schema_version == 1 || !is_incomplete {
+            groups.renewed().activate(view).await?;
+        }
     }
-    Ok(walk)
+    Ok(())
 }
 
 fn logged(view: &InstalledView, result: Result<(), Error>) -> Result<(), Error> {

@@ -1,5 +1,7 @@
 //! One derivation: reads events from a stream, and sends their versions to its views.
 
+mod bundles;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +10,7 @@ use covey_proto::retry::RetryPolicy;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::conflict;
-use covey_state::rows::derivation::{LogTime, StreamCommand};
+use covey_state::rows::derivation::LogTime;
 use covey_state::topology::Cluster;
 use covey_state::value::Value;
 use covey_state::{ClusterFeature, GroupId, Position, Rejection, ViewId};
@@ -16,10 +18,13 @@ use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use crate::groups::{propose, unless_moved};
+use crate::projection::COMMAND_BYTES_MAX;
 use crate::{Catalog, Error, Groups, Projection, StreamEvent, read_some};
 
-/// The maximum number of commands in flight for one derivation.
-const COMMANDS_IN_FLIGHT_MAX: usize = 16;
+/// Commands with up to this total size are proposed at once.
+const BYTES_IN_FLIGHT_MAX: usize = 16 << 20;
+/// How many are in flight if they are larger.
+const LARGE_IN_FLIGHT_MAX: usize = BYTES_IN_FLIGHT_MAX / COMMAND_BYTES_MAX;
 /// The retries while a schema reaches the groups.
 const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(5), Duration::from_millis(250));
 
@@ -29,8 +34,8 @@ pub(crate) struct Work<'a> {
     pub(crate) ids: &'a [EntityKey],
     /// See [`covey_state::rows::derivation::OutboxEntry::dropped`].
     pub(crate) dropped: &'a [(EntityKey, Vec<Value>)],
-    /// The view to write to; `None` for all.
-    pub(crate) view: Option<ViewId>,
+    /// The views to write to; `None` for all.
+    pub(crate) views: Option<&'a [ViewId]>,
 }
 
 /// A finished derivation.
@@ -39,6 +44,8 @@ pub(crate) struct Derived {
     pub(crate) catalog: LogTime,
     /// The last log index that it wrote in each group.
     pub(crate) positions: BTreeMap<GroupId, u64>,
+    /// The memory of the events that it read.
+    pub(crate) read_bytes: usize,
 }
 
 /// Gives views the versions that events have in the stream now.
@@ -68,6 +75,7 @@ async fn derive_with(groups: &dyn Groups, catalog: &dyn Catalog, work: &Work<'_>
     let mut derived = Derived {
         catalog: catalog.log_time(),
         positions: BTreeMap::new(),
+        read_bytes: 0,
     };
     let Some(stream) = catalog
         .view_by_id(work.stream)
@@ -78,13 +86,14 @@ async fn derive_with(groups: &dyn Groups, catalog: &dyn Catalog, work: &Work<'_>
     let views = catalog
         .derived_from(stream)
         .into_iter()
-        .filter(|it| work.view.is_none_or(|id| id == it.id));
+        .filter(|it| work.views.is_none_or(|ids| ids.contains(&it.id)));
     let projections: Vec<Projection<'_>> = views
         .map(|view| Projection::new(stream, view))
         .collect::<Result<_, _>>()?;
     let mut pending = if projections.is_empty() { Vec::new() } else { work.ids.to_vec() };
     while !pending.is_empty() {
         let mut events = read_some(groups, stream, &mut pending).await?;
+        derived.read_bytes += events.iter().map(StreamEvent::bytes).sum::<usize>();
         backdate_unrepaired(groups, catalog, stream, &mut events)?;
         // The erasure lists those that survive it in the outbox again.
         let history = catalog.cluster().map(Cluster::history);
@@ -156,19 +165,22 @@ async fn send(
         for projection in projections {
             commands.extend(projection.commands(catalog, route, events, dropped)?);
         }
-        // Adjacent proposals to a group share a replication round, and so a sync.
-        for concurrent in commands.chunks_mut(COMMANDS_IN_FLIGHT_MAX) {
-            concurrent.sort_by_key(|(group, _)| *group);
-        }
+        let bytes: usize = commands.iter().map(|(_, rows)| bundles::bytes(rows)).sum();
+        let in_flight = if bytes <= BYTES_IN_FLIGHT_MAX {
+            commands.len().max(1)
+        } else {
+            LARGE_IN_FLIGHT_MAX
+        };
         let slots = routing.slots();
         let mut proposals = Vec::new();
-        for (group, rows) in commands {
+        // Adjacent proposals to a group share a replication round, and so a sync.
+        for (group, command) in bundles::commands(catalog.version(), commands) {
             proposals.push(async move {
-                let result = propose(groups, group, StreamCommand::Derive(Box::new(rows))).await;
+                let result = propose(groups, group, command).await;
                 Ok::<_, Error>((group, unless_moved(groups, slots, result).await?))
             });
         }
-        let mut results = futures::stream::iter(proposals).buffer_unordered(COMMANDS_IN_FLIGHT_MAX);
+        let mut results = futures::stream::iter(proposals).buffer_unordered(in_flight);
         let mut moved = BTreeSet::new();
         while let Some((addressed, position)) = results.try_next().await? {
             let Some(Position { group, index }) = position else {

@@ -66,6 +66,18 @@ impl StreamEvent {
         stored.chain(self.lost.iter().flat_map(|lost| &lost.rows))
     }
 
+    /// Its approximate memory.
+    pub(crate) fn bytes(&self) -> usize {
+        // The ID is held in two forms.
+        let values = self
+            .rows()
+            .flatten()
+            .chain(&self.id_values)
+            .chain(&self.id_values);
+        let value_bytes: usize = values.map(|it| size_of::<Value>() + it.content_bytes()).sum();
+        size_of::<Self>() + size_of_val(self.versions.as_slice()) + value_bytes
+    }
+
     /// The row of its last version, if the stream has lost that and could not rebuild it.
     pub fn kept_row(&self) -> Option<RowVersion> {
         let current = self.versions.last().map(|(version, _)| version);

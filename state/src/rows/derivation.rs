@@ -149,4 +149,18 @@ pub enum StreamCommand {
         #[n(0)] ViewId,
         #[cbor(n(1), with = "crate::machine::packed")] BTreeSet<(EntityKey, EntityKey)>,
     ),
+    /// Data: like [`Self::Derive`], for several views at once. If one rejects its rows, none is changed. Since cluster version 5.
+    #[n(10)]
+    DeriveAll(#[n(0)] Vec<DerivedRows>),
+}
+
+impl StreamCommand {
+    /// The rows that it gives to derived views.
+    pub fn derived(&self) -> &[DerivedRows] {
+        match self {
+            Self::Derive(rows) => std::slice::from_ref(rows),
+            Self::DeriveAll(parts) => parts,
+            _ => &[],
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The write to one view: its commands, and their proposal to the groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -26,8 +26,10 @@ use crate::completeness;
 use crate::schema::Destination;
 use crate::stream::derive_written;
 
-/// The maximum number of in-flight commands per request and view.
-const PARTS_IN_FLIGHT_MAX: usize = 16;
+/// The number of in-flight commands per request and view. A small write may have one for each group.
+const PARTS_IN_FLIGHT: usize = 16;
+/// The largest size of a small write's values.
+const SMALL_BYTES_MAX: u64 = 4 << 20;
 
 /// Rows of one view that are ready to be proposed.
 pub(super) struct ViewWrite {
@@ -272,10 +274,13 @@ impl ViewWrite {
         let metadata = &self.metadata;
         let name = &view.definition.name;
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
+        let groups: BTreeSet<_> = self.parts.iter().map(|part| part.group).collect();
+        let is_small = self.usage_bytes <= SMALL_BYTES_MAX;
+        let in_flight = if is_small { groups.len().max(PARTS_IN_FLIGHT) } else { PARTS_IN_FLIGHT };
         let mut results = pin!(
             stream::iter(routing::sequences(self.parts))
                 .map(|parts| propose_in_order(ctx, caller, (view, metadata), id, parts))
-                .buffer_unordered(PARTS_IN_FLIGHT_MAX)
+                .buffer_unordered(in_flight)
         );
         let mut summary = empty_summary(metadata);
         summary

@@ -23,7 +23,7 @@ use covey_state::rows::suppression::{
 use covey_state::topology::Cluster;
 use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Timestamp, ViewId};
 
-use super::walk::{Page, ScannedEvent, first_place};
+use super::walk::{Page, STEP_RECORDS, ScannedEvent, first_place};
 use crate::groups::{GroupWalk, propose};
 use crate::projection::COMMAND_BYTES_MAX;
 use crate::{Catalog, Error, Groups, Projection, Scan, StreamEvent, read_some};
@@ -91,7 +91,7 @@ pub async fn return_copies(
             let mut next = Some(first_place());
             while let Some(from) = next {
                 let groups = &*groups.renewed();
-                let mut page = Page::read(groups, group, view.id, from).await?;
+                let mut page = Page::read(groups, group, view.id, from, STEP_RECORDS).await?;
                 page.events.retain(is_wanted);
                 comparison.resolve(groups, &page, &mut confirmations).await?;
                 next = page.next;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::TURN;
 use super::copies::{Comparison, Confirmations};
-use super::walk::{Page, Place, ScannedEvent, Walk, first_place};
+use super::walk::{Page, Place, STEP_RECORDS, ScannedEvent, Walk, first_place};
 use crate::derive::{Work, derive};
 use crate::erased::ViewSweep;
 use crate::erased::search::Selection;
@@ -163,7 +163,7 @@ impl Reconciliation {
             stream: stream.id,
             ids: &page.entities(),
             dropped: &[],
-            view: None,
+            views: None,
         };
         derive(groups, &work).await?;
         self.stream.finish_page(groups, page).await
@@ -180,7 +180,7 @@ impl Reconciliation {
         let count = self.count.take().filter(|it| it.groups == current);
         let count = self.count.insert(count.unwrap_or_else(|| Count::new(current)));
         if let Some(group) = count.groups.get(count.position) {
-            let page = Page::read(groups, *group, stream.id, count.from.clone()).await?;
+            let page = Page::read(groups, *group, stream.id, count.from.clone(), STEP_RECORDS).await?;
             let kept = count_kept(groups, stream, &page).await?;
             // A group hides the events of a child before the split is published. This waits for that, so that the count begins again.
             groups.children(*group).await?;

@@ -10,19 +10,25 @@ use crate::groups::{GroupWalk, propose};
 use crate::{Error, Groups, Scan};
 
 /// The number of records that a step scans.
-const STEP_RECORDS: usize = 8_192;
+pub(super) const STEP_RECORDS: usize = 8_192;
 
 /// The entity, view and event key at which a page begins.
 pub type Place = (EntityKey, ViewId, EntityKey);
 
-/// A walk whose position in each group is stored there, as a [`DerivationCursor`].
-pub(super) struct Walk {
-    /// The view or stream that the walk is for. With `scanned`, it names the cursor.
+/// A pass's position in each group, which is stored there as a [`DerivationCursor`].
+#[derive(Clone, Copy)]
+pub(super) struct Cursor {
+    /// The view or stream that the pass is for. With `scanned`, it names the record.
     owner: ViewId,
     scanned: ViewId,
-    /// A cursor with other values belongs to an earlier walk.
+    /// A record with other values belongs to an earlier pass.
     history: u128,
     columns: u64,
+}
+
+/// Visits one group after another.
+pub(super) struct Walk {
+    cursor: Cursor,
     groups: GroupWalk,
 }
 
@@ -42,51 +48,18 @@ pub(super) struct ScannedEvent {
     pub(super) record: Event,
 }
 
-impl Walk {
-    pub(super) fn new(owner: ViewId, scanned: &InstalledView, history: u128, columns: u64) -> Self {
+impl Cursor {
+    pub(super) const fn new(owner: ViewId, scanned: ViewId, history: u128, columns: u64) -> Self {
         Self {
             owner,
-            scanned: scanned.id,
+            scanned,
             history,
             columns,
-            groups: GroupWalk::of_span(scanned.span),
         }
-    }
-
-    pub(super) fn is_finished(&self) -> bool {
-        self.groups.current().is_none()
-    }
-
-    /// Reads the next page of the current group. If that has finished, moves to the next group and returns `None`.
-    pub(super) async fn next_page(&mut self, groups: &dyn Groups) -> Result<Option<Page>, Error> {
-        let Some(group) = self.groups.current() else {
-            return Ok(None);
-        };
-        let Some(from) = self.resume(groups, group).await? else {
-            self.groups.advance(groups).await?;
-            return Ok(None);
-        };
-        Page::read(groups, group, self.scanned, from).await.map(Some)
-    }
-
-    /// Records that a page has been handled.
-    pub(super) async fn finish_page(&mut self, groups: &dyn Groups, page: Page) -> Result<(), Error> {
-        let is_last = page.next.is_none();
-        let cursor = DerivationCursor {
-            history: self.history,
-            columns: self.columns,
-            next: page.next,
-        };
-        let advance = StreamCommand::Advance(self.owner, self.scanned, cursor);
-        propose(groups, page.group, advance).await?;
-        if is_last {
-            self.groups.advance(groups).await?;
-        }
-        Ok(())
     }
 
     /// Where a group's next page begins; `None` if it has finished.
-    async fn resume(&self, groups: &dyn Groups, group: GroupId) -> Result<Option<Place>, Error> {
+    pub(super) async fn resume(self, groups: &dyn Groups, group: GroupId) -> Result<Option<Place>, Error> {
         let stored = groups
             .get(group, Key::Derivation(self.owner, self.scanned))
             .await?;
@@ -100,6 +73,59 @@ impl Walk {
         propose(groups, group, StreamCommand::RaiseFloor(self.scanned, catalog)).await?;
         Ok(Some(first_place()))
     }
+
+    /// Records that a group's events before `next` have been handled, or all of them.
+    pub(super) async fn store(
+        self,
+        groups: &dyn Groups,
+        group: GroupId,
+        next: Option<Place>,
+    ) -> Result<(), Error> {
+        let cursor = DerivationCursor {
+            history: self.history,
+            columns: self.columns,
+            next,
+        };
+        let advance = StreamCommand::Advance(self.owner, self.scanned, cursor);
+        propose(groups, group, advance).await.map(drop)
+    }
+}
+
+impl Walk {
+    pub(super) fn new(owner: ViewId, scanned: &InstalledView, history: u128, columns: u64) -> Self {
+        Self {
+            cursor: Cursor::new(owner, scanned.id, history, columns),
+            groups: GroupWalk::of_span(scanned.span),
+        }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.groups.current().is_none()
+    }
+
+    /// Reads the next page of the current group. If that has finished, moves to the next group and returns `None`.
+    pub(super) async fn next_page(&mut self, groups: &dyn Groups) -> Result<Option<Page>, Error> {
+        let Some(group) = self.groups.current() else {
+            return Ok(None);
+        };
+        let Some(from) = self.cursor.resume(groups, group).await? else {
+            self.groups.advance(groups).await?;
+            return Ok(None);
+        };
+        Page::read(groups, group, self.cursor.scanned, from, STEP_RECORDS)
+            .await
+            .map(Some)
+    }
+
+    /// Records that a page has been handled.
+    pub(super) async fn finish_page(&mut self, groups: &dyn Groups, page: Page) -> Result<(), Error> {
+        let is_last = page.next.is_none();
+        self.cursor.store(groups, page.group, page.next).await?;
+        if is_last {
+            self.groups.advance(groups).await?;
+        }
+        Ok(())
+    }
 }
 
 impl Page {
@@ -108,9 +134,10 @@ impl Page {
         group: GroupId,
         view: ViewId,
         from: Place,
+        records: usize,
     ) -> Result<Self, Error> {
         let (entity, first_view, event) = from;
-        let scan = Scan::of_kind(Key::Event(entity, first_view, event), STEP_RECORDS + 1);
+        let scan = Scan::of_kind(Key::Event(entity, first_view, event), records + 1);
         let mut page = Self {
             group,
             events: Vec::new(),
@@ -120,7 +147,7 @@ impl Page {
             let (Key::Event(entity, owner, key), Record::Event(record)) = entry else {
                 continue;
             };
-            if position == STEP_RECORDS {
+            if position == records {
                 page.next = Some((entity, owner, key));
             } else if owner == view {
                 page.events.push(ScannedEvent { entity, key, record });

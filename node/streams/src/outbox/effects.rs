@@ -83,7 +83,7 @@ async fn derive_page(groups: &dyn Groups, stream: ViewId, page: Page) -> Result<
         stream,
         ids: &Vec::from_iter(ids),
         dropped: &dropped,
-        view: None,
+        views: None,
     };
     Ok(derive(groups, &work).await?.catalog)
 }

@@ -59,7 +59,7 @@ impl Written {
             stream: self.stream,
             ids,
             dropped: &[],
-            view: None,
+            views: None,
         };
         let derived = derive(groups, &work).await?;
         self.finish(|outbox, index| Input::Derived(outbox, index, derived.catalog));

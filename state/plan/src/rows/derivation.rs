@@ -18,7 +18,7 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{ROWS_MAX, check_limit, conflict, ensure};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Row, RowVersion};
-use covey_state::rows::derivation::{LogTime, OutboxEntry, StreamCommand};
+use covey_state::rows::derivation::{DerivedRows, LogTime, OutboxEntry, StreamCommand};
 use covey_state::rows::event::{Event, EventVersion};
 use covey_state::rows::last_copies::{RecoveryNotes, Withheld};
 use covey_state::rows::read::event_of;
@@ -35,6 +35,7 @@ use crate::topology::split;
 pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &StreamCommand) -> PlanResult {
     match command {
         StreamCommand::Derive(rows) => return super::store(draft, &Write::derived(request, rows)),
+        StreamCommand::DeriveAll(parts) => derive_all(draft, request, parts)?,
         StreamCommand::Acknowledge {
             stream,
             entries,
@@ -78,6 +79,20 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
         } => rebuild::settle(draft, *stream, *history, events)?,
     }
     Ok(CommandOutput::Done)
+}
+
+/// A draft does not see its own changes, so each part must be for another view.
+fn derive_all(draft: &mut Draft<'_>, request: &RequestId, parts: &[DerivedRows]) -> Result<(), PlanError> {
+    let rows = parts.iter().map(|it| it.states.len()).sum();
+    check_limit(rows, ROWS_MAX, "rows of one command")?;
+    let mut views = BTreeSet::new();
+    for part in parts {
+        ensure(views.insert(part.view), "view", || {
+            format!("{} has two parts in one derivation", part.view)
+        })?;
+        super::store(draft, &Write::derived(request, part))?;
+    }
+    Ok(())
 }
 
 /// Lists events of a stored stream in its outbox.

@@ -515,6 +515,35 @@ fn copy_of(group: &TestGroup) -> Vec<Content> {
 }
 
 #[test]
+fn one_entry_derives_several_views_or_none() {
+    let other = InstalledView {
+        id: ViewId::new(78),
+        ..by_card()
+    };
+    let for_other = |schema_version| DerivedRows {
+        view: other.id,
+        schema_version,
+        ..derived(1, 3, 20, None)
+    };
+    let amounts = |parts: Vec<DerivedRows>| {
+        let mut group = TestGroup::after([by_card(), other.clone()].map(Command::InstallSchema));
+        let is_accepted = group
+            .execute(Command::Stream(StreamCommand::DeriveAll(parts)))
+            .is_ok();
+        let amount = |view| {
+            let record = group.get(&Key::Latest(EntityKey::text("c1"), view))?;
+            covey_state::Row::try_from(record).unwrap().values.pop()
+        };
+        (is_accepted, [BY_CARD, other.id].map(amount))
+    };
+    let first = derived(1, 3, 10, None);
+    let both = [10, 20].map(|it| Some(Value::Int64(it)));
+    assert_eq!(amounts(vec![first.clone(), for_other(1)]), (true, both));
+    assert_eq!(amounts(vec![first.clone(), for_other(2)]), (false, [None, None]));
+    assert_eq!(amounts(vec![first.clone(), first]), (false, [None, None]));
+}
+
+#[test]
 fn a_view_keeps_a_correction_that_its_stream_has_lost() {
     for (version, amount) in [(ClusterVersion::V4, 10), (ClusterVersion::V5, 20)] {
         let mut group = TestGroup::at_version(version, [Command::InstallSchema(by_card())]);

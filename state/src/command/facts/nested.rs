@@ -356,6 +356,7 @@ pub(super) fn stream(command: &StreamCommand) -> Facts<'_> {
         StreamCommand::Derive(rows) => needs([(StoredStreams, true), (StreamRecovery, rows.deletions.is_some())]),
         StreamCommand::Acknowledge { stream: _, entries: _, catalog: _, covers_dropped: _ } | StreamCommand::RaiseFloor(_, _)
         | StreamCommand::Advance(_, _, _) | StreamCommand::Expire(_, _) | StreamCommand::Barrier => StoredStreams.since(),
+        StreamCommand::DeriveAll(_) => CombinedDerivations.since(),
         StreamCommand::Claim(_, _) => OutboxClaims.since(),
         StreamCommand::RepairOrder(_, _) => return facts(EventOrder.since(), alter("repair event order"), Nothing),
         StreamCommand::Return(_, _) | StreamCommand::Settle { stream: _, history: _, events: _ } => StreamRecovery.since(),

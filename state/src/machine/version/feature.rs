@@ -211,5 +211,7 @@ features! {
         ExampleFilters,
         /// Gaussian mixtures, which predict an anomaly score.
         AnomalyModels,
+        /// One log entry with the derived rows of several views.
+        CombinedDerivations,
     }
 }

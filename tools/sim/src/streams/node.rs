@@ -78,7 +78,8 @@ pub(super) fn start(sim: &Sim, cluster: &mut Cluster, node: usize) {
         }
     });
     spawn(sim, cluster, node, |access| async move {
-        let mut backfill = Backfill::default();
+        // Without memory, a run has only a few events, so that faults fall between runs too.
+        let mut backfill = Backfill::new(0);
         loop {
             if let Err(error) = backfill.take_turns(&access.fresh()).await {
                 trace_error(&access, "backfill", &error);

@@ -32,7 +32,9 @@ impl fmt::Display for Entry<'_> {
                 }
                 Ok(())
             }
-            Command::Stream(StreamCommand::Derive(derived)) => write_derived(f, derived),
+            Command::Stream(command @ (StreamCommand::Derive(_) | StreamCommand::DeriveAll(_))) => {
+                command.derived().iter().try_for_each(|it| write_derived(f, it))
+            }
             Command::Stream(StreamCommand::Return(_, copies)) => {
                 f.write_str("return")?;
                 let mut events = copies.events.iter();

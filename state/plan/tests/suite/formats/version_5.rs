@@ -208,6 +208,12 @@ fn commands() -> Vec<(&'static str, Command)> {
             last_copies::derive(last_copies::derived(0, 9, 1, Some([0].into()))),
         ),
         ("Stream.Claim", claim(&[3, 5])),
+        (
+            "Stream.DeriveAll",
+            Command::Stream(StreamCommand::DeriveAll(vec![last_copies::derived(
+                0, 9, 1, None,
+            )])),
+        ),
     ]
 }
 
