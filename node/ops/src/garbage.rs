@@ -123,7 +123,10 @@ async fn for_each_record(
     mut visit: impl FnMut(&Record) -> Result<(), Failure> + Send,
 ) -> Result<(), Failure> {
     let consistency = Consistency::Linearizable;
-    ctx.groups.sync_catalog(caller).await?;
+    // A node that has left stores no files of later projects.
+    if !ctx.groups.has_left() {
+        ctx.groups.sync_catalog(caller).await?;
+    }
     for group in ctx.groups.data_groups() {
         for start in starts {
             let mut pages = ctx

@@ -125,6 +125,7 @@ impl GroupClient {
             if control.current().version().lacks(ClusterFeature::Projects) {
                 return Ok(control.current());
             }
+            self.check_present()?;
             let fresh = self
                 .choose_consistency(caller, GroupId::CONTROL, Consistency::Linearizable)
                 .await?;
