@@ -118,7 +118,14 @@ async fn fill(
         }
     }
     fills.retain_mut(|it| it.retain(&installing));
-    if installing.is_empty() || awaits_repair(&*groups.catalog(), cluster, stream) {
+    if installing.is_empty() {
+        return result;
+    }
+    if awaits_repair(&*groups.catalog(), cluster, stream) {
+        // The repair drains the outboxes, which needs the schemas of all views.
+        for view in installing {
+            groups.renewed().install_schema(view).await?;
+        }
         return result;
     }
     let lacks_fill = |fills: &[Fill], view: &InstalledView| !fills.iter().any(|it| it.has(view));
