@@ -27,7 +27,7 @@ VARIANTS = (
 
 
 def measure(name: str, target: Target, settings: Settings, variant: Variant) -> dict[str, Figures]:
-    """Offers each load to the rested server. A shared machine's speed drifts, so each step has its own capacity."""
+    """Offers each load to the rested server. A machine's speed drifts, so each has its own capacity."""
     capacities = [steps.capacity(target, settings.seconds * CAPACITY_SHARE)]
     results = {}
     for load in settings.loads:

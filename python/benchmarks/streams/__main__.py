@@ -26,7 +26,9 @@ def main() -> None:
     results = {}
     for name in options.workloads:
         with tempfile.TemporaryDirectory() as directory:
-            results[name] = measure(options.binary, Path(directory), WORKLOADS[name], options.events or events)
+            results[name] = measure(
+                options.binary, Path(directory), WORKLOADS[name], options.events or events
+            )
     print(json.dumps(results))
 
 

@@ -7,10 +7,12 @@ import shutil
 import socket
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import polars as pl
-from measured_node import launcher, process_cpu_seconds
+from measured_node import process_cpu_seconds
+from support import launcher
 
 from .workloads import ID, TIME, Workload
 
@@ -40,13 +42,11 @@ def cpu_seconds(directory: Path, workload: Workload, batches: list[pl.DataFrame]
 
 def _connect(host: str, port: int) -> socket.socket:
     deadline = time.monotonic() + 30
-    while True:
-        try:
+    while time.monotonic() < deadline:
+        with suppress(ConnectionRefusedError):
             return socket.create_connection((host, port))
-        except ConnectionRefusedError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.05)
+        time.sleep(0.05)
+    raise SystemExit("Redis did not start")
 
 
 def _commands(workload: Workload, batch: pl.DataFrame) -> list[bytes]:
