@@ -23,6 +23,11 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
     /// The placement of a group, as far as this node knows.
     fn placement(&self, group: GroupId) -> Option<Placement>;
 
+    /// Whether a node that the control group's placement has dropped stays its learner, because it still serves clients.
+    fn keeps_following(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// The addresses of a node.
     fn peer(&self, node: NodeId) -> Option<Peer>;
 

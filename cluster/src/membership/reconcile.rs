@@ -93,12 +93,14 @@ impl<C: PeerCalls> Membership<C> {
 
     fn steps(&self, status: &GroupStatus) -> Vec<Step> {
         let placement = self.calls.placement(status.group);
-        match (status.role, placement) {
-            (Role::Leader, Some(placement)) => {
-                next_steps(&Members::from_status(self.node(), status), &placement)
-            }
-            _ => Vec::new(),
+        let (Role::Leader, Some(placement)) = (status.role, placement) else {
+            return Vec::new();
+        };
+        let mut steps = next_steps(&Members::from_status(self.node(), status), &placement);
+        if status.group == GroupId::CONTROL {
+            steps.retain(|step| !matches!(step, Step::Dismiss(node) if self.calls.keeps_following(*node)));
         }
+        steps
     }
 
     async fn run_step(&self, group: GroupId, term: u64, step: Step) -> Result<(), MembershipError> {

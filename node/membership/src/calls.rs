@@ -11,7 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::peers::{Peers, peer_of};
-use covey_state::topology::Placement;
+use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -40,6 +40,13 @@ impl PeerCalls for NodeCalls {
 
     fn placement(&self, group: GroupId) -> Option<Placement> {
         self.context.control.current().placements.get(&group).cloned()
+    }
+
+    /// A decommissioned node needs the catalog until it is removed, or it would accept revoked tokens.
+    fn keeps_following(&self, node: NodeId) -> bool {
+        let state = self.context.control.current().nodes.get(&node).map(|it| it.state);
+        let observed = self.context.liveness.snapshot();
+        state == Some(NodeState::Decommissioning) && !observed.is_some_and(|it| it.dead.contains(&node))
     }
 
     fn peer(&self, node: NodeId) -> Option<Peer> {

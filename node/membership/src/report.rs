@@ -57,8 +57,31 @@ impl Reports {
                     .or(reply.census.take().map(LivenessSnapshot::from_wire));
                 reports.by_node.insert(node, reply);
             }
+            reports.omit_vacated_learners(catalog);
             reports
         })
+    }
+
+    /// A decommissioned node follows the control group until it is removed. Once it has erased its other replicas, that no longer counts
+    /// as a membership that must move.
+    fn omit_vacated_learners(&mut self, catalog: &ControlState) {
+        let Some(placement) = catalog.placements.get(&GroupId::CONTROL) else {
+            return;
+        };
+        let is_control = |replica: &Replica| replica.group == GroupId::CONTROL.get();
+        let mut vacated = Vec::new();
+        for node in catalog.nodes.values() {
+            let report = self.by_node.get(&node.id);
+            let has_data = report.is_some_and(|it| !it.groups.iter().all(is_control));
+            if node.state == NodeState::Decommissioning && !placement.contains(node.id) && !has_data {
+                vacated.push(node.id.to_string());
+            }
+        }
+        for replica in self.by_node.values_mut().flat_map(|report| &mut report.groups) {
+            if is_control(replica) {
+                replica.learners.retain(|node| !vacated.contains(node));
+            }
+        }
     }
 
     /// The input for liveness tracking.

@@ -320,13 +320,14 @@ impl GroupClient {
             .and_then(|position| self.reads.get(position))
     }
 
-    /// Whether this node has a working replica that is a member of the group, and that the placement does not remove.
+    /// Whether this node has a working replica that is a member of the group, and that the placement does not remove. A decommissioned
+    /// node keeps that of the control group.
     pub fn hosts(&self, group: GroupId) -> bool {
         let node = self.parts.node;
         let catalog = self.parts.control.current();
         let desired = catalog.placements.get(&group);
         let is_leaving = desired.is_some_and(|placement| !placement.contains(node));
-        !is_leaving && self.parts.host.is_member(group)
+        (!is_leaving || group == GroupId::CONTROL) && self.parts.host.is_member(group)
     }
 
     /// The applied index of the replica on this node; the receiver is notified after every applied batch.

@@ -1,8 +1,11 @@
 """Requests while replicas move away from a node."""
 
+import os
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from support.floods import post_to
 from support.launcher import Cluster, cli, enable_auth, eventually, run, wait_until
 
@@ -24,6 +27,11 @@ def read(endpoint):
         return reply.body
     (column,) = reply.body["features"]["columns"]
     return [it.get("float64Value") for it in column["values"]]
+
+
+def has_vacated(status, name):
+    (node,) = [it for it in status["nodes"] if it["node"] == name]
+    return node["replicas"] == 0 and status["groups_moving"] == 0
 
 
 def test_no_read_fails_while_the_only_replica_moves(tmp_path):
@@ -51,7 +59,7 @@ def test_no_read_fails_while_the_only_replica_moves(tmp_path):
         assert cli(endpoint, "group", "show", "g1")["voters"] == [target]
 
 
-def test_a_decommissioned_node_accepts_no_revoked_token_and_delays_no_erasure(tmp_path):
+def test_a_decommissioned_node_serves_with_current_tokens_and_delays_no_erasure(tmp_path):
     with Cluster(tmp_path) as cluster:
         staying, leaving = (it.endpoint for it in cluster.nodes)
         name = cluster.name(cluster.nodes[1])
@@ -62,10 +70,27 @@ def test_a_decommissioned_node_accepts_no_revoked_token_and_delays_no_erasure(tm
         get = ("feature", "get", "last", "--entity", "id=1")
         eventually(lambda: cli(leaving, *get, *old))
         cli(staying, "node", "decommission", name, *root)
+        wait_until(lambda: has_vacated(cli(staying, "status", *root), name))
         cli(staying, "token", "revoke", "old", *root)
         for command in (get, ("token", "create", "new", "--role", "admin")):
-            assert "decommissioned" in run(*command, *old, "--timeout=1s", on=leaving, code=None).stderr
+            assert "revoked" in run(*command, *old, on=leaving, code=None).stderr
+        assert "3.0" in run(*get, *root, on=leaving).stdout
         cli(staying, "feature", "erase", "--entity", "id=1", *root)
-        cli(staying, "node", "undrain", name, *root)
-        eventually(lambda: cli(leaving, *get, *root))
-        assert "revoked" in run(*get, *old, on=leaving, code=None).stderr
+        assert "3.0" not in run(*get, *root, "--consistency=linearizable", on=leaving).stdout
+        cli(leaving, "node", "undrain", name, *root)
+
+
+@pytest.mark.long
+def test_a_decommissioned_node_that_was_given_up_for_dead_rejects_requests(tmp_path):
+    with Cluster(tmp_path, "--dead-after=10s") as cluster:
+        staying, leaving = cluster.nodes
+        name = cluster.name(leaving)
+        cluster.client.apply(CARD, PAYMENTS, SERVICE)
+        cli(staying.endpoint, "node", "decommission", name)
+        wait_until(lambda: has_vacated(cli(staying.endpoint, "status"), name))
+        os.kill(leaving.pid, signal.SIGSTOP)
+        try:
+            wait_until(lambda: "group=g0 step=Dismiss" in staying.log())
+        finally:
+            os.kill(leaving.pid, signal.SIGCONT)
+        wait_until(lambda: "decommissioned" in str(read(leaving.endpoint)))

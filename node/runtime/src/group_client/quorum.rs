@@ -139,7 +139,8 @@ impl GroupClient {
         }
     }
 
-    /// Whether this node is decommissioned and has left the control group. Its catalog then stays as it is, with its tokens and roles.
+    /// Whether this node is decommissioned and has lost the control group, which dismisses such a node if it seems dead. Its catalog then
+    /// stays as it is, with its tokens and roles.
     pub fn has_left(&self) -> bool {
         let node = self.parts.node;
         let catalog = self.parts.control.current();
@@ -147,9 +148,8 @@ impl GroupClient {
         if state != Some(NodeState::Decommissioning) {
             return false;
         }
-        let placement = catalog.placements.get(&GroupId::CONTROL);
-        // The group may have dismissed it before it received that placement.
-        placement.is_some_and(|it| !it.contains(node)) || self.degraded().is_some_and(|it| it.is_isolated)
+        // A dismissed learner may never receive its dismissal.
+        self.parts.host.is_non_member(GroupId::CONTROL) || self.degraded().is_some_and(|it| it.is_isolated)
     }
 
     /// Fails if this node [has left](Self::has_left).
